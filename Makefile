@@ -87,13 +87,12 @@ bench-changes: $(VENV)/.dev
 	@$(BIN)/python -m benchmarks.changing_cluster $(ARGS)
 
 # The lock files: every package with its version and hashes. Needs uv (https://docs.astral.sh/uv).
+LOCK := uv pip compile --quiet --universal --generate-hashes --no-emit-find-links --no-emit-index-url \
+  --no-annotate --custom-compile-command 'make lock' --python-version 3.11
 lock:
-	uv pip compile --universal --generate-hashes --no-emit-find-links --no-emit-index-url \
-	  --no-annotate --custom-compile-command 'make lock' --python-version 3.11 \
-	  --group pyproject.toml:build pyproject.toml -o requirements/run.lock
-	uv pip compile --universal --generate-hashes --no-emit-find-links --no-emit-index-url \
-	  --no-annotate --custom-compile-command 'make lock' --python-version 3.11 \
-	  --group pyproject.toml:dev pyproject.toml -o requirements/dev.lock
+	$(LOCK) --extra daemon --group build pyproject.toml -o requirements/run.lock
+	$(LOCK) --extra daemon --group dev pyproject.toml -o requirements/dev.lock
+	$(LOCK) --group bench --constraint requirements/dev.lock -o requirements/bench.lock
 
 $(VENV)/bin/python:
 	@if $(PYTHON) -c 'import sys; sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 13))' 2>/dev/null; then \

@@ -1,0 +1,25 @@
+"""Starts ``raft-node``, or explains how to install the packages that it needs."""
+
+from __future__ import annotations
+
+import sys
+from importlib.util import find_spec
+from typing import Final, NoReturn
+
+_DAEMON_MODULES: Final = ("click", "httptools", "rich", "starlette")
+"""The modules of the extra ``daemon`` that py-libp2p does not install."""
+
+
+def main() -> NoReturn:
+    """Run the command line."""
+    if missing := [name for name in _DAEMON_MODULES if find_spec(name) is None]:
+        sys.exit(
+            f"error: raft-node needs {', '.join(missing)}. Run: pip install 'raft-over-libp2p[daemon]'"
+        )
+    from node.cli.main import main as run
+
+    run()
+
+
+if __name__ == "__main__":
+    main()
