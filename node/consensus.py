@@ -1,7 +1,7 @@
 """IPFS Cluster's ``consensus/raft`` component: a cluster agrees on a pinset.
 
 Every peer holds the whole pinset. Operations may be called on any peer; they are forwarded to the
-leader by gorpc.
+leader. A Python leader gets pins through ``Raft.propose``, and everything else goes by gorpc.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import AsyncIterator, Sequence
-from contextlib import AbstractContextManager, asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -27,13 +27,14 @@ from node.rpc.client import RpcClient
 from node.rpc.methods import LOG_PIN, LOG_UNPIN
 from node.swarm.plain_host import PlainHost
 from node.swarm.stream_host import SwarmStreams
-from pinstate.log_op import LogOp, OpCodec
+from pinstate.log_op import LogOp, LogOpType, OpCodec
 from pinstate.pin import Pin
 from pinstate.pin_msgpack import encode_pin
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import (
+    ForwardingUnsupported,
     NotLeader,
     ProposalRefused,
     RaftError,
@@ -248,7 +249,7 @@ class Consensus:
         return self._running_oplog().raft
 
     def set_client(self, rpc_client: RpcClient) -> None:
-        """Set the client that forwards operations to the leader. Without it they are refused."""
+        """Set the client with which a follower forwards changes of members, and pins to a Go leader."""
         self._forwarder.client = rpc_client
 
     # -- the pinset
@@ -258,7 +259,7 @@ class Consensus:
     ) -> None:
         """Add ``pin`` to the pinset; it is durable on a majority on return.
 
-        The leader's :meth:`state` contains it then, and that of the other peers soon after.
+        This peer's :meth:`state` contains it then. Under a Go leader, it does so soon after.
 
         Args:
             pin: replaces an earlier pin of the same CID.
@@ -271,11 +272,7 @@ class Consensus:
             OutcomeUnknown: the pin may be applied; check :meth:`state`.
 
         """
-        # In the log of a Go leader, a pin without an expiry gets that of an earlier pin. IPFS Cluster
-        # takes the year 1970 for no expiry.
-        argument = encode_pin(replace(pin, expire_at=pin.expire_at or 0))
-        call = RemoteCall(LOG_PIN, argument)
-        await self._commit(LogOp.pin(pin), call, timeout_s, forwarded_by)
+        await self._commit(LogOp.pin(pin), timeout_s, forwarded_by)
 
     async def log_unpin(
         self, pin: Pin, *, timeout_s: float | None = None, forwarded_by: PeerID | None = None
@@ -284,8 +281,7 @@ class Consensus:
 
         Arguments and errors are those of :meth:`log_pin`.
         """
-        call = RemoteCall(LOG_UNPIN, encode_pin(pin))
-        await self._commit(LogOp.unpin(pin), call, timeout_s, forwarded_by)
+        await self._commit(LogOp.unpin(pin), timeout_s, forwarded_by)
 
     def state(self) -> PinState:
         """Return the latest committed pinset on this peer. It may be older than the leader's.
@@ -509,20 +505,38 @@ class Consensus:
         return self._oplog
 
     async def _commit(
-        self,
-        op: LogOp,
-        call: RemoteCall,
-        timeout_s: float | None,
-        forwarded_by: PeerID | None,
+        self, op: LogOp, timeout_s: float | None, forwarded_by: PeerID | None
     ) -> None:
-        oplog = self._running_oplog()
+        oplog, config = self._running_oplog(), self._config
+        raft = oplog.raft
+        raft.check_caller()
+        timeout_s = self._forwarder.default_timeout_s if timeout_s is None else timeout_s
+        deadline = trio.current_time() + timeout_s
+        # A peer with a full disk applies no entries, so only the leader can tell it the outcome.
+        if forwarded_by is None and not raft.is_disk_full:
+            if raft.leader() is None:
+                await raft.wait_for_leader(timeout_s=min(timeout_s, config.leader_timeout_s))
+            with suppress(ForwardingUnsupported):
+                left_s = min(deadline - trio.current_time(), config.network_timeout_s)
+                await oplog.propose(op, timeout_s=left_s)
+                return
         await self._forwarder.run_at_leader(
-            oplog.raft,
+            raft,
             lambda left_s: oplog.commit_op(op, timeout_s=left_s),
-            call,
-            timeout_s=timeout_s,
+            _remote_call(op),
+            timeout_s=deadline - trio.current_time(),
             forwarded_by=forwarded_by,
         )
+
+
+def _remote_call(op: LogOp) -> RemoteCall:
+    """Return the gorpc call that asks the leader to commit ``op``, a pin or an unpin."""
+    pin = op.subject
+    if op.type == LogOpType.UNPIN:
+        return RemoteCall(LOG_UNPIN, encode_pin(pin))
+    # In the log of a Go leader, a pin without an expiry gets that of an earlier pin. IPFS Cluster
+    # takes the year 1970 for no expiry.
+    return RemoteCall(LOG_PIN, encode_pin(replace(pin, expire_at=pin.expire_at or 0)))
 
 
 def is_in_sync(core: CoreStatus, last_index: Index) -> bool:

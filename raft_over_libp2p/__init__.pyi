@@ -28,6 +28,7 @@ from .errors import (
     DataDirLocked as DataDirLocked,
     DiskFull as DiskFull,
     DurabilityLost as DurabilityLost,
+    ForwardingUnsupported as ForwardingUnsupported,
     InconsistentState as InconsistentState,
     InvariantViolation as InvariantViolation,
     LocalProtocolError as LocalProtocolError,
@@ -39,6 +40,7 @@ from .errors import (
     PeerNotAdded as PeerNotAdded,
     ProposalRefused as ProposalRefused,
     RaftError as RaftError,
+    ReadIndexUnsupported as ReadIndexUnsupported,
     RemoteProtocolError as RemoteProtocolError,
     RequestExpired as RequestExpired,
     StorageError as StorageError,
@@ -58,14 +60,14 @@ from .raft.observers import (
     Observer as Observer,
     PeerChanged as PeerChanged,
 )
-from .raft.raft import (
+from .raft.raft import Raft as Raft
+from .raft.recover_cluster import recover_cluster as recover_cluster
+from .raft.request_ids import (
     AppliedOnce as AppliedOnce,
-    Raft as Raft,
+    RequestID as RequestID,
     RequestOutcome as RequestOutcome,
     RequestState as RequestState,
 )
-from .raft.recover_cluster import recover_cluster as recover_cluster
-from .raft.request_ids import RequestID as RequestID
 from .raft.state_machine import (
     FSM as FSM,
     OpCodec as OpCodec,

@@ -7,6 +7,7 @@ or there was no operation.
 
     RaftError
     |- NotLeader                   not applied: this server does not lead
+    |  |- ForwardingUnsupported    not applied: the leader takes no operations from followers
     |  `- ReadIndexUnsupported     not read: the leader supports no linearisable reads of followers
     |- NoLeader                    not applied: no leader was found in time
     |- ProposalRefused             not applied: a limit, a full disk, or a shutdown
@@ -60,13 +61,20 @@ class RaftError(Exception):
 class NotLeader(RaftError):
     """The operation was not applied, because this server is not the leader."""
 
-    def __init__(self, leader: ServerID | None = None) -> None:
+    def __init__(self, leader: ServerID | None = None, message: str = "") -> None:
         """Create the error; ``leader`` is the current leader if this server knows it."""
         self.leader = leader
+        who = f"; the leader is {leader}" if leader else ", and does not know the leader"
+        super().__init__(message or f"this server is not the leader{who}")
+
+
+class ForwardingUnsupported(NotLeader):
+    """The operation was not applied: the leader, such as a Go peer, takes none from followers."""
+
+    def __init__(self, leader: ServerID) -> None:
+        """Create the error; ``leader`` is the current leader."""
         super().__init__(
-            f"this server is not the leader; the leader is {leader}"
-            if leader
-            else "this server is not the leader, and does not know the leader"
+            leader, f"the leader {leader} does not support forwarded operations; apply them there"
         )
 
 
@@ -78,8 +86,9 @@ class ReadIndexUnsupported(NotLeader):
 
     def __init__(self, leader: ServerID) -> None:
         """Create the error; ``leader`` is the current leader."""
-        super().__init__(leader)
-        self.args = (f"the leader {leader} does not support linearisable reads of its followers",)
+        super().__init__(
+            leader, f"the leader {leader} does not support linearisable reads of its followers"
+        )
 
 
 class ProposalRefused(RaftError):

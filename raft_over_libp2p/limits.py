@@ -69,6 +69,10 @@ MAX_LOG_CACHE_BYTES: Final = 16 * MIB
 MAX_PROPOSALS_QUEUED: Final = 8192
 """Operations that wait for their result. The largest measured load had 4096."""
 MAX_PROPOSAL_BYTES_QUEUED: Final = 32 * MIB
+CALL_TIMEOUT_S: Final = 10.0
+"""The default ``timeout_s`` of the methods of ``Raft``. It is enough for several elections."""
+RETRY_S: Final = 0.05
+"""Delay before an operation or a read is sent to the same leader again."""
 MAX_PENDING_READS: Final = 8192
 MAX_APPLY_BATCH_ENTRIES: Final = 1024
 """Entries applied in one turn of the driver, which keeps a turn far below 50 ms."""

@@ -178,6 +178,7 @@ class OpLog(Generic[StateT, OpT]):
             config=config,
             rng=rng,
             sync_inline=sync_inline,
+            check=codec.decode,
         ) as raft:
             yield cls(raft, fsm, codec)
 
@@ -197,6 +198,10 @@ class OpLog(Generic[StateT, OpT]):
 
         """
         await self.raft.apply(self._codec.encode(op), timeout_s=timeout_s)
+
+    async def propose(self, op: OpT, *, timeout_s: float) -> None:
+        """Commit ``op`` from any member. Raises the errors of ``Raft.propose``."""
+        await self.raft.propose(self._codec.encode(op), timeout_s=timeout_s)
 
     async def commit_ops(self, ops: Sequence[OpT], *, timeout_s: float) -> None:
         """Commit ``ops`` in order. After an error, read the state to find out which were applied."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from raft_over_libp2p.core.messages import Request, Response
@@ -36,6 +36,7 @@ class CallFailed:
     """There will be no response to ``call``. The peer may have acted on it.
 
     ``is_unsupported`` means that the peer does not support the protocol, so it did not act.
+    ``is_unsent`` means that the request never left this server.
     ``is_hung_up`` means that the peer accepted the request and closed the stream without a response.
     hashicorp/raft does that with an unknown type of request.
     """
@@ -44,6 +45,7 @@ class CallFailed:
     reason: str = ""
     is_unsupported: bool = False
     is_hung_up: bool = False
+    is_unsent: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -484,6 +484,8 @@ class Leader:
                 peer.send_entries()
             if peer.mode is ProgressMode.SNAPSHOT:
                 self._send_snapshot(peer)
+            elif peer.commit_sent < peer.commit_awaited:
+                peer.send_awaited_commit()
         if self._state.transfer is not None:
             self._continue_transfer(self._state.transfer)
 

@@ -535,6 +535,11 @@ class Machine:
             raise NotLeader(None if state.leader == state.id else state.leader)
         return self._leader
 
+    def send_commit_promptly(self, peer: ServerID) -> None:
+        """Tell ``peer`` when the current entries are committed, without ``commit_timeout_s``."""
+        if self._leader is not None and peer in self._leader.peers:
+            self._leader.peers[peer].commit_awaited = self._state.log.last_index
+
     def read_index(self, token: int, now: float) -> None:
         """Register a linearisable read (thesis 6.4, mixed-cluster rules 5 and 7).
 

@@ -148,6 +148,28 @@ class ReadIndexResponse:
     index: Index
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ForwardRequest:
+    """Ask the leader of ``term`` to append an entry with ``extensions`` for each of ``data``.
+
+    The driver sends and answers this request, not the core (``raft.forwarding``). It has its own
+    protocol, which Go peers do not support.
+    """
+
+    term: Term
+    extensions: bytes
+    data: tuple[bytes, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ForwardResponse:
+    """The leader's log contains all operations. With an ``error``, this call appended none of them."""
+
+    error: str = ""
+    invalid: int | None = None
+    """Position of an operation that the leader cannot decode."""
+
+
 GoRequest: TypeAlias = (
     AppendEntriesRequest
     | RequestVoteRequest
@@ -156,7 +178,7 @@ GoRequest: TypeAlias = (
     | InstallSnapshotRequest
 )
 """The requests that hashicorp/raft supports."""
-Request: TypeAlias = GoRequest | ReadIndexRequest
+Request: TypeAlias = GoRequest | ReadIndexRequest | ForwardRequest
 
 GoResponse: TypeAlias = (
     AppendEntriesResponse
@@ -166,4 +188,4 @@ GoResponse: TypeAlias = (
     | InstallSnapshotResponse
     | ErrorResponse
 )
-Response: TypeAlias = GoResponse | ReadIndexResponse
+Response: TypeAlias = GoResponse | ReadIndexResponse | ForwardResponse

@@ -90,12 +90,13 @@ class Replication:
         self.reject_step = 1
         self.contact = contact
         """When the newest call with a response was sent; before the first response, the start of the term."""
-        self.has_answered = False
-        self.is_silent = False
+        self.has_answered = self.is_silent = False
         self.acknowledged_read = 0
         """Newest read that was registered before a call to which the peer responded in this term."""
-        self.commit_told = NO_INDEX
-        """Newest commit index that the peer has acknowledged."""
+        self.commit_sent = self.commit_told = NO_INDEX
+        """Newest commit index that was sent to the peer, and that the peer has acknowledged."""
+        self.commit_awaited = NO_INDEX
+        """Callers on the peer wait until it knows that this index is committed."""
         self.commit_at = math.inf
         """When to send the commit index to an idle peer."""
         self.heartbeats_inflight = 0
@@ -200,6 +201,7 @@ class Replication:
             commit_index=commit_index,
         )
         self.reach = max(self.reach, Index(prev + len(entries)))
+        self.commit_sent = max(self.commit_sent, commit_index)
         self.inflight += 1
         self.inflight_bytes += size
         state.call(self.id, request, call)
@@ -313,6 +315,12 @@ class Replication:
         if is_owed and self.inflight < self._state.config.max_inflight_appends:
             self.send_empty()
         self.owe_commit()
+
+    def send_awaited_commit(self) -> None:
+        """Send the commit index now, if it has grown since it was last sent."""
+        is_new = self.commit_sent < min(self._state.commit_index, self.match_index)
+        if is_new and self.inflight < self._state.config.max_inflight_appends:
+            self.send_empty()
 
     def send_empty(self) -> None:
         """Send an empty AppendEntries at the match index, unless entries or a snapshot are due."""

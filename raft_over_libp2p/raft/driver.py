@@ -8,22 +8,36 @@ the state machine. So the cost per entry stays small under load.
 from __future__ import annotations
 
 import math
+import time
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
 from random import SystemRandom
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import trio
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.config import RaftConfig
-from raft_over_libp2p.core.events import Applied, Event, Persisted, RequestReceived, SpaceFreed
+from raft_over_libp2p.core.events import (
+    Applied,
+    CallFailed,
+    Event,
+    Persisted,
+    RequestReceived,
+    ResponseReceived,
+    SpaceFreed,
+)
 from raft_over_libp2p.core.interfaces import InitialState, Random
 from raft_over_libp2p.core.machine import Machine
 from raft_over_libp2p.core.membership_change import MembershipChange
-from raft_over_libp2p.core.messages import ErrorResponse, InstallSnapshotRequest
+from raft_over_libp2p.core.messages import (
+    ErrorResponse,
+    ForwardRequest,
+    InstallSnapshotRequest,
+    ReadIndexRequest,
+)
 from raft_over_libp2p.core.ready import (
     ConfigurationChanged,
     LeaderChanged,
@@ -37,8 +51,19 @@ from raft_over_libp2p.core.ready import (
     TransferEnded,
 )
 from raft_over_libp2p.core.status import CoreStatus
-from raft_over_libp2p.errors import ChangeConflict, DiskFull, ProposalRefused, StorageError
+from raft_over_libp2p.errors import (
+    ChangeConflict,
+    DiskFull,
+    ForwardingUnsupported,
+    NoLeader,
+    NotLeader,
+    ProposalRefused,
+    ReadIndexUnsupported,
+    StorageError,
+    TransferInProgress,
+)
 from raft_over_libp2p.raft.disk_writer import PROBE, DiskWriter, DiskWriterThread
+from raft_over_libp2p.raft.forwarding import Forwarder, append_forwarded
 from raft_over_libp2p.raft.metrics import Metrics
 from raft_over_libp2p.raft.observers import Observed, Observer, peer_changes
 from raft_over_libp2p.raft.pending import PendingProposals, PendingReads, Proposal, Waiter
@@ -61,7 +86,10 @@ from raft_over_libp2p.types import (
     WriteID,
 )
 from raft_over_libp2p.wire.configuration import GoConfigurationCodec
+from raft_over_libp2p.wire.go_time import go_time
 from raft_over_libp2p.wire.log_entry import encode_entry
+
+T = TypeVar("T")
 
 _CODEC: Final = GoConfigurationCodec()
 _DISK_PROBE_INTERVAL_S: Final = 1.0
@@ -110,6 +138,7 @@ class Driver:
         rng: Random | None,
         *,
         sync_inline: bool,
+        check_forwarded: Callable[[bytes], object],
     ) -> None:
         self.folder = folder
         self.transport = transport
@@ -145,6 +174,8 @@ class Driver:
         self._unanswered: set[CallID] = set()
         self._to_apply: deque[LogEntry] = deque()
         self._proposals = PendingProposals()
+        self._forwarder = Forwarder()
+        self._check_forwarded = check_forwarded
         self._reads = PendingReads()
         self._transfer: Waiter[ServerID] | None = None
         """Waits for the end of the transfer of leadership."""
@@ -194,6 +225,46 @@ class Driver:
         if self.is_disk_full:
             raise ProposalRefused("the disk is full; free some space on this peer or ask another")
         return await self._proposals.propose(proposal, self.wake, timeout_s=timeout_s)
+
+    async def with_retries(self, attempt: Callable[[float], Awaitable[T]], timeout_s: float) -> T:
+        """Call ``attempt`` with the seconds that are left, until a leader accepts it.
+
+        Raises:
+            NoLeader: every attempt within ``timeout_s`` was definitely not done.
+
+        """
+        deadline = trio.current_time() + timeout_s
+        left_s = timeout_s
+        why = ""
+        while True:
+            tried = self.leader_changed
+            try:
+                if self.leader is not None:
+                    return await attempt(left_s)
+            except (ForwardingUnsupported, ReadIndexUnsupported):
+                raise
+            except (NotLeader, TransferInProgress) as error:
+                why = f": {error}"
+            with trio.move_on_at(deadline):
+                await self._wait_to_retry(tried)
+            self.check_running()
+            left_s = deadline - trio.current_time()
+            if left_s < limits.RETRY_S:  # An attempt that times out has an unknown outcome.
+                why = why if self.leader else ""
+                raise self.no_leader(f"no leader was available within {timeout_s:.3g} s{why}")
+
+    async def _wait_to_retry(self, tried: LeaderChanged) -> None:
+        """Wait for another leader than ``tried``, or for ``RETRY_S`` while that one stays."""
+        with trio.move_on_after(limits.RETRY_S):
+            while self.leader_changed is tried and not self.end_reason:
+                await self.changed()
+        while self.leader is None and not self.end_reason:
+            await self.changed()
+
+    def check_running(self) -> None:
+        """Raise ``ProposalRefused`` if the driver has ended."""
+        if self.end_reason:
+            raise ProposalRefused(f"this server is shut down: {self.end_reason}")
 
     async def read_index(self) -> Index:
         """Return an index that a linearisable read must wait for (``Raft.read_index``)."""
@@ -253,6 +324,25 @@ class Driver:
         """Return hashicorp/raft's ``Stats``."""
         return stats_of(self.core_status(), fsm_pending=len(self._to_apply))
 
+    def no_leader(self, message: str) -> NoLeader:
+        """Return a ``NoLeader`` error with the reason: no cluster, or voters that cannot be reached."""
+        configuration = self.latest_configuration
+        if not configuration.servers:
+            message += (
+                ": this server belongs to no cluster yet; bootstrap it, or have a member of a "
+                "cluster add it"
+            )
+        elif not configuration.has(self.folder.server_id):
+            message += ": this server was removed from its cluster; have a member add it again"
+        return NoLeader(
+            message,
+            {
+                peer: link.last_error or "not connected"
+                for peer, link in self.transport.links().items()
+                if peer in configuration.voters and not link.is_connected
+            },
+        )
+
     # -- running
 
     def deliver(self, event: Event) -> None:
@@ -284,6 +374,7 @@ class Driver:
         self.end_reason = why = self._failure or why
         self.role, self.leader = Role.FOLLOWER, None
         self.stop_requested.set()
+        self._forwarder.fail_all(why)
         self._proposals.fail_all(why)
         self._reads.fail_all(why)
         self.snapshots.close()
@@ -329,7 +420,8 @@ class Driver:
             self._is_parked = False
             return trio.lowlevel.Abort.SUCCEEDED
 
-        with trio.CancelScope(deadline=min(self.core.next_timer(), self._next_disk_probe)):
+        deadline = min(self.core.next_timer(), self._next_disk_probe, self._forwarder.resend_at)
+        with trio.CancelScope(deadline=deadline):
             self._is_parked = True
             await trio.lowlevel.wait_task_rescheduled(abort)
 
@@ -339,13 +431,14 @@ class Driver:
         core = self.core
         events, self._events = self._events, []
         for event in events:
-            core.handle(event, now)
+            self._handle(event, now)
         # Events come before timers: one of them may be a heartbeat of the leader (rule 22).
         if core.next_timer() <= now:
             core.handle_timer(now)
         if self._next_disk_probe <= now:
             self._next_disk_probe = now + _DISK_PROBE_INTERVAL_S
             self.disk_writer.probe()
+        self._forward(now)
         has_changed = False
         if self._proposals.has_new:
             if self._proposals.has_requests:
@@ -364,6 +457,37 @@ class Driver:
             self._has_change_waiters = False
             self._changed.set()
             self._changed = trio.Event()
+
+    def _handle(self, event: Event, now: float) -> None:
+        """Pass ``event`` to the core, unless it is about forwarded operations."""
+        if isinstance(event, RequestReceived):
+            if isinstance(event.request, ForwardRequest):
+                self._answer_forward(event.call, event.peer, event.request, now)
+                return
+            if isinstance(event.request, ReadIndexRequest):
+                self.core.send_commit_promptly(event.peer)
+        elif isinstance(event, (ResponseReceived, CallFailed)) and event.call < 0:
+            self._forwarder.handle(event, now)
+            return
+        self.core.handle(event, now)
+
+    def _answer_forward(
+        self, call: CallID, peer: ServerID, request: ForwardRequest, now: float
+    ) -> None:
+        appended_at = go_time(time.time_ns())
+        response = append_forwarded(
+            self.core, self.requests, self._check_forwarded, peer, request, now, appended_at
+        )
+        self._unanswered.discard(call)
+        self.transport.send([Reply(call, response)])
+
+    def _forward(self, now: float) -> None:
+        """Send operations to the leader: new ones, and those whose request was lost."""
+        if self._forwarder.resend_at <= now:
+            self.transport.send(self._forwarder.resend())
+        if self.role is not Role.LEADER and self._proposals.has_new:
+            proposals = self._proposals.take_forwardable()
+            self.transport.send(self._forwarder.forward(proposals, self.core.status(now), now))
 
     def _process(self, ready: Ready, now: float) -> bool:
         """Do what ``ready`` asks for, except applying; return whether waiters must look again.
@@ -418,6 +542,7 @@ class Driver:
         # Entries that are committed and not applied yet are older than the snapshot.
         self._to_apply.clear()
         self.applied_index = stored.meta.index
+        self._forwarder.fail_all("this server lagged, and got a snapshot instead of the entries")
         self.metrics.totals.snapshots_adopted += 1
 
     def _apply_some(self, now: float) -> Index:
@@ -435,6 +560,7 @@ class Driver:
         self.metrics.applied(len(commands), batch[-1].index, begun, ended)
         self.applied_index = batch[-1].index
         self._proposals.resolve(batch, results, self.leader)
+        self._forwarder.resolve(commands, results, batch[-1].term)
         return self.applied_index
 
     def _observe(self, observation: Observation) -> None:
@@ -444,8 +570,7 @@ class Driver:
                 # Callers of committed entries keep waiting. The disk of a leader that removed itself
                 # may be the last to hold its removal, which is applied only then.
                 committed = self.core.status(trio.current_time()).commit_index
-                why = "leadership was lost before the entry was committed"
-                self._proposals.fail_in_log(why, after=committed)
+                self._proposals.on_leadership_lost(committed)
             self.role = observation.role
             self._growth.restart()
             self.role_changed = observation
@@ -546,6 +671,7 @@ class Driver:
     def _drop_core(self) -> None:
         """Ignore everything that this core still asks for, and fail all that wait for it."""
         why = "the disk of this server is full"
+        self._forwarder.fail_all(why)
         self._proposals.fail_all(why)
         self._reads.fail_all(why)
         self.disk_writer.next_generation()

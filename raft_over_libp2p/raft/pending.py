@@ -21,8 +21,14 @@ from raft_over_libp2p.errors import (
     ReadIndexUnsupported,
     RequestExpired,
 )
-from raft_over_libp2p.raft.request_ids import RequestID, RequestTable, frame_request, is_framed
-from raft_over_libp2p.types import NO_INDEX, Index, LogEntry, LogType, ServerID, Term
+from raft_over_libp2p.raft.request_ids import (
+    REQUEST_ID_BYTES,
+    RequestID,
+    RequestTable,
+    frame_request,
+    is_framed,
+)
+from raft_over_libp2p.types import Index, LogEntry, LogType, ServerID, Term
 from raft_over_libp2p.wire.go_time import go_time
 
 T = TypeVar("T")
@@ -45,6 +51,10 @@ class Waiter(Generic[T]):
     @property
     def is_set(self) -> bool:
         return bool(self._values) or self._error is not None
+
+    @property
+    def is_awaited(self) -> bool:
+        return self._task is not None
 
     def set_value(self, value: T) -> None:
         if not self.is_set:
@@ -93,6 +103,8 @@ class Proposal:
         kind: LogType,
         extensions: bytes,
         request: RequestID | None = None,
+        *,
+        is_for_any_leader: bool = False,
     ) -> None:
         check_bytes("extensions", extensions)
         if request is not None:
@@ -103,11 +115,14 @@ class Proposal:
         self.type = kind
         self.extensions = extensions
         self.size_bytes = sum(map(len, data)) + len(extensions) * len(data)
+        self.is_for_any_leader = is_for_any_leader
+        """Whether a follower forwards the operation, and its caller waits beyond a change of leader."""
         self._check_size()
         self.waiter: Waiter[list[Any]] = Waiter()
         self.first = Index(0)
         """Index of the first entry; 0 until the core appended it."""
         self.term = Term(0)
+        """The term in which the operations were appended or forwarded; 0 until then."""
         self.results: list[Any] = []
         self.request = request
         """The request ID that makes this proposal repeatable. ``extensions`` starts with it."""
@@ -116,9 +131,10 @@ class Proposal:
 
     def _check_size(self) -> None:
         largest = max(map(len, self.data)) + len(self.extensions)
-        if largest > limits.MAX_ENTRY_DATA_BYTES:
+        limit = limits.MAX_ENTRY_DATA_BYTES - (REQUEST_ID_BYTES if self.is_for_any_leader else 0)
+        if largest > limit:
             raise ProposalRefused(
-                f"an operation of {largest} bytes exceeds the limit of {limits.MAX_ENTRY_DATA_BYTES} "
+                f"an operation of {largest} bytes exceeds the limit of {limit} "
                 "bytes; store large data elsewhere and propose a reference to it"
             )
         for amount, limit, unit in (
@@ -179,10 +195,10 @@ class PendingProposals:
         finally:
             self._count -= count
             self._bytes -= size
-            if not proposal.first and proposal in self._new:
+            if not proposal.term and not proposal.waiter.is_set and proposal in self._new:
                 self._new.remove(proposal)
-        if not proposal.first:
-            raise ProposalRefused(f"the operation was not proposed within {timeout_s:g} s")
+        if not proposal.term:
+            raise ProposalRefused(f"the operation was not proposed within {timeout_s:.3g} s")
         raise _not_committed(proposal.first, timeout_s)
 
     async def await_entry(
@@ -201,6 +217,12 @@ class PendingProposals:
             await proposal.waiter.wait()
             return
         raise _not_committed(index, timeout_s)
+
+    def take_forwardable(self) -> list[Proposal]:
+        """Remove and return the new proposals that a follower forwards to the leader."""
+        taken = [proposal for proposal in self._new if proposal.is_for_any_leader]
+        self._new = [proposal for proposal in self._new if not proposal.is_for_any_leader]
+        return taken
 
     def submit(self, core: Machine, requests: RequestTable, now: float) -> None:
         """Propose all new operations to the core, consecutive ones of the same type in one call.
@@ -292,16 +314,16 @@ class PendingProposals:
         if len(results) != len(batch):
             rest = iter(results)
             results = [next(rest) if e.type is LogType.COMMAND else None for e in batch]
-        start, last = batch[0].index, batch[-1].index
-        while self._in_log and self._in_log[0].first <= last:
+        start, last, term = batch[0].index, batch[-1].index, batch[-1].term
+        while self._in_log and (self._in_log[0].first <= last or self._in_log[0].term < term):
             proposal = self._in_log[0]
             if proposal.first + len(proposal.results) < start:
                 why = "a snapshot replaced it before this server applied it"
                 self._in_log.popleft().waiter.set_error(_unknown(proposal, why))
                 continue
             low = max(proposal.first, start)
-            if batch[low - start].term != proposal.term:
-                # Another leader's entry was committed at this index, so this one never will be.
+            if low > last or batch[low - start].term != proposal.term:
+                # Another leader's entry was committed at or before this index, so this one never will be.
                 self._in_log.popleft().waiter.set_error(NotLeader(leader))
                 continue
             proposal.results.extend(results[low - start : proposal.last - start + 1])
@@ -309,18 +331,24 @@ class PendingProposals:
                 return
             self._in_log.popleft().waiter.set_value(proposal.results)
 
-    def fail_in_log(self, why: str, *, after: Index = NO_INDEX) -> None:
-        """Raise ``OutcomeUnknown`` to the callers whose entries are after that index."""
+    def on_leadership_lost(self, commit_index: Index) -> None:
+        """Raise ``OutcomeUnknown`` to the callers of uncommitted entries.
+
+        Proposals for any leader keep waiting: the next leader's log shows their outcome.
+        """
+        why = "leadership was lost before the entry was committed"
         in_log, self._in_log = self._in_log, deque()
         for proposal in in_log:
-            if proposal.last <= after:
+            if proposal.last <= commit_index or proposal.is_for_any_leader:
                 self._in_log.append(proposal)
                 continue
             proposal.waiter.set_error(_unknown(proposal, why))
 
     def fail_all(self, why: str) -> None:
         """Fail all proposals. Those that the core did not append were not applied."""
-        self.fail_in_log(why)
+        while self._in_log:
+            proposal = self._in_log.popleft()
+            proposal.waiter.set_error(_unknown(proposal, why))
         new, self._new = self._new, []
         for proposal in new:
             proposal.waiter.set_error(ProposalRefused(f"nothing was proposed: {why}"))
@@ -339,8 +367,9 @@ def check_bytes(name: str, value: object) -> None:
 
 
 def _not_committed(index: Index, timeout_s: float) -> OutcomeUnknown:
+    what = f"entry {index}" if index else "the forwarded operation"
     return OutcomeUnknown(
-        f"entry {index} was not committed within {timeout_s:g} s; it may still be applied"
+        f"{what} was not committed within {timeout_s:.3g} s; it may still be applied"
     )
 
 

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
-from dataclasses import dataclass
-from enum import Enum
 from typing import Any, Generic, TypeVar
 
 import trio
@@ -25,11 +23,12 @@ from raft_over_libp2p.errors import (
     OutcomeUnknown,
     ProposalRefused,
 )
+from raft_over_libp2p.limits import CALL_TIMEOUT_S
 from raft_over_libp2p.raft.driver import Driver, run_driver
 from raft_over_libp2p.raft.metrics import RaftMetrics
 from raft_over_libp2p.raft.observers import Observed, Observer
 from raft_over_libp2p.raft.pending import Proposal
-from raft_over_libp2p.raft.request_ids import RequestID
+from raft_over_libp2p.raft.request_ids import AppliedOnce, RequestID, RequestOutcome, RequestState
 from raft_over_libp2p.raft.state_machine import (
     FSM,
     BytesCodec,
@@ -46,37 +45,6 @@ from raft_over_libp2p.types import NO_INDEX, Configuration, Index, LogType, Serv
 T = TypeVar("T")
 Op = TypeVar("Op")
 Result = TypeVar("Result")
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AppliedOnce(Generic[Result]):
-    """The result of ``Raft.apply_once``. The operation was applied once, at ``index``."""
-
-    index: Index
-    is_new: bool
-    """Whether this call appended the operation; otherwise an earlier call did."""
-    has_result: bool
-    """Whether ``result`` is known. Results of earlier calls are kept only for some time."""
-    result: Result | None
-
-
-class RequestState(Enum):
-    """Whether the leader's log contains an operation."""
-
-    DONE = "done"
-    """Applied, and durable on a majority."""
-    NOT_DONE = "not done"
-    """Not in the log. Only calls that still run, and later ones, can apply it."""
-    TOO_OLD = "too old to tell"
-    """The log was compacted beyond the index from which the ID is valid. Read the state instead."""
-
-
-@dataclass(frozen=True, slots=True)
-class RequestOutcome:
-    """The result of :meth:`Raft.outcome`. ``index`` is that of the entry, if the operation is done."""
-
-    state: RequestState
-    index: Index | None = None
 
 
 class Raft(Generic[Op, Result]):
@@ -130,7 +98,15 @@ class Raft(Generic[Op, Result]):
 
         """
         fsm = DecodingFSM(state_machine, codec)
-        driver = Driver(folder, transport, fsm, config, rng, sync_inline=sync_inline)
+        driver = Driver(
+            folder,
+            transport,
+            fsm,
+            config,
+            rng,
+            sync_inline=sync_inline,
+            check_forwarded=codec.decode,
+        )
         async with run_driver(driver):
             yield cls(driver, codec)
 
@@ -144,12 +120,15 @@ class Raft(Generic[Op, Result]):
         config: RaftConfig | None = None,
         rng: Random | None = None,
         sync_inline: bool = False,
+        check: Callable[[bytes], object] = bytes,
     ) -> AsyncIterator[Raft[bytes, Result]]:
         """Run a server like :meth:`open`, with an ``fsm`` that receives log entries.
 
-        The operations are bytes.
+        The operations are bytes. A leader refuses a forwarded operation if ``check`` raises an error.
         """
-        driver = Driver(folder, transport, fsm, config, rng, sync_inline=sync_inline)
+        driver = Driver(
+            folder, transport, fsm, config, rng, sync_inline=sync_inline, check_forwarded=check
+        )
         async with run_driver(driver):
             yield Raft(driver, BytesCodec())
 
@@ -178,8 +157,7 @@ class Raft(Generic[Op, Result]):
 
     def _check_open(self) -> None:
         self.check_caller()
-        if why := self._driver.end_reason:
-            raise ProposalRefused(f"this server is shut down: {why}")
+        self._driver.check_running()
 
     async def shutdown(self) -> None:
         """Stop this server, and return when all of its tasks have ended (``Shutdown``).
@@ -193,8 +171,34 @@ class Raft(Generic[Op, Result]):
 
     # -- operations
 
-    async def apply(self, op: Op, *, timeout_s: float, extensions: bytes = b"") -> Result:
-        """Commit and apply ``op``, and return its result (hashicorp/raft ``Apply``).
+    async def propose(self, op: Op, *, timeout_s: float = CALL_TIMEOUT_S) -> Result:
+        """Apply ``op`` at most once, and return its result. Works on any member.
+
+        A follower forwards the operation to the leader. If the leader fails, the call finds out whether
+        the operation was committed, and otherwise sends it to the next leader. When this returns, the
+        operation is durable on a majority, and this server has applied it.
+
+        Raises:
+            NoLeader: definitely not applied: no leader took it within ``timeout_s``.
+            ForwardingUnsupported: definitely not applied: the leader is a Go peer.
+            ProposalRefused, LocalProtocolError: definitely not applied; see :meth:`apply`.
+            OutcomeUnknown: it was sent to a leader, and then ``timeout_s`` expired, this server
+                stopped, or this server lagged so far that it got a snapshot.
+
+        """
+        self._check_open()
+        data = (encode_op(self._codec, op),)
+
+        def attempt(left_s: float) -> Awaitable[list[Result]]:
+            proposal = Proposal(data, LogType.COMMAND, b"", is_for_any_leader=True)
+            return self._driver.propose(proposal, timeout_s=left_s)
+
+        return (await self._driver.with_retries(attempt, timeout_s))[0]
+
+    async def apply(
+        self, op: Op, *, timeout_s: float = CALL_TIMEOUT_S, extensions: bytes = b""
+    ) -> Result:
+        """Commit and apply ``op`` on the leader, and return its result (hashicorp/raft ``Apply``).
 
         When this returns, the operation is durable on a majority. ``extensions`` are stored in the
         same log entry (``ApplyLog``). If ``codec.encode`` raises an error, nothing was proposed.
@@ -214,7 +218,7 @@ class Raft(Generic[Op, Result]):
         return result
 
     async def apply_many(
-        self, ops: Sequence[Op], *, timeout_s: float, extensions: bytes = b""
+        self, ops: Sequence[Op], *, timeout_s: float = CALL_TIMEOUT_S, extensions: bytes = b""
     ) -> list[Result]:
         """Commit ``ops`` in order, without other operations between them.
 
@@ -226,7 +230,7 @@ class Raft(Generic[Op, Result]):
         data = tuple([encode_op(self._codec, op) for op in ops])
         return await self._propose(Proposal(data, LogType.COMMAND, extensions), timeout_s)
 
-    async def barrier(self, *, timeout_s: float) -> Index:
+    async def barrier(self, *, timeout_s: float = CALL_TIMEOUT_S) -> Index:
         """Wait until this leader has applied all earlier entries, and return an index (``Barrier``).
 
         The index is that of the barrier's entry. Raises the errors of :meth:`apply`.
@@ -241,7 +245,7 @@ class Raft(Generic[Op, Result]):
 
     # -- operations that can be repeated safely
 
-    async def new_request_id(self, *, timeout_s: float) -> RequestID:
+    async def new_request_id(self, *, timeout_s: float = CALL_TIMEOUT_S) -> RequestID:
         """Return an ID for one operation, which is valid for every leader of this cluster.
 
         Works on any member. It asks the leader for the commit index, because that of a follower may
@@ -258,7 +262,12 @@ class Raft(Generic[Op, Result]):
         raise ProposalRefused(f"no majority confirmed a leader within {timeout_s:g} s")
 
     async def apply_once(
-        self, op: Op, request: RequestID, *, timeout_s: float, extensions: bytes = b""
+        self,
+        op: Op,
+        request: RequestID,
+        *,
+        timeout_s: float = CALL_TIMEOUT_S,
+        extensions: bytes = b"",
     ) -> AppliedOnce[Result]:
         """Commit and apply ``op`` like :meth:`apply`, but at most once for the same ``request``.
 
@@ -292,7 +301,9 @@ class Raft(Generic[Op, Result]):
             result=requests.result(request) if has_result else None,
         )
 
-    async def outcome(self, request: RequestID, *, timeout_s: float) -> RequestOutcome:
+    async def outcome(
+        self, request: RequestID, *, timeout_s: float = CALL_TIMEOUT_S
+    ) -> RequestOutcome:
         """Return whether the operation with this ID was applied. Requires the leader.
 
         Raises:
@@ -331,7 +342,17 @@ class Raft(Generic[Op, Result]):
 
     # -- reads
 
-    async def read_index(self, *, timeout_s: float) -> Index:
+    async def read(self, view: Callable[[], T], *, timeout_s: float = CALL_TIMEOUT_S) -> T:
+        """Call ``view`` when the state contains every write that was acknowledged before this call.
+
+        Works on any member, and waits for a leader. ``view`` reads your state machine and must not
+        change it. Raises ``NoLeader``, or the errors of :meth:`read_index`.
+        """
+        self._check_open()
+        await self._driver.with_retries(lambda left_s: self.read_index(timeout_s=left_s), timeout_s)
+        return view()
+
+    async def read_index(self, *, timeout_s: float = CALL_TIMEOUT_S) -> Index:
         """Wait until this server's state contains every write acknowledged before the call.
 
         Works on any member: a follower asks the leader. Reads made at the same time share one
@@ -355,7 +376,7 @@ class Raft(Generic[Op, Result]):
             f"no majority confirmed a read within {timeout_s} s; nothing was read"
         )
 
-    async def verify_leader(self, *, timeout_s: float) -> None:
+    async def verify_leader(self, *, timeout_s: float = CALL_TIMEOUT_S) -> None:
         """Wait until a majority of voters confirms that this server is the leader.
 
         Only responses to requests that are sent after the call count. hashicorp/raft's
@@ -377,7 +398,7 @@ class Raft(Generic[Op, Result]):
             return
         raise ProposalRefused(f"no majority confirmed this leader within {timeout_s} s")
 
-    async def wait_applied(self, index: Index, *, timeout_s: float) -> None:
+    async def wait_applied(self, index: Index, *, timeout_s: float = CALL_TIMEOUT_S) -> None:
         """Wait until the state machine has applied ``index``.
 
         Raises:
@@ -394,7 +415,11 @@ class Raft(Generic[Op, Result]):
     # -- members
 
     async def add_voter(
-        self, server_id: ServerID, *, timeout_s: float, prev_index: Index = NO_INDEX
+        self,
+        server_id: ServerID,
+        *,
+        timeout_s: float = CALL_TIMEOUT_S,
+        prev_index: Index = NO_INDEX,
     ) -> Index:
         """Add a voter at once (hashicorp/raft ``AddVoter``); :meth:`join` is safer.
 
@@ -413,19 +438,31 @@ class Raft(Generic[Op, Result]):
         return await self._change(ChangeKind.ADD_VOTER, server_id, timeout_s, prev_index)
 
     async def add_nonvoter(
-        self, server_id: ServerID, *, timeout_s: float, prev_index: Index = NO_INDEX
+        self,
+        server_id: ServerID,
+        *,
+        timeout_s: float = CALL_TIMEOUT_S,
+        prev_index: Index = NO_INDEX,
     ) -> Index:
         """Add a member that gets the log and has no vote (``AddNonvoter``), as :meth:`add_voter`."""
         return await self._change(ChangeKind.ADD_NONVOTER, server_id, timeout_s, prev_index)
 
     async def demote_voter(
-        self, server_id: ServerID, *, timeout_s: float, prev_index: Index = NO_INDEX
+        self,
+        server_id: ServerID,
+        *,
+        timeout_s: float = CALL_TIMEOUT_S,
+        prev_index: Index = NO_INDEX,
     ) -> Index:
         """Make a voter a nonvoter (``DemoteVoter``), as :meth:`add_voter`."""
         return await self._change(ChangeKind.DEMOTE_VOTER, server_id, timeout_s, prev_index)
 
     async def remove_server(
-        self, server_id: ServerID, *, timeout_s: float, prev_index: Index = NO_INDEX
+        self,
+        server_id: ServerID,
+        *,
+        timeout_s: float = CALL_TIMEOUT_S,
+        prev_index: Index = NO_INDEX,
     ) -> Index:
         """Remove a member (``RemoveServer``), as :meth:`add_voter`.
 
@@ -445,7 +482,11 @@ class Raft(Generic[Op, Result]):
         return await self._driver.change_membership(change, prev_index, deadline)
 
     async def join(
-        self, server_id: ServerID, *, timeout_s: float, prev_index: Index = NO_INDEX
+        self,
+        server_id: ServerID,
+        *,
+        timeout_s: float = CALL_TIMEOUT_S,
+        prev_index: Index = NO_INDEX,
     ) -> Index:
         """Add a member that becomes a voter when it has caught up.
 
@@ -492,7 +533,7 @@ class Raft(Generic[Op, Result]):
     # -- administration
 
     async def leadership_transfer(
-        self, target: ServerID | None = None, *, timeout_s: float
+        self, target: ServerID | None = None, *, timeout_s: float = CALL_TIMEOUT_S
     ) -> ServerID:
         """Transfer leadership to ``target``, or to the best voter, and return the new leader.
 
@@ -511,7 +552,7 @@ class Raft(Generic[Op, Result]):
             return leader
         raise OutcomeUnknown(f"the transfer did not end within {timeout_s:g} s")
 
-    async def snapshot(self, *, timeout_s: float) -> Index:
+    async def snapshot(self, *, timeout_s: float = CALL_TIMEOUT_S) -> Index:
         """Take a snapshot now, compact the log, and return the index of the snapshot.
 
         Raises:
@@ -524,7 +565,7 @@ class Raft(Generic[Op, Result]):
             return await self._driver.take_snapshot()
         raise OutcomeUnknown(f"the snapshot was not written within {timeout_s:g} s")
 
-    async def open_snapshot(self, *, timeout_s: float) -> SnapshotReader:
+    async def open_snapshot(self, *, timeout_s: float = CALL_TIMEOUT_S) -> SnapshotReader:
         """Open a verified snapshot of everything that this server has applied, to copy it.
 
         Takes a snapshot first if the newest one is older. The caller closes the reader.
@@ -579,7 +620,7 @@ class Raft(Generic[Op, Result]):
         await self._driver.changed()
         self._check_open()
 
-    async def wait_for_leader(self, *, timeout_s: float) -> ServerID:
+    async def wait_for_leader(self, *, timeout_s: float = CALL_TIMEOUT_S) -> ServerID:
         """Wait until this server knows a leader, and return it.
 
         Raises:
@@ -662,6 +703,11 @@ class Raft(Generic[Op, Result]):
         return self._driver.role is Role.LEADER
 
     @property
+    def is_disk_full(self) -> bool:
+        """Whether this server takes no entries and no operations until its disk has space."""
+        return self._driver.is_disk_full
+
+    @property
     def applied_index(self) -> Index:
         """Index of the newest entry that the state machine has applied."""
         return self._driver.applied_index
@@ -719,19 +765,4 @@ class Raft(Generic[Op, Result]):
 
     def no_leader(self, message: str) -> NoLeader:
         """Return a ``NoLeader`` error with the reason: no cluster, or voters that cannot be reached."""
-        configuration = self.configuration()
-        if not configuration.servers:
-            message += (
-                ": this server belongs to no cluster yet; bootstrap it, or have a member of a "
-                "cluster add it"
-            )
-        elif not configuration.has(self.server_id):
-            message += ": this server was removed from its cluster; have a member add it again"
-        return NoLeader(
-            message,
-            {
-                peer: link.last_error or "not connected"
-                for peer, link in self._driver.transport.links().items()
-                if peer in configuration.voters and not link.is_connected
-            },
-        )
+        return self._driver.no_leader(message)

@@ -15,7 +15,8 @@ because Go servers apply every committed entry. The leader's check is sufficient
 - Once the leader's entry for an ID is committed, no server with an older entry for that ID can
   become leader (log matching).
 
-So at most one entry per ID is committed, as long as the leader's log reaches back to ``since``.
+So at most one entry per ID is committed, as long as the leader's log reaches back to ``since``. The
+entries of a forwarded batch share one ID, and count as one entry here (``raft.forwarding``).
 """
 
 from __future__ import annotations
@@ -24,7 +25,8 @@ import secrets
 from collections import OrderedDict, deque
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from enum import Enum
+from typing import Any, Final, Generic, TypeVar
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.interfaces import LogReader
@@ -32,10 +34,14 @@ from raft_over_libp2p.core.ready import Write
 from raft_over_libp2p.errors import LocalProtocolError
 from raft_over_libp2p.types import NO_INDEX, Index, LogEntry
 
+Result = TypeVar("Result")
+
 _MAGIC: Final = b"\xf5rlp/id\x01"
 _VALUE_BYTES: Final = 16
 _SINCE_BYTES: Final = 8
-_FRAME_BYTES: Final = len(_MAGIC) + _VALUE_BYTES + _SINCE_BYTES
+REQUEST_ID_BYTES: Final = len(_MAGIC) + _VALUE_BYTES + _SINCE_BYTES
+"""What a request ID adds to the size of an entry."""
+_VALUE: Final = slice(len(_MAGIC), len(_MAGIC) + _VALUE_BYTES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +95,37 @@ class RequestID:
         return f"{self.value.hex()}-{self.since}"
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AppliedOnce(Generic[Result]):
+    """The result of ``Raft.apply_once``. The operation was applied once, at ``index``."""
+
+    index: Index
+    is_new: bool
+    """Whether this call appended the operation; otherwise an earlier call did."""
+    has_result: bool
+    """Whether ``result`` is known. Results of earlier calls are kept only for some time."""
+    result: Result | None
+
+
+class RequestState(Enum):
+    """Whether the leader's log contains an operation."""
+
+    DONE = "done"
+    """Applied, and durable on a majority."""
+    NOT_DONE = "not done"
+    """Not in the log. Only calls that still run, and later ones, can apply it."""
+    TOO_OLD = "too old to tell"
+    """The log was compacted beyond the index from which the ID is valid. Read the state instead."""
+
+
+@dataclass(frozen=True, slots=True)
+class RequestOutcome:
+    """The result of :meth:`Raft.outcome`. ``index`` is that of the entry, if the operation is done."""
+
+    state: RequestState
+    index: Index | None = None
+
+
 def frame_request(request: RequestID, extensions: bytes) -> bytes:
     """Return an entry's extensions with ``request`` before the caller's own ``extensions``."""
     since = request.since.to_bytes(_SINCE_BYTES, "big")
@@ -97,7 +134,7 @@ def frame_request(request: RequestID, extensions: bytes) -> bytes:
 
 def is_framed(extensions: bytes) -> bool:
     """Tell whether an entry's extensions start with a request ID."""
-    return len(extensions) >= _FRAME_BYTES and extensions.startswith(_MAGIC)
+    return len(extensions) >= REQUEST_ID_BYTES and extensions.startswith(_MAGIC)
 
 
 def split_extensions(extensions: bytes) -> tuple[RequestID | None, bytes]:
@@ -163,11 +200,9 @@ class RequestTable:
         if not self._index_of:
             return
         for entry, result in zip(entries, results, strict=True):
-            if not entry.extensions:
-                continue
-            request, _ = split_extensions(entry.extensions)
-            if request is not None and self._index_of.get(request.value) == entry.index:
-                self._results[request.value] = result
+            value = entry.extensions[_VALUE]
+            if self._index_of.get(value) == entry.index:
+                self._results[value] = result
                 if len(self._results) > limits.MAX_REQUEST_RESULTS:
                     self._results.popitem(last=False)
 
@@ -188,9 +223,8 @@ class RequestTable:
         return self._results[request.value]
 
     def _add_entry(self, entry: LogEntry) -> None:
-        request, _ = split_extensions(entry.extensions)
-        if request is not None:
-            self._add(request.value, entry.index)
+        if is_framed(entry.extensions):
+            self._add(entry.extensions[_VALUE], entry.index)
 
     def _add(self, value: bytes, index: Index) -> None:
         if value in self._index_of:

@@ -7,6 +7,7 @@ from typing import Final
 
 from raft_over_libp2p.core.messages import (
     AppendEntriesRequest,
+    ForwardRequest,
     InstallSnapshotRequest,
     ReadIndexRequest,
     Request,
@@ -25,6 +26,8 @@ class Lane(Enum):
     CALLS = "calls"
     READS = "reads"
     """Read-index requests, which have their own protocol."""
+    FORWARDS = "forwards"
+    """Operations for the leader, which have their own protocol."""
     SNAPSHOTS = "snapshots"
     """Each snapshot has a new stream."""
 
@@ -32,6 +35,7 @@ class Lane(Enum):
 _LANES: Final = {
     InstallSnapshotRequest: Lane.SNAPSHOTS,
     ReadIndexRequest: Lane.READS,
+    ForwardRequest: Lane.FORWARDS,
 }
 
 

@@ -26,8 +26,8 @@ from raft_over_libp2p.core.events import (
     ResponseReceived,
 )
 from raft_over_libp2p.core.messages import (
+    GoRequest,
     InstallSnapshotRequest,
-    ReadIndexRequest,
     Request,
     Response,
 )
@@ -128,7 +128,7 @@ class MemoryNetwork:
 
     def serves(self, server_id: ServerID, request: Request) -> bool:
         """Tell whether ``server_id`` supports the protocol of ``request``."""
-        return server_id not in self._go_only or not isinstance(request, ReadIndexRequest)
+        return server_id not in self._go_only or isinstance(request, GoRequest)
 
     def is_cut(self, source: ServerID, target: ServerID) -> bool:
         """Tell whether messages from ``source`` to ``target`` are dropped."""
@@ -249,7 +249,10 @@ class MemoryTransport:
             return
         target = self._network.running(stream.target)
         if target is None:
-            self._reset(stream, "connection refused: the peer is not running")
+            reason = "connection refused: the peer is not running"
+            del stream.in_flight[call]
+            self._report(CallFailed(call, reason, is_unsent=True))
+            self._reset(stream, reason)
         elif stream.is_broken or self._network.is_cut(self.server_id, stream.target):
             stream.is_broken = True
         elif not self._network.serves(stream.target, request):

@@ -295,7 +295,7 @@ class _LaneStream:
     def call(self, call: CallID, request: Request, data: bytes) -> None:
         if self._queued_bytes + len(data) > MAX_WRITER_QUEUE_BYTES:
             reason = f"{self._queued_bytes} bytes are queued for the peer already"
-            self._owner.deliver(CallFailed(call, reason))
+            self._owner.deliver(CallFailed(call, reason, is_unsent=True))
             return
         deadline = trio.current_time() + self._timeout_s
         waiting = _Waiting(call, request, deadline)
@@ -329,7 +329,7 @@ class _LaneStream:
                 self._owner.last_error = str(error)
                 if self._time_left_s() <= 0:
                     self._owner.timed_out()
-                self._fail_all(str(error))
+                self._fail_all(str(error), is_unsent=True)
                 continue
             await self._use(stream)
             self._owner.look_again()
@@ -452,14 +452,10 @@ class _LaneStream:
             self._owner.last_error = str(error)
         self._fail_all(str(error), is_unsupported=True)
 
-    def _fail_all(
-        self, reason: str, *, is_unsupported: bool = False, is_hung_up: bool = False
-    ) -> None:
+    def _fail_all(self, reason: str, **details: bool) -> None:
+        """Fail all calls without a response. ``details`` are fields of ``CallFailed``."""
         self._queue.clear()
         self._queued_bytes = 0
         waiting, self._waiting = self._waiting, deque()
         for call in waiting:
-            failed = CallFailed(
-                call.call, reason, is_unsupported=is_unsupported, is_hung_up=is_hung_up
-            )
-            self._owner.deliver(failed)
+            self._owner.deliver(CallFailed(call.call, reason, **details))

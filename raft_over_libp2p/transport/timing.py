@@ -27,8 +27,8 @@ class TransportTiming:
     heartbeat_call_timeout_s: float = 1.0
     """The same for heartbeats, which are useless after a heartbeat timeout."""
     read_timeout_s: float = 2.0
-    """The same for read-index requests. Reads after a lost request wait for this timeout. A leader
-    that no majority confirms steps down earlier."""
+    """The same for read-index requests and forwarded operations. Callers wait this long after a lost
+    request. A leader that no majority confirms steps down earlier."""
     dial_timeout_s: float = 3.0
     """Maximum time to connect (IPFS Cluster's ``dial_peer_timeout``)."""
     redial_min_s: float = 0.05
@@ -68,4 +68,6 @@ class TransportTiming:
         """Return the timeout of a call on ``lane``."""
         if lane is Lane.HEARTBEATS:
             return self.heartbeat_call_timeout_s
-        return self.read_timeout_s if lane is Lane.READS else self.network_timeout_s
+        return (
+            self.read_timeout_s if lane in {Lane.READS, Lane.FORWARDS} else self.network_timeout_s
+        )

@@ -45,6 +45,10 @@ class RPCHeader:
     addr: str
 
 
+NO_HEADER: Final = RPCHeader(PROTOCOL_VERSION, "", "")
+"""Stands for the header in the protocols of this package, whose messages have none."""
+
+
 def header_of(values: Values) -> RPCHeader:
     """Return the header of a decoded message.
 

@@ -6,9 +6,16 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from raft_over_libp2p.core.messages import ReadIndexRequest, ReadIndexResponse, Request, Response
+from raft_over_libp2p.core.messages import (
+    ForwardRequest,
+    GoResponse,
+    ReadIndexRequest,
+    Request,
+    Response,
+)
 from raft_over_libp2p.errors import LocalProtocolError
 from raft_over_libp2p.types import ServerID
+from raft_over_libp2p.wire import forward
 from raft_over_libp2p.wire.framing import DecodedRequest, FrameReader, RequestReader, ResponseReader
 from raft_over_libp2p.wire.read_index import (
     PROTOCOL_ID,
@@ -32,8 +39,8 @@ class WireProtocol:
 
 
 def _encode_go_response(response: Response, local_id: ServerID) -> bytes:
-    if isinstance(response, ReadIndexResponse):
-        raise LocalProtocolError("Go's protocol has no ReadIndexResponse")
+    if not isinstance(response, GoResponse):
+        raise LocalProtocolError(f"Go's protocol has no {type(response).__name__}")
     return encode_response(response, local_id)
 
 
@@ -43,16 +50,25 @@ GO: Final = WireProtocol("/raft/1.0.0/rpc", RequestReader, ResponseReader, _enco
 READ_INDEX: Final = WireProtocol(
     PROTOCOL_ID, ReadIndexRequestReader, ReadIndexResponseReader, encode_read_index_response
 )
-PROTOCOLS: Final = (GO, READ_INDEX)
+FORWARD: Final = WireProtocol(
+    forward.PROTOCOL_ID,
+    forward.ForwardRequestReader,
+    forward.ForwardResponseReader,
+    forward.encode_forward_response,
+)
+PROTOCOLS: Final = (GO, READ_INDEX, FORWARD)
+_OWN_PROTOCOLS: Final = {ReadIndexRequest: READ_INDEX, ForwardRequest: FORWARD}
 
 
 def protocol_of(request: Request) -> WireProtocol:
     """Return the protocol that carries ``request``."""
-    return READ_INDEX if isinstance(request, ReadIndexRequest) else GO
+    return _OWN_PROTOCOLS.get(type(request), GO)
 
 
 def encode_any_request(request: Request, local_id: ServerID) -> bytes:
     """Encode ``request`` for its protocol, with ``local_id`` as the sender."""
     if isinstance(request, ReadIndexRequest):
         return encode_read_index_request(request)
+    if isinstance(request, ForwardRequest):
+        return forward.encode_forward_request(request)
     return encode_request(request, local_id)

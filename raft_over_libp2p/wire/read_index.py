@@ -27,7 +27,7 @@ from raft_over_libp2p.errors import LocalProtocolError, MalformedMessage
 from raft_over_libp2p.limits import MAX_SMALL_FIELD_BYTES
 from raft_over_libp2p.types import Index, ServerID, Term
 from raft_over_libp2p.wire.framing import DecodedRequest, FrameReader, ResponseReader
-from raft_over_libp2p.wire.header import PROTOCOL_VERSION, RPCHeader
+from raft_over_libp2p.wire.header import NO_HEADER
 from raft_over_libp2p.wire.msgpack_reader import MoreBytesNeeded
 
 PROTOCOL_ID: Final = "/raft-over-libp2p/1.0.0/read-index"
@@ -37,7 +37,6 @@ _RESPONSE: Final = struct.Struct(">QQ")
 _ANSWER: Final = b"\x00"
 _ERROR: Final = b"\x01"
 _ERROR_SIZE: Final = struct.Struct(">H")
-_NO_CLAIM: Final = RPCHeader(PROTOCOL_VERSION, "", "")
 
 
 def encode_read_index_request(request: ReadIndexRequest) -> bytes:
@@ -69,7 +68,7 @@ class ReadIndexRequestReader(FrameReader[DecodedRequest]):
         if term == 0:
             raise MalformedMessage("a read-index request for term 0")
         request = ReadIndexRequest(term=Term(term))
-        decoded.append(DecodedRequest(_NO_CLAIM, request, _REQUEST.size))
+        decoded.append(DecodedRequest(NO_HEADER, request, _REQUEST.size))
         return position + _REQUEST.size
 
 

@@ -7,6 +7,8 @@ from typing import Any
 
 from raft_over_libp2p.core.messages import (
     ErrorResponse,
+    ForwardRequest,
+    ForwardResponse,
     ReadIndexRequest,
     ReadIndexResponse,
     Response,
@@ -20,6 +22,7 @@ from raft_over_libp2p.raft.request_ids import (
 )
 from raft_over_libp2p.storage.peers_json import parse_peers_json
 from raft_over_libp2p.types import Index, ServerID, Term
+from raft_over_libp2p.wire.protocols import FORWARD, encode_any_request
 from raft_over_libp2p.wire.read_index import (
     ReadIndexRequestReader,
     ReadIndexResponseReader,
@@ -30,6 +33,7 @@ from tests.fuzz.target import Target, cuts
 
 _US = ServerID("12D3KooWAakVbvz4AW6iP8ALNsVWQ1Uyx6SWcHJxjXCf5Nwc3PdW")
 _REQUEST = ReadIndexRequest(term=Term(3))
+_FORWARD = ForwardRequest(term=Term(3), extensions=bytes(32), data=(b"a", bytes(40)))
 _MOST_HELD_BYTES = 3 + 4096
 
 
@@ -101,6 +105,22 @@ def _response_seeds() -> list[bytes]:
     return [index + error + index]
 
 
+def forward_requests(data: bytes) -> None:
+    """Valid requests do not depend on how the stream is cut, and can be encoded again."""
+    whole, in_pieces = FORWARD.new_request_reader(), FORWARD.new_request_reader()
+    found = [decoded.request for decoded in whole.feed(data)]
+    assert found == [each.request for piece in cuts(data) for each in in_pieces.feed(piece)]
+    for request in found:
+        [again] = FORWARD.new_request_reader().feed(encode_any_request(request, _US))
+        assert request == again.request
+
+
+def forward_response(data: bytes) -> None:
+    reader = FORWARD.new_response_reader()
+    reader.expect(_FORWARD)
+    assert all(isinstance(each.response, ForwardResponse) for each in reader.feed(data))
+
+
 def request_id(data: bytes) -> None:
     """Extensions contain the caller's data, with or without a request ID before it."""
     request, rest = split_extensions(data)
@@ -133,6 +153,18 @@ TARGETS = (
         request_id,
         lambda: [frame_request(RequestID(bytes(range(16)), Index(77)), b"rest"), b"", b"own"],
         (),
+    ),
+    Target(
+        "forward-requests",
+        forward_requests,
+        lambda: [encode_any_request(_FORWARD, _US) * 2],
+        (RemoteProtocolError,),
+    ),
+    Target(
+        "forward-response",
+        forward_response,
+        lambda: [b"\xa0\xc0", b"\xa2no\x01"],
+        (RemoteProtocolError,),
     ),
     Target("peers-json", peers_json, _peers_files, (ProposalRefused,)),
 )

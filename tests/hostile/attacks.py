@@ -31,7 +31,7 @@ from raft_over_libp2p import limits
 from raft_over_libp2p.core.messages import ErrorResponse, Request, Response
 from raft_over_libp2p.transport.negotiation import preamble
 from raft_over_libp2p.types import Index, ServerID, Term
-from raft_over_libp2p.wire.protocols import READ_INDEX, protocol_of
+from raft_over_libp2p.wire.protocols import FORWARD, READ_INDEX, protocol_of
 from raft_over_libp2p.wire.requests import encode_request
 from tests.hostile.messages import (
     every_request,
@@ -265,11 +265,12 @@ async def snapshots_that_lie_about_their_size(world: World) -> None:
 
 
 async def own_protocols_abused(world: World) -> None:
-    """A nonmember and a removed member send incomplete and oversized requests for a read index."""
+    """A nonmember and a removed member send incomplete and oversized requests of our own protocols."""
     async with world.stranger() as stranger, world.removed_member() as removed:
         for swarm in (stranger, removed):
             frames = {
                 READ_INDEX.protocol_id: [bytes(8), b"\xff" * 8, b"\xff" * 5, bytes(7) + b"\x01"],
+                FORWARD.protocol_id: [b"\x02\xa0\x91\xa1a", b"\x02\xa0\x91\xdb" + _GIANT, b"\x02"],
             }
             async with trio.open_nursery() as nursery:
                 for victim in world.victims:

@@ -25,6 +25,7 @@ from node.swarm.host import open_swarm
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import (
+    ForwardingUnsupported,
     LocalProtocolError,
     NoLeader,
     NoState,
@@ -36,7 +37,7 @@ from raft_over_libp2p.errors import (
 from raft_over_libp2p.transport.streams import PeerUnreachable
 from raft_over_libp2p.types import Index, ServerID
 from tests.node.memory_streams import MemoryStream
-from tests.node.world import PEERS, a_world, pin, three_peers
+from tests.node.world import PEERS, World, a_world, pin, three_peers
 
 
 async def leaderless(peer: Consensus) -> None:
@@ -44,6 +45,14 @@ async def leaderless(peer: Consensus) -> None:
     with trio.fail_after(60), contextlib.suppress(NoLeader):
         while peer.leader():
             await peer._running_oplog().raft.changed()
+
+
+async def lead_like_go(world: World) -> None:
+    """Make the leader reject the protocols of Python peers, and let the followers notice."""
+    world.network.speak_only_go(ServerID(str(world.leader.peer_id)))
+    for follower in world.followers:
+        with pytest.raises(ForwardingUnsupported):
+            await follower.raft.propose(b"")
 
 
 async def test_ready_may_be_awaited_many_times(autojump_clock) -> None:
@@ -152,10 +161,11 @@ async def test_a_write_goes_on_when_its_leader_dies(autojump_clock) -> None:
         assert pin("a").cid in three.peers[follower.leader()].state()
 
 
-async def test_a_write_at_a_leader_that_hangs_is_unknown_once_another_one_leads(
+async def test_a_write_at_a_go_leader_that_hangs_is_unknown_once_another_one_leads(
     autojump_clock,
 ) -> None:
     async with three_peers() as three:
+        await lead_like_go(three)
         hung, follower = three.leader, three.followers[0]
         three.network.isolate(ServerID(str(hung.peer_id)))
         is_over = trio.Event()
@@ -173,11 +183,12 @@ async def test_a_write_at_a_leader_that_hangs_is_unknown_once_another_one_leads(
         assert trio.current_time() - started < 4
 
 
-async def test_a_write_that_waits_for_a_leader_that_hangs_goes_to_the_next_one(
+async def test_a_write_that_waits_for_a_go_leader_that_hangs_goes_to_the_next_one(
     autojump_clock,
 ) -> None:
     """As many calls as one peer may get hang already, so the write was not sent."""
     async with three_peers() as three, trio.open_nursery() as nursery:
+        await lead_like_go(three)
         hung, follower = three.leader, three.followers[0]
         is_over = trio.Event()
 
@@ -261,7 +272,6 @@ async def test_a_leader_that_lost_its_quorum_answers_unknown(autojump_clock) -> 
 async def test_write_without_a_quorum_ends_within_the_timeout_of_its_caller(
     autojump_clock, *, is_leader: bool
 ) -> None:
-    """Only Raft's messages are lost. A follower still forwards the write to the old leader."""
     async with three_peers() as three:
         peer = three.leader if is_leader else three.followers[0]
         three.network.partition(*([ServerID(str(each))] for each in PEERS))
@@ -276,6 +286,7 @@ async def test_write_without_a_quorum_ends_within_the_timeout_of_its_caller(
 async def test_256_pins_at_once_are_all_forwarded_by_a_follower(autojump_clock) -> None:
     """A Go leader resets the streams above its limit, by default 64 for one peer and protocol."""
     async with three_peers() as three:
+        await lead_like_go(three)
         follower, host = three.followers[0], three.swarm.host(three.leader.peer_id)
         serve = three.swarm.handlers[three.leader.peer_id, PROTOCOL_ID]
         slots = trio.Semaphore(64)
@@ -297,7 +308,7 @@ async def test_256_pins_at_once_are_all_forwarded_by_a_follower(autojump_clock) 
         assert 256 == len(three.leader.state())
 
 
-async def test_a_follower_without_a_client_refuses_to_forward(autojump_clock) -> None:
+async def test_follower_needs_an_rpc_client_only_for_a_go_leader(autojump_clock) -> None:
     async with a_world() as world, AsyncExitStack() as stack:
         for peer in PEERS:
             await stack.enter_async_context(world.peer(peer))
@@ -305,6 +316,8 @@ async def test_a_follower_without_a_client_refuses_to_forward(autojump_clock) ->
             await consensus.ready(timeout_s=30)
         follower = world.followers[0]
         follower._forwarder.client = None
+        await follower.log_pin(pin("a"))
+        await lead_like_go(world)
 
         with pytest.raises(ProposalRefused, match="RPC client"):
             await follower.log_pin(pin("a"))
@@ -313,6 +326,7 @@ async def test_a_follower_without_a_client_refuses_to_forward(autojump_clock) ->
 async def test_pin_without_expiry_is_forwarded_with_one_in_1970(autojump_clock) -> None:
     """A Go leader would log the expiry of an earlier pin if the field was missing."""
     async with three_peers() as three:
+        await lead_like_go(three)
         follower, received = three.followers[0], []
 
         async def log_pin(_caller: PeerID, argument: bytes) -> bytes:
@@ -427,11 +441,8 @@ async def test_a_pin_that_does_not_decode_is_refused_and_no_state_is_lost(autoju
     async with three_peers() as three:
         await three.leader.log_pin(pin("a"))
 
-        for peer, refusal in (
-            (three.leader, ValueError),
-            (three.followers[0], ProposalRefused),
-        ):
-            with pytest.raises(refusal, match="is not a CID"):
+        for peer in (three.leader, three.followers[0]):
+            with pytest.raises(ValueError, match="is not a CID"):
                 await peer.log_pin(Pin(cid=b"no CID"))
 
         await three.leader.log_pin(pin("b"))

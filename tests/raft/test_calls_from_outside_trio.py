@@ -34,6 +34,8 @@ CALLS: dict[str, Callable[[Raft[bytes, int]], Any]] = {
     "new_request_id": lambda raft: raft.new_request_id(timeout_s=T),
     "open_snapshot": lambda raft: raft.open_snapshot(timeout_s=T),
     "outcome": lambda raft: raft.outcome(REQUEST, timeout_s=T),
+    "propose": lambda raft: raft.propose(b"a"),
+    "read": lambda raft: raft.read(list),
     "read_index": lambda raft: raft.read_index(timeout_s=T),
     "remove_server": lambda raft: raft.remove_server(IDS[0], timeout_s=T),
     "shutdown": lambda raft: raft.shutdown(),

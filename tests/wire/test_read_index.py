@@ -48,9 +48,11 @@ def test_read_index_requests_have_a_protocol_of_their_own_and_all_others_go_s() 
     assert protocol_of(REQUEST) is READ_INDEX
     assert encode_any_request(REQUEST, US) == REQUEST_BYTES
     assert protocol_of(TimeoutNowRequest()) is GO
-    assert ["/raft/1.0.0/rpc", "/raft-over-libp2p/1.0.0/read-index"] == [
-        protocol.protocol_id for protocol in PROTOCOLS
-    ]
+    assert [
+        "/raft/1.0.0/rpc",
+        "/raft-over-libp2p/1.0.0/read-index",
+        "/raft-over-libp2p/1.0.0/forward",
+    ] == [protocol.protocol_id for protocol in PROTOCOLS]
 
 
 @pytest.mark.parametrize("step", [1, 5, 1000])
