@@ -11,11 +11,7 @@ import trio
 from multiaddr import Multiaddr
 
 from keys import ClusterSecret, Identity
-from node import Consensus, RpcClient, open_swarm
-from node.rpc.server import RpcServer
-from node.rpc.wire import PROTOCOL_ID
-from node.services.cluster import consensus_methods
-from node.swarm.stream_host import SwarmStreams
+from node import Consensus, open_swarm
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 
@@ -44,9 +40,6 @@ async def main(folder: Path) -> None:
             consensus = await stack.enter_async_context(
                 Consensus.open(members, swarm.host, home / "raft", dial=swarm.dial)
             )
-            streams = SwarmStreams(swarm.host, swarm.dial)
-            consensus.set_client(RpcClient(streams))
-            streams.serve(PROTOCOL_ID, RpcServer(consensus_methods(consensus)).handle)
             peers.append(consensus)
         for consensus in peers:
             await consensus.ready(timeout_s=30)
@@ -55,11 +48,8 @@ async def main(folder: Path) -> None:
 
         follower = next(peer for peer in peers if peer.peer_id != leader)
         await follower.log_pin(Pin.of(raw_sha256_cid(b"hello"), name="hello"))
-        with trio.fail_after(10):
-            while any(peer.status().core.applied_index < 3 for peer in peers):  # noqa: ASYNC110, PLR2004
-                await trio.sleep(0.01)
         for consensus in peers:
-            [pin] = consensus.state().list()
+            [pin] = (await consensus.linearizable_state()).list()
             print(f"{consensus.peer_id} holds {pin.cid_text} ({pin.name})")
 
 

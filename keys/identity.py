@@ -94,6 +94,14 @@ class Identity:
             raise InvalidIdentity(f"{os.fspath(path)}: {found}")
         return found
 
+    @staticmethod
+    def load_or_create(path: str | os.PathLike[str]) -> Identity:
+        """Read an identity file, and create it first if it is missing. See :meth:`load`."""
+        if not Path(path).exists():
+            Path(path).parent.mkdir(parents=True, exist_ok=True)
+            Identity.generate().save(path)
+        return Identity.load(path)
+
     def save(self, path: str | os.PathLike[str]) -> None:
         """Write a new ``identity.json`` with mode 0600, and sync it to disk.
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import AsyncIterator, Sequence
-from contextlib import AbstractContextManager, asynccontextmanager, suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -293,12 +293,12 @@ class Consensus:
         """
         return self._running_oplog().log_head()
 
-    def changes(self) -> AbstractContextManager[Changes[PinState, LogOp]]:
-        """Subscribe to the operations that this peer applies, while the ``with`` block runs.
+    def changes(self) -> Changes[PinState, LogOp]:
+        """Subscribe to the operations that this peer applies.
 
-        ``async for change in changes`` yields the current pinset first, and then each change until
+        The iterator yields the current pinset first, and then each change until
         this peer shuts down. Operations on members are among them. See
-        :class:`raft_over_libp2p.changes.Changes`.
+        :class:`~raft_over_libp2p.Changes`.
         """
         return self._running_oplog().changes()
 

@@ -23,6 +23,7 @@ from .core.ready import (
 from .errors import (
     ChangeConflict as ChangeConflict,
     ChangeInProgress as ChangeInProgress,
+    ClusterExists as ClusterExists,
     CorruptLog as CorruptLog,
     CorruptSnapshot as CorruptSnapshot,
     DataDirLocked as DataDirLocked,
@@ -48,6 +49,11 @@ from .errors import (
     TransferInProgress as TransferInProgress,
     UnauthorisedPeer as UnauthorisedPeer,
 )
+from .json_state import (
+    JSONCodec as JSONCodec,
+    JSONState as JSONState,
+    Operation as Operation,
+)
 from .oplog import (
     OpLog as OpLog,
     State as State,
@@ -70,6 +76,7 @@ from .raft.request_ids import (
 )
 from .raft.state_machine import (
     FSM as FSM,
+    DecodingFSM as DecodingFSM,
     OpCodec as OpCodec,
     StateMachine as StateMachine,
 )
@@ -87,6 +94,8 @@ from .storage.data_folder import DataFolder as DataFolder
 from .storage.interface import Stores as Stores
 from .storage.memory import MemoryStores as MemoryStores
 from .storage.peers_json import read_peers_json as read_peers_json
+from .threaded.asyncio_raft import AsyncioRaft as AsyncioRaft
+from .threaded.blocking_raft import BlockingRaft as BlockingRaft
 from .transport.libp2p_transport import Libp2pTransport as Libp2pTransport
 from .types import (
     Configuration as Configuration,

@@ -1,10 +1,10 @@
-"""A subscription to the operations that a server applies."""
+"""Subscriptions to the operations that a server applies."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import Any, Generic, Self, TypeVar
 
 import trio
 
@@ -20,37 +20,61 @@ class Change(Generic[StateT, OpT]):
     """A new state, and the operations that led to it."""
 
     state: StateT
+    """The state after ``ops``."""
     ops: Sequence[OpT] | None
-    """The operations since the previous change, in order. None if they are not known: compare the
-    previous state with ``state``."""
+    """The operations since the previous change, in order. None if they are not known: start again
+    from ``state``."""
+    results: Sequence[Any] = ()
+    """What a state machine returned for each of ``ops``. Empty for an ``OpLog``."""
 
 
 class Changes(Generic[StateT, OpT]):
     """An async iterator over changes of the state. The first one is the current state.
 
     A subscriber never delays Raft. Operations of several batches are joined until the subscriber
-    asks for them. After more than ``MAX_CHANGE_OPS``, and after a snapshot or a rollback, only the
-    newest state is kept. The iteration ends when the server shuts down.
+    asks for them. After more than 4096 of them or 16 MiB, and after a snapshot or a rollback, it gets
+    only the newest state. The iteration ends when the server shuts down. To unsubscribe, drop the
+    iterator.
     """
 
-    def __init__(self, state: StateT, state_changed: Callable[[], Awaitable[None]]) -> None:
-        self._unseen: Change[StateT, OpT] | None = Change(state, None)
+    def __init__(
+        self, view: Callable[[], StateT], state_changed: Callable[[], Awaitable[None]]
+    ) -> None:
+        self._view = view
         self._state_changed = state_changed
+        self._ops: list[OpT] | None = None
+        self._results: list[Any] = []
+        self._size_bytes = 0
 
-    def add(self, state: StateT, ops: Sequence[OpT] | None) -> None:
-        """Record that ``ops`` led to ``state``; None means that the state was replaced."""
-        unseen = () if self._unseen is None else self._unseen.ops
-        if ops is None or unseen is None or len(unseen) + len(ops) > limits.MAX_CHANGE_OPS:
-            self._unseen = Change(state, None)
+    def add(
+        self, ops: Sequence[OpT] | None, results: Sequence[Any] = (), size_bytes: int = 0
+    ) -> None:
+        """Record that ``ops`` were applied; None means that the state was replaced.
+
+        :meta private:
+        """
+        self._size_bytes += size_bytes
+        if (
+            ops is None
+            or self._ops is None
+            or len(self._ops) + len(ops) > limits.MAX_CHANGE_OPS
+            or self._size_bytes > limits.MAX_CHANGE_BYTES
+        ):
+            self._ops, self._results = None, []
         else:
-            self._unseen = Change(state, (*unseen, *ops))
+            self._ops += ops
+            self._results += results
 
     def take(self) -> Change[StateT, OpT] | None:
         """Return the change since the last one without waiting, or None if there was no change."""
-        change, self._unseen = self._unseen, None
+        if self._ops == []:
+            return None
+        ops = None if self._ops is None else tuple(self._ops)
+        change = Change(self._view(), ops, tuple(self._results))
+        self._ops, self._results, self._size_bytes = [], [], 0
         return change
 
-    def __aiter__(self) -> Changes[StateT, OpT]:
+    def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Change[StateT, OpT]:

@@ -29,6 +29,7 @@ or there was no operation.
     |- UnauthorisedPeer            a peer exceeded its permissions
     |- StorageError                the data folder is unusable
     |  |- DataDirLocked
+    |  |- ClusterExists            a founder has lost its folder
     |  |- CorruptLog
     |  |- CorruptSnapshot
     |  |- DiskFull                 not written
@@ -186,6 +187,18 @@ class StorageError(RaftError):
 
 class DataDirLocked(StorageError):
     """Another process uses the data folder."""
+
+
+class ClusterExists(StorageError):
+    """A founder's folder is empty, but its cluster already runs. Nothing was written to the log."""
+
+    def __init__(self, path: str, server_id: ServerID, peer: ServerID) -> None:
+        """Create the error; ``peer`` is a founder that has a log."""
+        super().__init__(
+            f"{path} is empty, but the founder {peer} already has a log. If the path is wrong, correct "
+            f"it. To add this server with an empty folder: call remove_server({server_id!r}) on the "
+            "leader, start this server without itself in founders, and call join on the leader."
+        )
 
 
 class CorruptLog(StorageError):

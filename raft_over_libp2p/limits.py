@@ -81,6 +81,14 @@ MAX_OBSERVATIONS_QUEUED: Final = 256
 MAX_CHANGE_OPS: Final = 4096
 """Operations kept for a subscriber that has not asked for them: four batches, so a subscriber that
 keeps up misses none. Beyond this, it gets only the newest state."""
+MAX_CHANGE_BYTES: Final = 16 * MIB
+"""The same limit for the encoded size of these operations."""
+ASK_FOUNDER_S: Final = 3.0
+"""Time for another founder to accept a stream, and the same again to respond."""
+ASK_FOUNDERS_INTERVAL_S: Final = 0.2
+"""Delay between two rounds of questions to the founders of a new cluster."""
+LAST_CALLS_S: Final = 1.0
+"""Time for calls from other threads to end after their server has stopped."""
 MAX_SNAPSHOTS_SPOOLED: Final = 2
 """Snapshots received at once: one of the previous leader, and one of the current."""
 MAX_REQUEST_IDS: Final = 64 * KIB

@@ -7,8 +7,9 @@ copying or waiting.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager
 from typing import Any, Generic, Protocol, Self, TypeVar
+from weakref import WeakSet
 
 from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.config import RaftConfig
@@ -80,7 +81,7 @@ class OpFSM(Generic[StateT, OpT]):
         self._empty = state
         self.has_state = False
         self.inconsistent_since: Index | None = None
-        self.subscriptions: list[Changes[StateT, OpT]] = []
+        self.subscriptions: WeakSet[Changes[StateT, OpT]] = WeakSet()
         self._codec = codec
 
     def apply(self, entries: Sequence[LogEntry]) -> Sequence[StateT]:
@@ -112,7 +113,7 @@ class OpFSM(Generic[StateT, OpT]):
             self._publish(None)
         else:
             if ops:
-                self._publish(ops)
+                self._publish(ops, sum([len(entry.data) for entry in entries]))
 
     def _merge(self, entry: LogEntry) -> None:
         try:
@@ -123,9 +124,9 @@ class OpFSM(Generic[StateT, OpT]):
             self.inconsistent_since = None
             self._publish(None)
 
-    def _publish(self, ops: Sequence[OpT] | None) -> None:
+    def _publish(self, ops: Sequence[OpT] | None, size_bytes: int = 0) -> None:
         for changes in self.subscriptions:
-            changes.add(self.state, ops)
+            changes.add(ops, size_bytes=size_bytes)
 
     def _mark_inconsistent(self, entry: LogEntry) -> None:
         if self.inconsistent_since is None:
@@ -252,15 +253,8 @@ class OpLog(Generic[StateT, OpT]):
             else:
                 await self.raft.changed()
 
-    @contextmanager
-    def changes(self) -> Iterator[Changes[StateT, OpT]]:
-        """Subscribe to the applied operations while the block runs; see :class:`Changes`.
-
-        The state is that of :attr:`local_state`.
-        """
-        changes: Changes[StateT, OpT] = Changes(self._fsm.state, self.raft.changed)
-        self._fsm.subscriptions.append(changes)
-        try:
-            yield changes
-        finally:
-            self._fsm.subscriptions.remove(changes)
+    def changes(self) -> Changes[StateT, OpT]:
+        """Subscribe to the applied operations and to :attr:`local_state`; see :class:`Changes`."""
+        changes: Changes[StateT, OpT] = Changes(lambda: self._fsm.state, self.raft.changed)
+        self._fsm.subscriptions.add(changes)
+        return changes

@@ -115,7 +115,7 @@ class Suffrage(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """A member of a configuration. ``address`` is for Go peers; this package does not use it."""
+    """A member of a configuration. ``address`` is its ID, or its multiaddrs (``Raft.join``)."""
 
     id: ServerID
     address: str
@@ -146,6 +146,10 @@ class Configuration:
     def suffrage(self, server_id: ServerID) -> Suffrage | None:
         """Return the suffrage of ``server_id``; None if it is no member."""
         return next((s.suffrage for s in self.servers if s.id == server_id), None)
+
+    def address(self, server_id: ServerID) -> str:
+        """Return the address of ``server_id``; the ID itself if it is no member."""
+        return next((s.address for s in self.servers if s.id == server_id), server_id)
 
     def is_voter(self, server_id: ServerID) -> bool:
         """Tell whether ``server_id`` is a voter."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
@@ -11,7 +12,7 @@ from typing import Any, cast
 import libp2p.network.connection.swarm_connection as swarm_connection_module
 import trio
 from libp2p import new_swarm
-from libp2p.abc import INetStream
+from libp2p.abc import IHost, INetStream
 from libp2p.crypto.ed25519 import create_new_key_pair
 from libp2p.crypto.x25519 import create_new_key_pair as create_new_x25519_key_pair
 from libp2p.custom_types import StreamHandlerFn, TProtocol
@@ -50,12 +51,25 @@ class AnnouncingHost(BasicHost):
         """Use ``network``, whose muxer serves the protocols in ``bare``."""
         self.advertised: tuple[Multiaddr, ...] = ()
         """The addresses in identify's answer, if not those that the host listens on."""
+        self.is_private = False
+        """Whether only peers with the cluster's secret can connect."""
+        self.book = AddressBook()
+        self.dialler = Dialler(network, self.book)
         self._bare = bare
         self._changed: trio.Event | None = None
         self._is_announced = True
         super().__init__(
             network, addrs_factory=lambda listening: list(self.advertised or listening), **options
         )
+
+    async def dial(
+        self, peer: ServerID, timeout_s: float, addresses: Sequence[Multiaddr] = ()
+    ) -> None:
+        """Connect for the Raft transport, and try ``addresses`` first."""
+        try:
+            await self.dialler.connect(ID.from_base58(peer), addresses, timeout_s=timeout_s)
+        except DialFailed as error:
+            raise PeerUnreachable(str(error)) from error
 
     async def announce_changes(self) -> None:
         """Push each change to the connected peers, until cancelled."""
@@ -186,10 +200,34 @@ class PeerSwarm:
 
     async def dial(self, peer: ServerID, timeout_s: float) -> None:
         """Connect for the Raft transport (``raft_over_libp2p.transport.streams.Dial``)."""
-        try:
-            await self.dialler.connect(ID.from_base58(peer), timeout_s=timeout_s)
-        except DialFailed as error:
-            raise PeerUnreachable(str(error)) from error
+        await self.host.dial(peer, timeout_s)
+
+
+@asynccontextmanager
+async def open_host(
+    identity: Identity | str | os.PathLike[str],
+    *listen: str | Multiaddr,
+    secret: ClusterSecret | str | None = None,
+) -> AsyncIterator[IHost]:
+    """Run a py-libp2p host for ``Raft.serve`` until the block ends.
+
+    Args:
+        identity: the private key, or its file. A missing file is created.
+        listen: TCP addresses, such as ``/ip4/0.0.0.0/tcp/9000``.
+        secret: 64 hex digits. Only peers with the same secret can connect. Connections are encrypted
+            and authenticated in any case.
+
+    Raises:
+        InvalidIdentity, InvalidClusterSecret: the key or the secret is malformed.
+        ListenFailed: an address is in use, or does not belong to this machine.
+
+    """
+    if not isinstance(identity, Identity):
+        identity = Identity.load_or_create(identity)
+    if isinstance(secret, str):
+        secret = ClusterSecret.from_hex(secret)
+    async with open_swarm(identity, secret, [Multiaddr(address) for address in listen]) as swarm:
+        yield swarm.host
 
 
 @asynccontextmanager
@@ -217,18 +255,18 @@ async def open_swarm(
         None if previous_secret is None else previous_secret.reveal(),
     )
     host, swarm = _new_host(identity, transport, max_connections)
+    host.is_private = secret is not None
     failure: Exception | None = None
     async with aclosing(transport), host.run(listen_addrs=[]), trio.open_nursery() as nursery:
         nursery.start_soon(host.announce_changes)
         try:
             # The auto-connector dials every peer in the peerstore, also removed members.
             await swarm.auto_connector.stop()
-            book = AddressBook()
             peer_swarm = PeerSwarm(
                 host,
                 PeerID.parse(str(host.get_id())),
-                book,
-                Dialler(swarm, book),
+                host.book,
+                host.dialler,
                 swarm,
                 transport,
             )

@@ -115,10 +115,8 @@ class IPFSTracker:
             StorageError: the record cannot be read.
 
         """
-        with (
-            PinRecord.open(self._record_path) as self._record,
-            self._consensus.changes() as self._changes,
-        ):
+        with PinRecord.open(self._record_path) as self._record:
+            self._changes = self._consensus.changes()
             try:
                 await self._consensus.ready()  # An older pinset may lack pins that must stay.
             except ProposalRefused:

@@ -28,7 +28,7 @@ class ChangeKind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class MembershipChange:
-    """A change of one member. ``address``, for added members, is equal to the ID on libp2p."""
+    """A change of one member. ``address`` is that of an added member."""
 
     kind: ChangeKind
     server_id: ServerID

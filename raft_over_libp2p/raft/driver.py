@@ -11,14 +11,16 @@ import math
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
 from random import SystemRandom
-from typing import Any, Final, TypeVar
+from typing import Any, Final
+from weakref import WeakSet
 
 import trio
 
 from raft_over_libp2p import limits
+from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.events import (
     Applied,
@@ -54,13 +56,9 @@ from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import (
     ChangeConflict,
     DiskFull,
-    ForwardingUnsupported,
-    NoLeader,
-    NotLeader,
     ProposalRefused,
-    ReadIndexUnsupported,
+    RaftError,
     StorageError,
-    TransferInProgress,
 )
 from raft_over_libp2p.raft.disk_writer import PROBE, DiskWriter, DiskWriterThread
 from raft_over_libp2p.raft.forwarding import Forwarder, append_forwarded
@@ -70,8 +68,9 @@ from raft_over_libp2p.raft.pending import PendingProposals, PendingReads, Propos
 from raft_over_libp2p.raft.request_ids import RequestTable
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.snapshots import SnapshotManager
-from raft_over_libp2p.raft.state_machine import FSM, apply_batch
+from raft_over_libp2p.raft.state_machine import FSM, OpCodec, apply_batch
 from raft_over_libp2p.raft.status import LogGrowth, RaftStatus, peer_statuses, stats_of
+from raft_over_libp2p.storage.bootstrap import bootstrap_cluster
 from raft_over_libp2p.storage.interface import Stores
 from raft_over_libp2p.storage.recovery import load_initial_state
 from raft_over_libp2p.transport.interface import Transport
@@ -89,32 +88,50 @@ from raft_over_libp2p.wire.configuration import GoConfigurationCodec
 from raft_over_libp2p.wire.go_time import go_time
 from raft_over_libp2p.wire.log_entry import encode_entry
 
-T = TypeVar("T")
-
 _CODEC: Final = GoConfigurationCodec()
 _DISK_PROBE_INTERVAL_S: Final = 1.0
 """How often to try whether a full disk takes writes again."""
 
 
 @asynccontextmanager
-async def run_driver(driver: Driver) -> AsyncIterator[None]:
-    """Run ``driver``, its transport and its log thread until the block ends."""
+async def run_driver(
+    driver: Driver, *, after: Callable[[], Awaitable[None]] | None = None
+) -> AsyncIterator[None]:
+    """Run ``driver``, its transport and its log thread until the block ends.
+
+    With ``after``, the block begins at once, and the driver when that function has returned.
+    """
     with single_error():
         async with trio.open_nursery() as nursery:
-            await nursery.start(_serve, driver)
+            await nursery.start(_serve, driver, after)
             try:
                 yield
             finally:
                 driver.end("its block was left")
 
 
-async def _serve(driver: Driver, *, task_status: trio.TaskStatus[None]) -> None:
+async def _serve(
+    driver: Driver,
+    after: Callable[[], Awaitable[None]] | None,
+    *,
+    task_status: trio.TaskStatus[None],
+) -> None:
+    async def start() -> None:
+        if after is not None:
+            with driver.recording_failure():
+                await after()
+        driver.start_blocker = ""
+        await nursery.start(driver.transport.run, driver.deliver, driver.snapshots)
+        nursery.start_soon(driver.run)
+
     driver.disk_writer.start()
     try:
         async with trio.open_nursery() as nursery:
             driver.snapshots.run_in(nursery)
-            await nursery.start(driver.transport.run, driver.deliver, driver.snapshots)
-            nursery.start_soon(driver.run)
+            if after is None:
+                await start()
+            else:
+                nursery.start_soon(start)
             task_status.started()
             await driver.stop_requested.wait()
             nursery.cancel_scope.cancel()
@@ -129,18 +146,30 @@ class Driver:
     All methods run on the trio thread, between two turns or within one. So no state needs a lock.
     """
 
+    end_reason = ""
+    """Why the driver ended; empty while it runs."""
+    start_blocker = ""
+    """Why the driver does not run yet (``raft.founding``)."""
+    hands_over = False
+    """Whether :meth:`stop` transfers the leadership."""
+    failure = ""
+    """What :meth:`run` raised."""
+
     def __init__(
         self,
         folder: Stores,
         transport: Transport,
         fsm: FSM[Any, Any],
         config: RaftConfig | None,
-        rng: Random | None,
+        codec: OpCodec[Any],
+        rng: Random | None = None,
         *,
-        sync_inline: bool,
-        check_forwarded: Callable[[bytes], object],
+        sync_inline: bool = False,
+        check_forwarded: Callable[[bytes], object] | None = None,
+        clock_ns: Callable[[], int] = time.time_ns,
     ) -> None:
         self.folder = folder
+        self._clock_ns = clock_ns
         self.transport = transport
         self.config = config or RaftConfig()
         self.role = Role.FOLLOWER
@@ -155,10 +184,6 @@ class Driver:
         """Set when the driver is to stop."""
         self.stopped = trio.Event()
         """Set when all tasks and threads of the driver have ended."""
-        self.end_reason = ""
-        """Why the driver ended; empty while it runs."""
-        self._failure = ""
-        """What :meth:`run` raised."""
         self._committed_configuration = Configuration()
         self.members: set[ServerID] = set()
         """The members of the latest and of the committed configuration."""
@@ -175,7 +200,9 @@ class Driver:
         self._to_apply: deque[LogEntry] = deque()
         self._proposals = PendingProposals()
         self._forwarder = Forwarder()
-        self._check_forwarded = check_forwarded
+        self._check_forwarded = check_forwarded or codec.decode
+        self.codec = codec
+        self.subscriptions: WeakSet[Changes[Any, Any]] = WeakSet()
         self._reads = PendingReads()
         self._transfer: Waiter[ServerID] | None = None
         """Waits for the end of the transfer of leadership."""
@@ -218,6 +245,11 @@ class Driver:
         self._update_members()
         return core
 
+    def bootstrap(self, configuration: Configuration) -> None:
+        """Write the first configuration to the blank folder. The driver must not run yet."""
+        bootstrap_cluster(self.folder, configuration)
+        self.core = self._new_core(load_initial_state(self.folder, _CODEC), trio.current_time())
+
     # -- what Raft asks for
 
     async def propose(self, proposal: Proposal, *, timeout_s: float) -> list[Any]:
@@ -225,41 +257,6 @@ class Driver:
         if self.is_disk_full:
             raise ProposalRefused("the disk is full; free some space on this peer or ask another")
         return await self._proposals.propose(proposal, self.wake, timeout_s=timeout_s)
-
-    async def with_retries(self, attempt: Callable[[float], Awaitable[T]], timeout_s: float) -> T:
-        """Call ``attempt`` with the seconds that are left, until a leader accepts it.
-
-        Raises:
-            NoLeader: every attempt within ``timeout_s`` was definitely not done.
-
-        """
-        deadline = trio.current_time() + timeout_s
-        left_s = timeout_s
-        why = ""
-        while True:
-            tried = self.leader_changed
-            try:
-                if self.leader is not None:
-                    return await attempt(left_s)
-            except (ForwardingUnsupported, ReadIndexUnsupported):
-                raise
-            except (NotLeader, TransferInProgress) as error:
-                why = f": {error}"
-            with trio.move_on_at(deadline):
-                await self._wait_to_retry(tried)
-            self.check_running()
-            left_s = deadline - trio.current_time()
-            if left_s < limits.RETRY_S:  # An attempt that times out has an unknown outcome.
-                why = why if self.leader else ""
-                raise self.no_leader(f"no leader was available within {timeout_s:.3g} s{why}")
-
-    async def _wait_to_retry(self, tried: LeaderChanged) -> None:
-        """Wait for another leader than ``tried``, or for ``RETRY_S`` while that one stays."""
-        with trio.move_on_after(limits.RETRY_S):
-            while self.leader_changed is tried and not self.end_reason:
-                await self.changed()
-        while self.leader is None and not self.end_reason:
-            await self.changed()
 
     def check_running(self) -> None:
         """Raise ``ProposalRefused`` if the driver has ended."""
@@ -324,25 +321,6 @@ class Driver:
         """Return hashicorp/raft's ``Stats``."""
         return stats_of(self.core_status(), fsm_pending=len(self._to_apply))
 
-    def no_leader(self, message: str) -> NoLeader:
-        """Return a ``NoLeader`` error with the reason: no cluster, or voters that cannot be reached."""
-        configuration = self.latest_configuration
-        if not configuration.servers:
-            message += (
-                ": this server belongs to no cluster yet; bootstrap it, or have a member of a "
-                "cluster add it"
-            )
-        elif not configuration.has(self.folder.server_id):
-            message += ": this server was removed from its cluster; have a member add it again"
-        return NoLeader(
-            message,
-            {
-                peer: link.last_error or "not connected"
-                for peer, link in self.transport.links().items()
-                if peer in configuration.voters and not link.is_connected
-            },
-        )
-
     # -- running
 
     def deliver(self, event: Event) -> None:
@@ -364,6 +342,16 @@ class Driver:
         self._has_change_waiters = True
         await self._changed.wait()
 
+    async def stop(self, why: str) -> None:
+        """Call :meth:`end`, and return when all tasks and threads have ended."""
+        try:
+            if self.hands_over and self.role is Role.LEADER:
+                with trio.move_on_after(self.config.election_timeout_s), suppress(RaftError):
+                    await self.transfer_leadership(None)
+        finally:
+            self.end(why)
+        await self.stopped.wait()
+
     def end(self, why: str) -> None:
         """Stop, and fail all waiting callers with ``why``; only the first call counts.
 
@@ -371,7 +359,7 @@ class Driver:
         """
         if self.end_reason:
             return
-        self.end_reason = why = self._failure or why
+        self.end_reason = why = self.failure or why
         self.role, self.leader = Role.FOLLOWER, None
         self.stop_requested.set()
         self._forwarder.fail_all(why)
@@ -391,10 +379,16 @@ class Driver:
             StorageError: a write failed, so that nothing on the disk can be trusted.
 
         """
-        try:
+        with self.recording_failure():
             await self._run()
+
+    @contextmanager
+    def recording_failure(self) -> Iterator[None]:
+        """Make an error of the block the reason that callers get when the driver ends."""
+        try:
+            yield
         except Exception as error:
-            self._failure = str(error) or repr(error)
+            self.failure = str(error) or repr(error)
             raise
 
     async def _run(self) -> None:
@@ -444,7 +438,7 @@ class Driver:
             if self._proposals.has_requests:
                 # The table of request IDs must know what the events of this turn did to the log.
                 has_changed = self._process(core.take_ready(), now)
-            self._proposals.submit(core, self.requests, now)
+            self._proposals.submit(core, self.requests, now, go_time(self._clock_ns()))
         if self._reads.has_new:
             self._reads.submit(core, now)
         has_changed = self._process(core.take_ready(), now) or has_changed
@@ -474,7 +468,7 @@ class Driver:
     def _answer_forward(
         self, call: CallID, peer: ServerID, request: ForwardRequest, now: float
     ) -> None:
-        appended_at = go_time(time.time_ns())
+        appended_at = go_time(self._clock_ns())
         response = append_forwarded(
             self.core, self.requests, self._check_forwarded, peer, request, now, appended_at
         )
@@ -543,6 +537,8 @@ class Driver:
         self._to_apply.clear()
         self.applied_index = stored.meta.index
         self._forwarder.fail_all("this server lagged, and got a snapshot instead of the entries")
+        for changes in self.subscriptions:
+            changes.add(None)
         self.metrics.totals.snapshots_adopted += 1
 
     def _apply_some(self, now: float) -> Index:
@@ -554,14 +550,23 @@ class Driver:
         begun = ended = now
         if commands:
             begun = trio.current_time()
-            results = apply_batch(self._fsm.apply, commands, commands)
+            results = apply_batch(self._fsm, commands)
             ended = trio.current_time()
             self.requests.applied(commands, results)
+            if self.subscriptions:
+                self._publish(commands, results)
         self.metrics.applied(len(commands), batch[-1].index, begun, ended)
         self.applied_index = batch[-1].index
         self._proposals.resolve(batch, results, self.leader)
         self._forwarder.resolve(commands, results, batch[-1].term)
         return self.applied_index
+
+    def _publish(self, commands: Sequence[LogEntry], results: Sequence[Any]) -> None:
+        # Decode again: the state machine may keep its operations, and modify them later.
+        ops = [self.codec.decode(entry.data) for entry in commands]
+        size_bytes = sum([len(entry.data) for entry in commands])
+        for changes in self.subscriptions:
+            changes.add(ops, results, size_bytes)
 
     def _observe(self, observation: Observation) -> None:
         self.metrics.observed(observation)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import chain, groupby
@@ -29,7 +28,6 @@ from raft_over_libp2p.raft.request_ids import (
     is_framed,
 )
 from raft_over_libp2p.types import Index, LogEntry, LogType, ServerID, Term
-from raft_over_libp2p.wire.go_time import go_time
 
 T = TypeVar("T")
 
@@ -224,13 +222,12 @@ class PendingProposals:
         self._new = [proposal for proposal in self._new if not proposal.is_for_any_leader]
         return taken
 
-    def submit(self, core: Machine, requests: RequestTable, now: float) -> None:
+    def submit(self, core: Machine, requests: RequestTable, now: float, appended_at: bytes) -> None:
         """Propose all new operations to the core, consecutive ones of the same type in one call.
 
         If :attr:`has_requests`, ``requests`` must reflect the core's current log.
         """
         proposals, self._new, self.has_requests = self._new, [], False
-        appended_at = go_time(time.time_ns())
         for (_, _, request), run in groupby(
             proposals, lambda proposal: (proposal.type, proposal.extensions, proposal.request)
         ):

@@ -3,13 +3,25 @@
 from __future__ import annotations
 
 import math
+import os
 import threading
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Sequence
+import time
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Iterator,
+    Sequence,
+)
 from contextlib import asynccontextmanager, contextmanager
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 import trio
 
+from raft_over_libp2p.addresses import address_field
+from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.config import RaftConfig, ReloadableConfig
 from raft_over_libp2p.core.interfaces import Random
 from raft_over_libp2p.core.membership import PlacedConfiguration
@@ -24,6 +36,7 @@ from raft_over_libp2p.errors import (
     ProposalRefused,
 )
 from raft_over_libp2p.limits import CALL_TIMEOUT_S
+from raft_over_libp2p.raft import waiting
 from raft_over_libp2p.raft.driver import Driver, run_driver
 from raft_over_libp2p.raft.metrics import RaftMetrics
 from raft_over_libp2p.raft.observers import Observed, Observer
@@ -42,13 +55,19 @@ from raft_over_libp2p.storage.interface import SnapshotReader, Stores
 from raft_over_libp2p.transport.interface import Transport
 from raft_over_libp2p.types import NO_INDEX, Configuration, Index, LogType, ServerID, Term
 
+if TYPE_CHECKING:
+    from multiaddr import Multiaddr
+
+    from raft_over_libp2p.transport.streams import Host
+
 T = TypeVar("T")
+R = TypeVar("R")
 Op = TypeVar("Op")
 Result = TypeVar("Result")
 
 
 class Raft(Generic[Op, Result]):
-    """A running server of a cluster. Create one with :meth:`open`.
+    """A running server of a cluster. Create one with :meth:`serve`.
 
     ``Op`` is the type of operations, and ``Result`` the type of their results.
 
@@ -58,19 +77,56 @@ class Raft(Generic[Op, Result]):
     raises one of these errors, too. A cancelled operation may still be committed.
     """
 
-    @classmethod
+    @staticmethod
+    @asynccontextmanager
+    async def serve(
+        host: Host,
+        folder: str | os.PathLike[str],
+        state_machine: StateMachine[T, R, Any],
+        codec: OpCodec[T] | None = None,
+        *,
+        founders: Iterable[object] = (),
+        config: RaftConfig | None = None,
+    ) -> AsyncIterator[Raft[T, R]]:
+        """Run a server on libp2p until the block ends. A leader then hands over its leadership.
+
+        The block begins without waiting for other servers. A new cluster elects its first leader when
+        all founders run. After that, a majority is enough.
+
+        Args:
+            host: a running py-libp2p host, or a context manager that runs one (``node.open_host``).
+            folder: the data folder of this server. It is created if necessary.
+            state_machine: a new state machine. The snapshot and the log bring it up to date.
+            codec: encodes operations; by default ``JSONCodec``.
+            founders: the first voters, as multiaddrs with ``/p2p/<ID>``, or as IDs if the host knows
+                their addresses. Give all founders the same list. A server that is not in its list
+                waits for :meth:`join`. The default is a cluster of one.
+            config: timeouts and limits; the defaults suit a local network.
+
+        Raises:
+            ClusterExists: this founder's folder is empty, but another founder has a log.
+            StorageError, LocalProtocolError: see :meth:`open`.
+
+        """
+        from raft_over_libp2p.raft.serving import serve_driver  # imports py-libp2p, which is slow
+
+        fsm = DecodingFSM(state_machine, codec)
+        async with serve_driver(host, folder, fsm, founders, config) as driver:
+            yield Raft(driver)
+
+    @staticmethod
     @asynccontextmanager
     async def open(
-        cls,
         *,
         folder: Stores,
         transport: Transport,
-        state_machine: StateMachine[Op, Result, Any],
-        codec: OpCodec[Op],
+        state_machine: StateMachine[T, R, Any],
+        codec: OpCodec[T] | None = None,
         config: RaftConfig | None = None,
         rng: Random | None = None,
         sync_inline: bool = False,
-    ) -> AsyncIterator[Raft[Op, Result]]:
+        clock_ns: Callable[[], int] = time.time_ns,
+    ) -> AsyncIterator[Raft[T, R]]:
         """Run a server on ``folder`` and ``transport`` until the block ends.
 
         ``state_machine`` must be empty, and the same on every server. The server restores its state
@@ -88,6 +144,7 @@ class Raft(Generic[Op, Result]):
             rng: the source of random election timeouts.
             sync_inline: write in this thread. This is faster if an fsync takes less time than the
                 switch to another thread, and necessary for tests with a fake clock.
+            clock_ns: returns the time for new entries, in nanoseconds since 1970.
 
         Raises:
             CorruptLog: the log or the vote is damaged.
@@ -103,12 +160,13 @@ class Raft(Generic[Op, Result]):
             transport,
             fsm,
             config,
+            fsm.codec,
             rng,
             sync_inline=sync_inline,
-            check_forwarded=codec.decode,
+            clock_ns=clock_ns,
         )
         async with run_driver(driver):
-            yield cls(driver, codec)
+            yield Raft(driver)
 
     @staticmethod
     @asynccontextmanager
@@ -116,25 +174,32 @@ class Raft(Generic[Op, Result]):
         *,
         folder: Stores,
         transport: Transport,
-        fsm: FSM[Result, Any],
+        fsm: FSM[R, Any],
         config: RaftConfig | None = None,
         rng: Random | None = None,
         sync_inline: bool = False,
-        check: Callable[[bytes], object] = bytes,
-    ) -> AsyncIterator[Raft[bytes, Result]]:
+        check: Callable[[bytes], object] | None = None,
+    ) -> AsyncIterator[Raft[bytes, R]]:
         """Run a server like :meth:`open`, with an ``fsm`` that receives log entries.
 
         The operations are bytes. A leader refuses a forwarded operation if ``check`` raises an error.
         """
         driver = Driver(
-            folder, transport, fsm, config, rng, sync_inline=sync_inline, check_forwarded=check
+            folder,
+            transport,
+            fsm,
+            config,
+            BytesCodec(),
+            rng,
+            sync_inline=sync_inline,
+            check_forwarded=check,
         )
         async with run_driver(driver):
-            yield Raft(driver, BytesCodec())
+            yield Raft(driver)
 
-    def __init__(self, driver: Driver, codec: OpCodec[Op]) -> None:
+    def __init__(self, driver: Driver) -> None:
         self._driver = driver
-        self._codec = codec
+        self._codec: OpCodec[Op] = driver.codec
         self._trio_token = trio.lowlevel.current_trio_token()
 
     def check_caller(self) -> None:
@@ -152,7 +217,7 @@ class Raft(Generic[Op, Result]):
             return
         raise LocalProtocolError(
             f"nothing was done: thread {threading.current_thread().name!r} called from outside the "
-            "trio run that opened this server; use trio.from_thread.run with that run's trio_token"
+            "trio run that opened this server; use AsyncioRaft.serve or BlockingRaft.serve instead"
         )
 
     def _check_open(self) -> None:
@@ -163,11 +228,10 @@ class Raft(Generic[Op, Result]):
         """Stop this server, and return when all of its tasks have ended (``Shutdown``).
 
         Waiting calls get their outcome, and later calls are refused. Leaving the block of
-        :meth:`open` does the same.
+        :meth:`serve` or :meth:`open` does the same.
         """
         self.check_caller()
-        self._driver.end("shutdown was called")
-        await self._driver.stopped.wait()
+        await self._driver.stop("shutdown was called")
 
     # -- operations
 
@@ -193,7 +257,7 @@ class Raft(Generic[Op, Result]):
             proposal = Proposal(data, LogType.COMMAND, b"", is_for_any_leader=True)
             return self._driver.propose(proposal, timeout_s=left_s)
 
-        return (await self._driver.with_retries(attempt, timeout_s))[0]
+        return (await waiting.with_retries(self._driver, attempt, timeout_s))[0]
 
     async def apply(
         self, op: Op, *, timeout_s: float = CALL_TIMEOUT_S, extensions: bytes = b""
@@ -291,7 +355,7 @@ class Raft(Generic[Op, Result]):
             return AppliedOnce(
                 index=proposal.first, is_new=True, has_result=True, result=results[0]
             )
-        await self._wait_for_request(request, proposal.repeats, deadline)
+        await waiting.wait_for_request(self._driver, request, proposal.repeats, deadline)
         requests = self._driver.requests
         has_result = requests.has_result(request)
         return AppliedOnce(
@@ -321,24 +385,11 @@ class Raft(Generic[Op, Result]):
         requests = self._driver.requests
         index = requests.find(request)
         if index is not None:
-            await self._wait_for_request(request, index, deadline)
+            await waiting.wait_for_request(self._driver, request, index, deadline)
             return RequestOutcome(RequestState.DONE, index)
         if requests.reaches(request):
             return RequestOutcome(RequestState.NOT_DONE)
         return RequestOutcome(RequestState.TOO_OLD)
-
-    async def _wait_for_request(self, request: RequestID, index: Index, deadline: float) -> None:
-        """Wait until the entry of ``request`` at ``index`` is applied."""
-        driver = self._driver
-        with trio.move_on_at(deadline):
-            while driver.requests.find(request) == index:
-                if driver.applied_index >= index:
-                    return
-                await self.changed()
-            raise OutcomeUnknown(
-                f"entry {index} of request {request} is not in this log any more: ask the leader"
-            )
-        raise OutcomeUnknown(f"request {request} is entry {index}, which is not committed yet")
 
     # -- reads
 
@@ -349,7 +400,9 @@ class Raft(Generic[Op, Result]):
         change it. Raises ``NoLeader``, or the errors of :meth:`read_index`.
         """
         self._check_open()
-        await self._driver.with_retries(lambda left_s: self.read_index(timeout_s=left_s), timeout_s)
+        await waiting.with_retries(
+            self._driver, lambda left_s: self.read_index(timeout_s=left_s), timeout_s
+        )
         return view()
 
     async def read_index(self, *, timeout_s: float = CALL_TIMEOUT_S) -> Index:
@@ -415,11 +468,7 @@ class Raft(Generic[Op, Result]):
     # -- members
 
     async def add_voter(
-        self,
-        server_id: ServerID,
-        *,
-        timeout_s: float = CALL_TIMEOUT_S,
-        prev_index: Index = NO_INDEX,
+        self, server_id: str, *, timeout_s: float = CALL_TIMEOUT_S, prev_index: Index = NO_INDEX
     ) -> Index:
         """Add a voter at once (hashicorp/raft ``AddVoter``); :meth:`join` is safer.
 
@@ -438,31 +487,19 @@ class Raft(Generic[Op, Result]):
         return await self._change(ChangeKind.ADD_VOTER, server_id, timeout_s, prev_index)
 
     async def add_nonvoter(
-        self,
-        server_id: ServerID,
-        *,
-        timeout_s: float = CALL_TIMEOUT_S,
-        prev_index: Index = NO_INDEX,
+        self, server_id: str, *, timeout_s: float = CALL_TIMEOUT_S, prev_index: Index = NO_INDEX
     ) -> Index:
         """Add a member that gets the log and has no vote (``AddNonvoter``), as :meth:`add_voter`."""
         return await self._change(ChangeKind.ADD_NONVOTER, server_id, timeout_s, prev_index)
 
     async def demote_voter(
-        self,
-        server_id: ServerID,
-        *,
-        timeout_s: float = CALL_TIMEOUT_S,
-        prev_index: Index = NO_INDEX,
+        self, server_id: str, *, timeout_s: float = CALL_TIMEOUT_S, prev_index: Index = NO_INDEX
     ) -> Index:
         """Make a voter a nonvoter (``DemoteVoter``), as :meth:`add_voter`."""
         return await self._change(ChangeKind.DEMOTE_VOTER, server_id, timeout_s, prev_index)
 
     async def remove_server(
-        self,
-        server_id: ServerID,
-        *,
-        timeout_s: float = CALL_TIMEOUT_S,
-        prev_index: Index = NO_INDEX,
+        self, server_id: str, *, timeout_s: float = CALL_TIMEOUT_S, prev_index: Index = NO_INDEX
     ) -> Index:
         """Remove a member (``RemoveServer``), as :meth:`add_voter`.
 
@@ -471,64 +508,49 @@ class Raft(Generic[Op, Result]):
         return await self._change(ChangeKind.REMOVE_SERVER, server_id, timeout_s, prev_index)
 
     async def _change(
-        self, kind: ChangeKind, server_id: ServerID, timeout_s: float, prev_index: Index
+        self,
+        kind: ChangeKind,
+        server_id: str,
+        timeout_s: float,
+        prev_index: Index,
+        address: str = "",
     ) -> Index:
         self.check_caller()
         deadline = trio.current_time() + timeout_s
         # A change needs a committed entry of this term (thesis 4.1) and a majority that answers.
         # Without them nothing is appended.
         await self.verify_leader(timeout_s=timeout_s)
-        change = MembershipChange(kind, server_id, address=server_id)
+        member = ServerID(str(server_id))
+        change = MembershipChange(kind, member, address or self.configuration().address(member))
         return await self._driver.change_membership(change, prev_index, deadline)
 
     async def join(
         self,
-        server_id: ServerID,
+        server_id: str,
+        addresses: Sequence[str | Multiaddr] = (),
         *,
         timeout_s: float = CALL_TIMEOUT_S,
         prev_index: Index = NO_INDEX,
     ) -> Index:
-        """Add a member that becomes a voter when it has caught up.
+        """Add a member that becomes a voter when it has caught up. Requires the leader.
 
         Until then it does not count for the quorum. Returns the index of the configuration in which
         it votes. If it does not respond for ``join_timeout_s``, it is removed again.
 
+        ``addresses`` are stored in the log, and all servers of :meth:`serve` dial them. If a member
+        moves, call this again with its new addresses.
+
         Raises:
-            NotLeader, ProposalRefused: the server is definitely not a member.
+            NotLeader, ProposalRefused, LocalProtocolError: nothing was changed.
             OutcomeUnknown: it may be a member, and may become a voter later.
 
         """
         self.check_caller()
         deadline = trio.current_time() + timeout_s
-        index = await self._change(ChangeKind.ADD_STAGING, server_id, timeout_s, prev_index)
-        why = ""
-        with trio.move_on_at(deadline):
-            # Wait until the promotion is committed, too. Before that, further changes are refused.
-            while not (
-                self.configuration().is_voter(server_id)
-                and self.status().core.configuration_committed
-            ):
-                if not self.configuration().has(server_id):
-                    # Not PeerNotAdded: the peer was a member until now.
-                    raise ChangeConflict(
-                        f"{server_id} did not answer after it was added, and was removed again{why}"
-                    )
-                if not self.is_leader:
-                    raise OutcomeUnknown(
-                        f"{server_id} is a member; the next leader decides whether it votes"
-                    )
-                why = self._link_error(server_id)
-                await self.changed()
-            return max(index, self.status().core.configuration_index)
-        raise OutcomeUnknown(
-            f"{server_id} is a member, and had not caught up in {timeout_s:g} s"
-            f"{self._link_error(server_id)}"
-        )
-
-    def _link_error(self, member: ServerID) -> str:
-        """Return the connection error of ``member``, as the end of a message, or an empty text."""
-        link = self._driver.transport.links().get(member)
-        return f": {link.last_error}" if link is not None and link.last_error else ""
+        member = ServerID(str(server_id))
+        address = address_field(member, addresses) if addresses else ""
+        await self._change(ChangeKind.ADD_STAGING, member, timeout_s, prev_index, address)
+        return await waiting.wait_for_promotion(self._driver, member, deadline, timeout_s)
 
     # -- administration
 
@@ -609,6 +631,17 @@ class Raft(Generic[Op, Result]):
 
     # -- events
 
+    def changes(self, view: Callable[[], T]) -> Changes[T, Op]:
+        """Subscribe to the operations that this server applies from now on.
+
+        Each change has the operations, their results, and what ``view`` returns after them. ``view``
+        reads your state machine. See :class:`Changes` for snapshots and slow subscribers.
+        """
+        self.check_caller()
+        changes: Changes[T, Op] = Changes(view, self.changed)
+        self._driver.subscriptions.add(changes)
+        return changes
+
     async def changed(self) -> None:
         """Wait for the next change of the leader, role, configuration or applied index.
 
@@ -683,15 +716,9 @@ class Raft(Generic[Op, Result]):
         return self._driver.leader
 
     def leader_with_id(self) -> tuple[str, ServerID] | None:
-        """Return the leader's address and ID, or None (``LeaderWithID``).
-
-        The address is taken from the configuration. On libp2p it is equal to the ID.
-        """
+        """Return the leader's address in the configuration and its ID, or None (``LeaderWithID``)."""
         leader = self._driver.leader
-        if leader is None:
-            return None
-        servers = self.configuration().servers
-        return next((s.address for s in servers if s.id == leader), leader), leader
+        return None if leader is None else (self.configuration().address(leader), leader)
 
     @property
     def state(self) -> Role:
@@ -765,4 +792,4 @@ class Raft(Generic[Op, Result]):
 
     def no_leader(self, message: str) -> NoLeader:
         """Return a ``NoLeader`` error with the reason: no cluster, or voters that cannot be reached."""
-        return self._driver.no_leader(message)
+        return waiting.no_leader(self._driver, message)

@@ -196,7 +196,7 @@ class SnapshotManager:
             )
         except DurabilityLost as error:
             self._fail(error)
-        except StorageError as error:
+        except (StorageError, ValueError) as error:
             self._report_taken(meta.index, str(error))
         else:
             self._report_taken(meta.index, "")

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 from operator import length_hint
-from typing import Generic, Protocol, TypeVar
+from struct import Struct
+from typing import Final, Generic, Protocol, TypeVar
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.errors import LocalProtocolError, RaftError
+from raft_over_libp2p.json_state import JSONCodec
 from raft_over_libp2p.raft.pending import check_bytes
 from raft_over_libp2p.types import LogEntry
+from raft_over_libp2p.wire.go_time import unix_ns
 
 T = TypeVar("T")
 Op = TypeVar("Op")
@@ -17,6 +21,10 @@ Result = TypeVar("Result")
 Image = TypeVar("Image")
 Op_contra = TypeVar("Op_contra", contravariant=True)
 Result_co = TypeVar("Result_co", covariant=True)
+
+_SNAPSHOT_MAGIC: Final = b"\xf5rlp/sm\x01"
+_SNAPSHOT_HEADER: Final = Struct(">8sd")
+"""Precedes the snapshot of a ``StateMachine``: the magic, and the time of the last operation."""
 
 
 class OpCodec(Protocol[Op]):
@@ -72,14 +80,17 @@ class StateMachine(Snapshotable[Image], Protocol[Op_contra, Result_co, Image]):
     """A deterministic state machine (Raft paper, section 2).
 
     The same operations in the same order must produce the same state and the same results on every
-    server, no matter how they are divided into batches. So ``apply`` must not use a clock, random
-    numbers or other external input. ``testing.check_state_machine`` checks this.
+    server. So ``apply`` must not use a clock, random numbers or other external input.
+    ``testing.check_state_machine`` checks this. ``JSONState`` provides all methods but ``apply``.
     """
 
-    def apply(self, ops: Sequence[Op_contra]) -> Sequence[Result_co]:
-        """Apply ``ops`` in order and return one result for each; runs on the trio thread.
+    def apply(self, op: Op_contra, now_s: float, /) -> Result_co:
+        """Apply ``op`` and return its result. This runs on the trio thread, and must not block.
 
-        If an operation is invalid, return a result that says so. An exception stops this server,
+        ``now_s`` is the time at which the leader appended the operation, in seconds since 1970. It is
+        the same on every server, and never decreases, even if the next leader's clock is behind.
+
+        If the operation is invalid, return a result that says so. An exception stops this server,
         and then every other server that applies the operation.
         """
         ...
@@ -88,8 +99,8 @@ class StateMachine(Snapshotable[Image], Protocol[Op_contra, Result_co, Image]):
 class FSM(Snapshotable[Image], Protocol[Result_co, Image]):
     """A deterministic state machine that receives log entries (hashicorp/raft ``BatchingFSM``).
 
-    Use :class:`StateMachine` unless you need the index, the term, the time or the extensions of
-    entries.
+    Use :class:`StateMachine` unless you need batches, the index, the term or the extensions of
+    entries, or snapshots that Go peers can read.
     """
 
     def apply(self, entries: Sequence[LogEntry]) -> Sequence[Result_co]:
@@ -117,7 +128,7 @@ def encode_op(codec: OpCodec[Op], op: Op) -> bytes:
         codec.decode(data)
     except Exception as error:
         raise LocalProtocolError(
-            f"nothing was proposed: the codec cannot decode its own output ({error!r})"
+            f"nothing was proposed: the codec cannot decode this operation after encoding it ({error})"
         ) from error
     return data
 
@@ -133,33 +144,53 @@ class BytesCodec:
 
 
 class DecodingFSM(Generic[Op, Result, Image]):
-    """Adapts a ``StateMachine`` and its codec to the ``FSM`` interface."""
+    """Adapts a ``StateMachine`` and its codec to the ``FSM`` interface, and keeps its time."""
 
-    def __init__(self, machine: StateMachine[Op, Result, Image], codec: OpCodec[Op]) -> None:
+    def __init__(
+        self, machine: StateMachine[Op, Result, Image], codec: OpCodec[Op] | None = None
+    ) -> None:
+        self.codec: OpCodec[Op] = codec or JSONCodec(machine.apply)
         self._machine = machine
-        self._decode = codec.decode
-        self.snapshot = machine.snapshot
-        self.decode_snapshot = machine.decode_snapshot
-        self.adopt = machine.adopt
+        self._now_s = 0.0
 
     def apply(self, entries: Sequence[LogEntry]) -> Sequence[Result]:
-        """Decode and apply ``entries``.
-
-        Raises:
-            LocalProtocolError: an entry cannot be decoded or applied. The server stops, see
-                :func:`apply_batch`.
-
-        """
-        ops = []
+        decode, apply = self.codec.decode, self._machine.apply
+        results = []
+        appended_at = b""
         for entry in entries:
+            if entry.appended_at != appended_at:  # The entries of a batch have the same time.
+                appended_at = entry.appended_at
+                self._now_s = max(self._now_s, unix_ns(appended_at) / 1e9)
             try:
-                ops.append(self._decode(entry.data))
+                op = decode(entry.data)
             except Exception as error:
                 raise LocalProtocolError(
                     f"cannot decode {_describe(entry)}: {error!r}. The server stops before this "
                     "entry. Start a version of the program whose codec supports it"
                 ) from error
-        return apply_batch(self._machine.apply, ops, entries)
+            try:
+                results.append(apply(op, self._now_s))
+            except Exception as error:
+                raise _not_applied(error, f"{_describe(entry)}, {op!r:.200}") from error
+        return results
+
+    def snapshot(self) -> Iterator[bytes]:
+        return chain(
+            [_SNAPSHOT_HEADER.pack(_SNAPSHOT_MAGIC, self._now_s)], self._machine.snapshot()
+        )
+
+    def decode_snapshot(self, chunks: Iterable[bytes]) -> tuple[float, Image]:
+        rest = iter(chunks)
+        first = next(rest, b"")  # A chunk of the store is never shorter than the header.
+        now_s = 0.0  # Earlier versions wrote no header.
+        if first.startswith(_SNAPSHOT_MAGIC) and len(first) >= _SNAPSHOT_HEADER.size:
+            _, now_s = _SNAPSHOT_HEADER.unpack_from(first)
+            first = first[_SNAPSHOT_HEADER.size :]
+        return now_s, self._machine.decode_snapshot(chain([first], rest))
+
+    def adopt(self, image: tuple[float, Image]) -> None:
+        self._now_s, state = image
+        self._machine.adopt(state)
 
 
 class _Batch(list[T]):
@@ -179,19 +210,17 @@ class _Batch(list[T]):
         return max(len(self) - length_hint(self._reader) - 1, 0)
 
 
-def apply_batch(
-    apply: Callable[[Sequence[T]], Sequence[Result]], ops: Sequence[T], entries: Sequence[LogEntry]
-) -> Sequence[Result]:
-    """Call ``apply`` with ``ops``, the operations in ``entries``, and check the results.
+def apply_batch(fsm: FSM[Result, Image], entries: Sequence[LogEntry]) -> Sequence[Result]:
+    """Apply ``entries`` to ``fsm``, and check the results.
 
     Raises:
         LocalProtocolError: ``apply`` raised an exception, or returned a wrong number of results.
             The server must stop, because its state would differ from those of the other servers.
 
     """
-    batch = _Batch(ops)
+    batch = _Batch(entries)
     try:
-        results = apply(batch)
+        results = fsm.apply(batch)
     except RaftError:
         raise
     except Exception as error:
@@ -200,16 +229,20 @@ def apply_batch(
             where += (
                 f", the last that apply read of entries {entries[0].index} to {entries[-1].index}"
             )
+        raise _not_applied(error, where) from error
+    if len(results) != len(entries):
         raise LocalProtocolError(
-            f"the state machine raised {error!r} for {where}. Every server stops before this entry. "
-            "Start a version of the program whose apply method returns a result for it"
-        ) from error
-    if len(results) != len(ops):
-        raise LocalProtocolError(
-            f"the state machine returned {len(results)} results for {len(ops)} operations; "
+            f"the state machine returned {len(results)} results for {len(entries)} operations; "
             "apply must return one result for each operation"
         )
     return results
+
+
+def _not_applied(error: Exception, where: str) -> LocalProtocolError:
+    return LocalProtocolError(
+        f"the state machine raised {error!r} for {where}. Every server stops before this entry. "
+        "Start a version of the program whose apply method returns a result for it"
+    )
 
 
 def _describe(entry: LogEntry) -> str:

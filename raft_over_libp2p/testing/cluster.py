@@ -4,21 +4,24 @@ The servers run the real code, with a :class:`MemoryNetwork` and :class:`MemoryS
 autojump clock (``autojump_clock`` of pytest-trio), a minute of elections takes milliseconds::
 
     async def test_counter_survives_loss_of_leader(autojump_clock):
-        async with memory_cluster(3, state_machine=Counter, codec=CounterCodec()) as cluster:
+        async with memory_cluster(3, state_machine=Counter) as cluster:
             leader = await cluster.leader()
-            await leader.raft.apply(5, timeout_s=5)
+            await leader.raft.propose(5)
             await cluster.stop(leader)
             rest = await cluster.leader()
-            assert 6 == await rest.raft.apply(1, timeout_s=5)
+            assert 6 == await rest.raft.propose(1)
 
-``seed`` determines all random numbers of the servers, but not the order in which trio runs tasks.
+``seed`` determines all random numbers of the servers, but not the order in which trio runs tasks. The
+time that ``apply`` receives follows trio's clock, so leases expire without waiting.
 """
 
 from __future__ import annotations
 
+import math
 import random
+import time
 from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Generic, TypeVar
@@ -26,7 +29,7 @@ from typing import Any, Final, Generic, TypeVar
 import trio
 
 from raft_over_libp2p.config import RaftConfig
-from raft_over_libp2p.errors import LocalProtocolError
+from raft_over_libp2p.errors import LocalProtocolError, NotLeader, ProposalRefused
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.state_machine import OpCodec, StateMachine
@@ -173,13 +176,23 @@ class MemoryCluster(Generic[Op, Machine]):
                 await trio.sleep(_POLL_S)
 
     async def catch_up(self, *, timeout_s: float = 60.0) -> None:
-        """Wait until all running servers have applied the latest entry that any has applied now."""
-        servers = self.running
-        index = max((server.raft.applied_index for server in servers), default=0)
-        await self.wait_until(
-            lambda: all(server.raft.applied_index >= index for server in servers),
-            timeout_s=timeout_s,
-        )
+        """Wait until all running members have applied every operation that was acknowledged.
+
+        This needs a leader, because a restarted server applies nothing before it hears from one.
+
+        Raises:
+            trio.TooSlowError: there was no leader within ``timeout_s``, or a member is cut off.
+
+        """
+        with trio.fail_after(timeout_s):
+            index = None
+            while index is None:
+                leader = (await self.leader(timeout_s=math.inf)).raft
+                with suppress(NotLeader, ProposalRefused):
+                    index = await leader.read_index()
+            for server in self.running:
+                if leader.is_member(server.server_id):
+                    await server.raft.wait_applied(index, timeout_s=math.inf)
 
     def partition(self, *groups: Iterable[ClusterServer[Op, Machine]]) -> None:
         """Drop all messages between different ``groups``, in addition to earlier partitions."""
@@ -273,17 +286,17 @@ async def memory_cluster(
     size: int,
     *,
     state_machine: Callable[[], Machine],
-    codec: OpCodec[Op],
+    codec: OpCodec[Any] | None = None,
     config: RaftConfig | None = None,
     seed: int = 0,
     delay_s: float = 0.001,
-) -> AsyncIterator[MemoryCluster[Op, Machine]]:
+) -> AsyncIterator[MemoryCluster[Any, Machine]]:
     """Run a cluster of ``size`` voters with the IDs ``n1``, ``n2`` and so on, until the block ends.
 
     Args:
         size: number of voters.
         state_machine: called at each start of a server to create its state machine.
-        codec: the codec of the operations.
+        codec: encodes operations; by default ``JSONCodec``.
         config: the settings of all servers.
         seed: determines the random numbers.
         delay_s: delay of each message.
@@ -295,12 +308,19 @@ async def memory_cluster(
     initial_configuration = Configuration.of_voters(
         *(ServerID(f"n{n}") for n in range(1, size + 1))
     )
-    open_raft = partial(Raft.open, codec=codec, config=config or RaftConfig(), sync_inline=True)
+    offset_s = time.time() - trio.current_time()
+    open_raft = partial(
+        Raft.open,
+        codec=codec,
+        config=config,
+        sync_inline=True,
+        clock_ns=lambda: int((offset_s + trio.current_time()) * 1e9),
+    )
     failures: list[Exception] = []
     try:
         with single_error():
             async with trio.open_nursery() as nursery:
-                cluster: MemoryCluster[Op, Machine] = MemoryCluster(
+                cluster: MemoryCluster[Any, Machine] = MemoryCluster(
                     nursery, network, state_machine, open_raft, seed, failures
                 )
                 for server_id in initial_configuration.ids:

@@ -3,11 +3,10 @@
 ::
 
     def test_my_counter() -> None:
-        check_state_machine(Counter, [1, 5, -3, 5], codec=CounterCodec())
+        check_state_machine(Counter, [1, 5, -3, 5])
 
-Pass operations of every kind, including invalid and repeated ones. The checks divide them into
-random batches, which ``seed`` determines. The checks cannot detect differences between processes,
-such as the order of a ``set`` of strings, ``hash``, ``id`` and the environment.
+Pass operations of every kind, including invalid and repeated ones. The checks find only the faults that
+these operations reach.
 """
 
 from __future__ import annotations
@@ -18,15 +17,20 @@ from functools import partial
 from typing import Final, Generic, TypeVar
 
 from raft_over_libp2p import limits
+from raft_over_libp2p.json_state import JSONCodec
 from raft_over_libp2p.raft.state_machine import OpCodec, StateMachine
 from raft_over_libp2p.testing.contract import ContractBroken, check_equal
+from raft_over_libp2p.testing.external_input import no_external_input
+from raft_over_libp2p.testing.hash_seeds import check_hash_seeds
 
 Op = TypeVar("Op")
 Result = TypeVar("Result")
 Image = TypeVar("Image")
 
-_ROUNDS: Final = 8
-"""Number of random divisions into batches."""
+_CUTS: Final = 64
+"""Number of places between the operations at which a snapshot is taken."""
+_START_S: Final = 1_700_000_000.0
+"""The time of the first operation."""
 _DAMAGES: Final = 64
 """Number of bit flips and truncations to try."""
 _OTHER_FORMS: Final = (
@@ -42,27 +46,38 @@ def check_state_machine(
     *,
     codec: OpCodec[Op] | None = None,
     seed: int = 0,
+    interval_s: float = 1.0,
+    in_other_processes: bool = True,
 ) -> None:
-    """Check the state machines that ``make`` creates.
+    """Check that the state machines of ``make`` are deterministic, and that their snapshots are complete.
 
-    The checks compare states by their snapshots. So equal states must have identical snapshots, for
-    example with sorted keys. With ``codec``, they also check the codec, and apply the decoded
-    operations, as a server does.
+    The checks find calls of clocks and random generators, dependence on the hashes of strings, and
+    snapshots that lose a part of the state, such as the order of a dict. They compare states by their
+    snapshots, so the same operations must lead to identical snapshots.
+
+    Args:
+        make: creates a state machine; usually its class.
+        ops: the operations to apply, in order.
+        codec: is checked, too; by default ``JSONCodec``.
+        seed: determines the random choices.
+        interval_s: the time between two operations, as ``apply`` sees it.
+        in_other_processes: whether to check string hashing, which takes about a second.
 
     Raises:
         ContractBroken: a check failed.
 
     """
-    if codec is not None:
-        check_codec(codec, ops, seed=seed)
-        _check_immutability(codec, make, ops)
-        ops = [codec.decode(codec.encode(op)) for op in ops]
-    contract = _Contract(make, ops, random.Random(seed))  # noqa: S311 - must be reproducible
+    codec = codec or JSONCodec(make().apply)
+    check_codec(codec, ops, seed=seed)
+    timed = [(codec.encode(op), _START_S + n * interval_s) for n, op in enumerate(ops)]
+    rng = random.Random(seed)  # noqa: S311 - must be reproducible
+    contract = _Contract(make, codec, timed, rng)
     contract.check_determinism()
-    for _ in range(_ROUNDS):
-        contract.check_batches()
-        contract.check_restore()
-        contract.check_snapshot_isolation()
+    if in_other_processes:
+        check_hash_seeds(make, codec, timed)
+    for cut in rng.sample(range(len(ops) + 1), min(len(ops) + 1, _CUTS)):
+        contract.check_restore(cut)
+        contract.check_snapshot_isolation(cut)
     contract.check_damaged_snapshots()
 
 
@@ -85,8 +100,8 @@ def check_codec(codec: OpCodec[Op], ops: Sequence[Op], *, seed: int = 0) -> None
         back = codec.decode(data)
         if back != op:
             raise ContractBroken(f"{op!r} was decoded as {back!r}")
-        if codec.encode(back) != data:
-            raise ContractBroken(f"{op!r} was encoded to different bytes after it was decoded")
+        if codec.encode(op) != data:
+            raise ContractBroken(f"{op!r} was encoded to different bytes the second time")
         for damaged in _damaged(data, rng):
             _only_value_errors(f"decode({damaged!r})", partial(codec.decode, damaged))
 
@@ -97,21 +112,23 @@ class _Contract(Generic[Op, Result, Image]):
     def __init__(
         self,
         make: Callable[[], StateMachine[Op, Result, Image]],
-        ops: Sequence[Op],
+        codec: OpCodec[Op],
+        ops: Sequence[tuple[bytes, float]],
         rng: random.Random,
     ) -> None:
         self._make = make
-        self._ops = list(ops)
+        self._codec = codec
+        self._ops = ops
         self._rng = rng
         machine = make()
-        self._results = self._applied(machine, self._ops)
+        with no_external_input():
+            self._results = self._applied(machine, ops)
         self._state = _state(machine)
 
-    def _applied(self, machine: StateMachine[Op, Result, Image], ops: Sequence[Op]) -> list[Result]:
-        results = list(machine.apply(ops))
-        if len(results) != len(ops):
-            raise ContractBroken(f"apply returned {len(results)} results for {len(ops)} operations")
-        return results
+    def _applied(
+        self, machine: StateMachine[Op, Result, Image], ops: Sequence[tuple[bytes, float]]
+    ) -> list[Result]:
+        return [machine.apply(self._codec.decode(data), now_s) for data, now_s in ops]
 
     def _cut(self) -> int:
         return self._rng.randint(0, len(self._ops))
@@ -123,21 +140,8 @@ class _Contract(Generic[Op, Result, Image]):
         check_equal("the same operations returned different results", self._results, results)
         check_equal("the same operations led to a different state", self._state, _state(machine))
 
-    def check_batches(self) -> None:
-        """Apply the operations in other batches, and compare the results and the state."""
-        machine = self._make()
-        results: list[Result] = []
-        rest = list(self._ops)
-        while rest:
-            size = self._rng.choice([1, 1, 2, len(rest)])
-            results += self._applied(machine, rest[:size])
-            del rest[:size]
-        check_equal("other batches returned different results", self._results, results)
-        check_equal("other batches led to a different state", self._state, _state(machine))
-
-    def check_restore(self) -> None:
+    def check_restore(self, cut: int) -> None:
         """Restore a snapshot into a used state machine, and apply the remaining operations."""
-        cut = self._cut()
         source = self._make()
         self._applied(source, self._ops[:cut])
         kept = _state(source)
@@ -154,12 +158,16 @@ class _Contract(Generic[Op, Result, Image]):
         machine.adopt(image)
         check_equal("the adopted state differs from its snapshot", kept, _state(machine))
         results = self._applied(machine, self._ops[cut:])
-        check_equal("the restored state returned different results", self._results[cut:], results)
-        check_equal("the restored state developed differently", self._state, _state(machine))
+        hint = "(does the snapshot lack a field, or the order of a dict?)"
+        check_equal(
+            f"the restored state returned different results {hint}", self._results[cut:], results
+        )
+        check_equal(
+            f"the restored state developed differently {hint}", self._state, _state(machine)
+        )
 
-    def check_snapshot_isolation(self) -> None:
+    def check_snapshot_isolation(self, cut: int) -> None:
         """Apply operations while a snapshot is written. They must not appear in it."""
-        cut = self._cut()
         machine = self._make()
         self._applied(machine, self._ops[:cut])
         expected = _state(machine)
@@ -177,16 +185,6 @@ class _Contract(Generic[Op, Result, Image]):
             restore = partial(machine.decode_snapshot, _chunks(damaged, self._rng))
             _only_value_errors("restore of a damaged snapshot", restore)
         check_equal("restore changed the state", self._state, _state(machine))
-
-
-def _check_immutability(
-    codec: OpCodec[Op], make: Callable[[], StateMachine[Op, Result, Image]], ops: Sequence[Op]
-) -> None:
-    """Check that ``apply`` does not modify the operations, which the caller may still use."""
-    before = [codec.encode(op) for op in ops]
-    applied = [codec.decode(data) for data in before]
-    make().apply(applied)
-    check_equal("apply modified an operation", before, [codec.encode(op) for op in applied])
 
 
 def _state(machine: StateMachine[Op, Result, Image]) -> bytes:

@@ -12,8 +12,8 @@ connection is closed.
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Collection
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import lru_cache, partial
 from typing import Any, Final, Protocol, TypeAlias, cast
 
@@ -66,6 +66,9 @@ class PeerUnreachable(Exception):
 class NotServed(PeerUnreachable):
     """The peer does not support the protocol, so no stream was opened."""
 
+
+Host: TypeAlias = IHost | AbstractAsyncContextManager[IHost]
+"""A running host, or a context manager that runs one."""
 
 Changed: TypeAlias = Callable[[ServerID, bool], None]
 """Called when a connection to the peer was opened (True) or closed (False)."""
@@ -213,6 +216,23 @@ class HostAdapter:
     def server_id(self) -> ServerID:
         """The host's peer ID."""
         return ServerID(str(self._host.get_id()))
+
+    @property
+    def is_private(self) -> bool:
+        """Whether the host is known to accept only peers that have the cluster's secret."""
+        return bool(getattr(self._host, "is_private", False))
+
+    async def dial_at(
+        self, peer: ServerID, addresses: Sequence[Multiaddr], timeout_s: float
+    ) -> None:
+        """Connect to ``peer`` at ``addresses``, or at those that the host knows.
+
+        Raises:
+            PeerUnreachable: the connection failed within ``timeout_s``.
+
+        """
+        # The host in node.swarm has a faster dialler.
+        await getattr(self._host, "dial", self._dial_by_host)(peer, timeout_s, addresses)
 
     def open_to(self, nursery: trio.Nursery, changed: Changed) -> None:
         """Start, and call ``changed`` for each connection that is opened or closed."""
@@ -399,7 +419,9 @@ class HostAdapter:
         if self._nursery is not None:
             self._nursery.start_soon(_close, partial(self._host.disconnect, _peer_id(peer)), peer)
 
-    async def _dial_by_host(self, peer: ServerID, timeout_s: float) -> None:
+    async def _dial_by_host(
+        self, peer: ServerID, timeout_s: float, addresses: Sequence[Multiaddr] = ()
+    ) -> None:
         peer_id = _peer_id(peer)
         network = self._host.get_network()
         if isinstance(network, Swarm):
@@ -408,7 +430,7 @@ class HostAdapter:
         # py-libp2p's own timeouts do not work (fault 4).
         with trio.move_on_after(timeout_s):
             try:
-                await self._host.connect(PeerInfo(peer_id, self._addresses(peer_id)))
+                await self._host.connect(PeerInfo(peer_id, addresses or self._addresses(peer_id)))
             except _ERRORS as error:
                 raise PeerUnreachable(_describe(error)) from error
             return

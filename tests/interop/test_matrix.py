@@ -5,11 +5,13 @@ Each test runs in the settings that ``matrix.settings`` selects for it, or in al
 
 from __future__ import annotations
 
+import time
 from typing import Final
 
 import pytest
 
 from raft_over_libp2p.types import LogType, Term
+from raft_over_libp2p.wire.go_time import unix_ns
 from tests.interop.cluster import (
     Language,
     agree,
@@ -52,11 +54,12 @@ async def test_a_leader_is_elected_and_another_one_when_it_dies(mixed: MixedClus
 async def test_what_a_leader_of_each_language_commits_is_the_same_on_all(
     mixed: MixedCluster,
 ) -> None:
-    """The data, extensions and times of the entries are equal."""
+    """The data, extensions and times of the entries are equal. The time is the leader's wall clock."""
     data = [b"", b"one", bytes(range(256)), b"x" * 70_000, *_MANY]
     for language in _LANGUAGES:
         leader, *_ = await mixed.led_by(language)
         *_, last = await leader.apply(*data)
+        before_ns = time.time_ns()
         (last,) = await leader.apply(b"extended", extensions=b"by " + language.encode())
 
         log = await mixed.settle(last)
@@ -66,6 +69,7 @@ async def test_what_a_leader_of_each_language_commits_is_the_same_on_all(
         assert b"by " + language.encode() == commands[-1].extensions
         assert b"" == commands[-2].extensions
         assert _NO_TIME not in {entry.appended_at for entry in commands}
+        assert before_ns <= unix_ns(commands[-1].appended_at) <= time.time_ns()
         assert _NO_TIME == log[0].appended_at
 
 

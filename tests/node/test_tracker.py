@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import errno
 import sqlite3
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, closing, contextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from random import Random
@@ -80,11 +80,10 @@ class FakeConsensus:
         self._is_shut_down = True
         self._changed.set()
 
-    @contextmanager
-    def changes(self) -> Iterator[Changes]:
-        changes: Changes = Changes(self.pins, self._state_changed)
+    def changes(self) -> Changes:
+        changes: Changes = Changes(lambda: self.pins, self._state_changed)
         self._subscriptions.append(changes)
-        yield changes
+        return changes
 
     def pin(self, *pins: Pin) -> None:
         self.apply([LogOp.pin(pin) for pin in pins])
@@ -96,7 +95,7 @@ class FakeConsensus:
         """Apply ``ops``; None means that a snapshot replaced the pinset."""
         self.pins = self.pins.apply(ops or [])
         for changes in self._subscriptions:
-            changes.add(self.pins, ops)
+            changes.add(ops)
         self._changed.set()
         self._changed = trio.Event()
 

@@ -21,7 +21,14 @@ PUBLIC = {
         "InvalidPeerID",
         "PeerID",
     ],
-    "node": ["Consensus", "ConsensusConfig", "RpcClient", "open_swarm"],
+    "node": [
+        "Consensus",
+        "ConsensusConfig",
+        "ListenFailed",
+        "RpcClient",
+        "open_host",
+        "open_swarm",
+    ],
     "pinstate": [
         "InvalidCid",
         "LogOp",
@@ -55,6 +62,13 @@ PUBLIC = {
         "Observer",
         "PeerChanged",
         "AppliedOnce",
+        "AsyncioRaft",
+        "BlockingRaft",
+        "ClusterExists",
+        "DecodingFSM",
+        "JSONCodec",
+        "JSONState",
+        "Operation",
         "Change",
         "ChangeConflict",
         "Changes",
@@ -150,3 +164,24 @@ def test_raft_over_libp2p_can_be_imported_beside_a_foreign_module_named_keys(
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(tmp_path), str(PROJECT)])}
 
     subprocess.run([sys.executable, "-c", program], cwd=tmp_path, env=environment, check=True)
+
+
+WITHOUT_EXTRA = (
+    "import sys; sys.modules.update(dict.fromkeys(['click', 'httptools', 'rich', 'starlette']))\n"
+)
+
+
+@pytest.mark.slow
+def test_libraries_need_no_package_of_the_extra_daemon() -> None:
+    imports = "".join(f"from {package} import *\n" for package in PUBLIC)
+    program = f"{WITHOUT_EXTRA}{imports}import raft_over_libp2p.raft.serving"
+
+    subprocess.run([sys.executable, "-c", program], check=True)
+
+
+def test_command_without_the_extra_daemon_says_how_to_install_it() -> None:
+    program = f"{WITHOUT_EXTRA}from node.__main__ import main; main()"
+
+    ran = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+
+    assert ran.stderr.endswith("pip install 'raft-over-libp2p[daemon]'\n")

@@ -72,7 +72,7 @@ async def test_calls_from_outside_the_servers_trio_run_are_refused_and_change_no
         last = raft.last_index
 
         for call in CALLS.values():
-            with pytest.raises(LocalProtocolError, match="outside the trio run"):
+            with pytest.raises(LocalProtocolError, match=r"AsyncioRaft.* or BlockingRaft"):
                 await trio.to_thread.run_sync(elsewhere, partial(call, raft))
 
         assert (0, 0) == (raft._driver._proposals._count, raft._driver._proposals._bytes)

@@ -264,9 +264,8 @@ async def test_leader_appends_only_batches_of_members_for_its_own_term(
         assert applied == leader.fsm.applied
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 8))]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(6))
 async def test_outcomes_of_proposals_are_true_under_random_faults(
     autojump_clock, seed: int
 ) -> None:

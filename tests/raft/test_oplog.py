@@ -172,29 +172,29 @@ async def test_subscriber_to_changes_first_gets_the_current_state_without_operat
     async with single() as log:
         await log.commit_op(2, timeout_s=5)
 
-        with log.changes() as changes:
-            assert Change(Total(2), None) == await anext(changes)
+        changes = log.changes()
+        assert Change(Total(2), None) == await anext(changes)
 
 
 async def test_changes_of_several_batches_are_joined_in_order(autojump_clock) -> None:
     async with single() as log:
-        with log.changes() as changes:
-            await anext(changes)
+        changes = log.changes()
+        await anext(changes)
 
-            await log.commit_op(2, timeout_s=5)
-            await log.commit_ops([3, 4], timeout_s=5)
+        await log.commit_op(2, timeout_s=5)
+        await log.commit_ops([3, 4], timeout_s=5)
 
-            assert Change(Total(9), (2, 3, 4)) == await anext(changes)
+        assert Change(Total(9), (2, 3, 4)) == await anext(changes)
 
 
 async def test_subscriber_to_changes_waits_for_the_next_operation(autojump_clock) -> None:
     async with single() as log:
-        with log.changes() as changes:
-            await anext(changes)
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(partial(log.commit_op, 2, timeout_s=5))
+        changes = log.changes()
+        await anext(changes)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(partial(log.commit_op, 2, timeout_s=5))
 
-                assert Change(Total(2), (2,)) == await anext(changes)
+            assert Change(Total(2), (2,)) == await anext(changes)
 
 
 @pytest.mark.parametrize("entries", [[b"=7"], [b"1", b"=7", b"1"], [b"13"]])
@@ -202,18 +202,18 @@ async def test_change_has_no_operations_if_they_do_not_explain_the_state(
     autojump_clock, entries: list[bytes]
 ) -> None:
     async with single() as log:
-        with log.changes() as changes:
-            await anext(changes)
+        changes = log.changes()
+        await anext(changes)
 
-            await log.raft.apply_many(entries, timeout_s=5)
+        await log.raft.apply_many(entries, timeout_s=5)
 
-            assert Change(log.local_state, None) == await anext(changes)
+        assert Change(log.local_state, None) == await anext(changes)
 
 
 async def test_change_after_an_adopted_snapshot_has_no_operations() -> None:
     fsm = OpFSM(Total(), Decimal())
-    changes = Changes(fsm.state, trio.lowlevel.checkpoint)
-    fsm.subscriptions.append(changes)
+    changes = Changes(lambda: fsm.state, trio.lowlevel.checkpoint)
+    fsm.subscriptions.add(changes)
     changes.take()
 
     fsm.adopt(Total(5))
@@ -226,29 +226,28 @@ async def test_slow_subscriber_gets_the_newest_state_without_operations(
 ) -> None:
     monkeypatch.setattr(limits, "MAX_CHANGE_OPS", 2)
     async with single() as log:
-        with log.changes() as changes:
-            await anext(changes)
+        changes = log.changes()
+        await anext(changes)
 
-            await log.commit_ops([1, 2, 3], timeout_s=5)
-            await log.commit_op(4, timeout_s=5)
+        await log.commit_ops([1, 2, 3], timeout_s=5)
+        await log.commit_op(4, timeout_s=5)
 
-            assert Change(Total(10), None) == await anext(changes)
+        assert Change(Total(10), None) == await anext(changes)
 
 
 async def test_changes_end_when_the_server_shuts_down(autojump_clock) -> None:
     async with single() as log:
-        with log.changes() as changes:
-            await log.raft.shutdown()
+        changes = log.changes()
+        await log.raft.shutdown()
 
-            assert [Change(Total(0), None)] == [change async for change in changes]
+        assert [Change(Total(0), None)] == [change async for change in changes]
 
 
-async def test_subscription_to_changes_ends_with_its_block(autojump_clock) -> None:
+async def test_subscription_to_changes_ends_when_it_is_dropped(autojump_clock) -> None:
     async with single() as log:
-        with log.changes():
-            pass
+        log.changes()
 
-        assert [] == log._fsm.subscriptions
+        assert not log._fsm.subscriptions
 
 
 async def test_operations_from_asyncio_are_refused_and_not_logged(autojump_clock) -> None:

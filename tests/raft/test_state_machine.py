@@ -12,10 +12,10 @@ from raft_over_libp2p.errors import LocalProtocolError, ProposalRefused
 from raft_over_libp2p.limits import MAX_ENTRY_DATA_BYTES
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.request_ids import RequestID
-from raft_over_libp2p.raft.state_machine import OpCodec
+from raft_over_libp2p.raft.state_machine import DecodingFSM, OpCodec, apply_batch
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.transport.memory import MemoryNetwork
-from raft_over_libp2p.types import Configuration, Index, LogEntry, ServerID
+from raft_over_libp2p.types import Configuration, Index, LogEntry, ServerID, Term
 from raft_over_libp2p.wire.configuration import GoConfigurationCodec
 from tests.storage.fake_filesystem import FakeFileSystem
 
@@ -28,12 +28,10 @@ class Sum:
     def __init__(self) -> None:
         self.total = 0
 
-    def apply(self, ops: Sequence[int]) -> list[int]:
-        results = []
-        for op in ops:
-            self.total += op
-            results.append(self.total)
-        return results
+    def apply(self, op: int, now_s: float) -> int:
+        self.total += op
+        self.now_s = now_s
+        return self.total
 
     def snapshot(self) -> Iterator[bytes]:
         return iter([b"%d" % self.total])
@@ -63,13 +61,6 @@ class AsBytes:
         return 0
 
 
-class Forgetful(Sum):
-    """Returns too few results."""
-
-    def apply(self, ops: Sequence[int]) -> list[int]:
-        return super().apply(ops)[1:]
-
-
 def disk() -> FakeFileSystem:
     fs = FakeFileSystem()
     fs.mkdir("/peer")
@@ -78,7 +69,7 @@ def disk() -> FakeFileSystem:
 
 @asynccontextmanager
 async def single(
-    machine: Sum, fs: FakeFileSystem, codec: OpCodec[int] | None = None
+    machine: Sum, fs: FakeFileSystem, codec: OpCodec[int] | None = None, clock_s: int = 0
 ) -> AsyncIterator[Raft[int, int]]:
     with DataFolder.open("/peer/raft", N1, fs=fs, segment_bytes=65536) as folder:
         if folder.is_fresh:
@@ -88,6 +79,7 @@ async def single(
             transport=MemoryNetwork().transport(N1),
             state_machine=machine,
             codec=codec or Decimal(),
+            clock_ns=lambda: clock_s * 10**9,
             rng=random.Random(1),
             sync_inline=True,
         ) as raft:
@@ -198,10 +190,10 @@ async def test_an_entry_that_does_not_decode_stops_the_server_and_names_it(
 class Picky(Sum):
     """Raises an exception for 13."""
 
-    def apply(self, ops: Sequence[int]) -> list[int]:
-        if 13 in ops:
-            list(map({op: op for op in range(13)}.__getitem__, ops))
-        return super().apply(ops)
+    def apply(self, op: int, now_s: float) -> int:
+        if op == 13:
+            raise KeyError(op)
+        return super().apply(op, now_s)
 
 
 async def test_an_operation_that_cannot_be_applied_is_named_at_each_start_until_it_can(
@@ -215,7 +207,7 @@ async def test_an_operation_that_cannot_be_applied_is_named_at_each_start_until_
             await raft.barrier(timeout_s=5)
             return machine.total
 
-    poisoned = r"KeyError\(13\) for entry 5 of term 2 \(2 bytes\), the last .* of entries 3 to 6"
+    poisoned = r"KeyError\(13\) for entry 5 of term 2 \(2 bytes\), 13\. Every"
     with pytest.raises(LocalProtocolError, match=poisoned):
         await start(Picky(), [1, 2, 13, 4])
     with pytest.raises(LocalProtocolError, match=poisoned):
@@ -224,10 +216,46 @@ async def test_an_operation_that_cannot_be_applied_is_named_at_each_start_until_
     assert 20 == await start(Sum())
 
 
-async def test_a_state_machine_with_too_few_results_stops_the_server(autojump_clock) -> None:
-    with pytest.raises(LocalProtocolError, match="0 results for 1 operations"):
-        async with single(Forgetful(), disk()) as raft:
-            await raft.apply(1, timeout_s=5)
+ENTRIES = [LogEntry(Index(n), Term(2), data=data) for n, data in enumerate([b"1", b"x", b"3"], 3)]
+
+
+def test_fsm_with_too_few_results_stops_the_server() -> None:
+    class Forgetful(Sum):
+        def apply(self, entries: Sequence[LogEntry]) -> list[int]:
+            return []
+
+    with pytest.raises(LocalProtocolError, match="0 results for 3 operations"):
+        apply_batch(Forgetful(), ENTRIES)
+
+
+def test_error_of_an_fsm_names_the_entry_that_it_read_last() -> None:
+    class Parsing(Sum):
+        def apply(self, entries: Sequence[LogEntry]) -> list[int]:
+            return [int(entry.data) for entry in entries]
+
+    with pytest.raises(LocalProtocolError, match=r"entry 4 of term 2 .* of entries 3 to 5"):
+        apply_batch(Parsing(), ENTRIES)
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+@pytest.mark.parametrize(("next_clock_s", "expected_s"), [(500, 1000), (1500, 1500)])
+async def test_time_of_operations_is_the_leaders_and_never_decreases(
+    autojump_clock, has_snapshot: bool, next_clock_s: int, expected_s: int
+) -> None:
+    fs, machine = disk(), Sum()
+    async with single(Sum(), fs, clock_s=1000) as raft:
+        await raft.apply(1)
+        if has_snapshot:
+            await raft.snapshot()
+
+    async with single(machine, fs, clock_s=next_clock_s) as raft:
+        await raft.apply(1)
+
+    assert expected_s == machine.now_s
+
+
+def test_snapshot_of_an_earlier_version_without_a_time_is_decoded() -> None:
+    assert (0, 42) == DecodingFSM(Sum()).decode_snapshot([b"4", b"2"])
 
 
 async def test_an_fsm_sees_whole_entries(autojump_clock) -> None:

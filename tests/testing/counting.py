@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 
@@ -34,10 +34,7 @@ class Counters:
     def __init__(self) -> None:
         self.counts: dict[str, int] = {}
 
-    def apply(self, ops: Sequence[Add]) -> list[int | None]:
-        return [self._add(op) for op in ops]
-
-    def _add(self, op: Add) -> int | None:
+    def apply(self, op: Add, now_s: float) -> int | None:
         count = self.counts.get(op.name, 0) + op.amount
         if count < 0:
             return None

@@ -207,3 +207,16 @@ async def test_another_seed_makes_other_elections(autojump_clock) -> None:
             seen.append(await history(cluster))
 
     assert any(other != seen[0] for other in seen)
+
+
+async def test_catch_up_waits_for_operations_that_only_the_stopped_leader_had_applied(
+    autojump_clock,
+) -> None:
+    async with memory_cluster(3, state_machine=Counters) as cluster:
+        leader = await cluster.leader()
+        await leader.raft.apply(Add("a", 1))
+        await cluster.stop(leader)
+
+        await cluster.catch_up()
+
+        assert [{"a": 1}] * 2 == [server.state_machine.counts for server in cluster.running]

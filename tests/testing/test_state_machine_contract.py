@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import itertools
 import json
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+import logging
+import random
+import time
+import uuid
+from collections.abc import Callable, Iterable, Iterator
+from datetime import datetime
 
 import pytest
 
@@ -15,12 +19,14 @@ from raft_over_libp2p.testing import ContractBroken, check_codec, check_state_ma
 from tests.testing.counting import OPS, Add, AddCodec, Counters
 
 
-def test_a_state_machine_that_keeps_its_contract_passes() -> None:
-    check_state_machine(Counters, OPS, codec=AddCodec())
+@pytest.mark.slow
+@pytest.mark.parametrize("codec", [AddCodec(), None])
+def test_a_state_machine_that_keeps_its_contract_passes(codec: AddCodec | None) -> None:
+    check_state_machine(Counters, OPS, codec=codec)
 
 
 def test_a_state_machine_without_operations_passes() -> None:
-    check_state_machine(Counters, [], codec=AddCodec())
+    check_state_machine(Counters, [], in_other_processes=False)
 
 
 def test_a_codec_of_bytes_passes() -> None:
@@ -29,16 +35,15 @@ def test_a_codec_of_bytes_passes() -> None:
 
 def found(make: type[Counters], what: str) -> None:
     with pytest.raises(ContractBroken, match=what):
-        check_state_machine(make, OPS)
+        check_state_machine(make, OPS, in_other_processes=False)
 
 
 def test_contract_check_finds_nondeterministic_results() -> None:
     outside = itertools.count()
 
     class Dicey(Counters):
-        def apply(self, ops: Sequence[Add]) -> list[int | None]:
-            super().apply(ops)
-            return [next(outside) for _ in ops]
+        def apply(self, op: Add, now_s: float) -> int | None:
+            return next(outside)
 
     found(Dicey, "the same operations returned different results")
 
@@ -47,57 +52,81 @@ def test_contract_check_finds_a_nondeterministic_state() -> None:
     outside = itertools.count()
 
     class Dicey(Counters):
-        def apply(self, ops: Sequence[Add]) -> list[int | None]:
-            results = super().apply(ops)
+        def apply(self, op: Add, now_s: float) -> None:
             self.counts["when"] = next(outside)
-            return results
 
     found(Dicey, "the same operations led to a different state")
 
 
-def test_contract_check_finds_results_that_depend_on_batches() -> None:
-    class Batching(Counters):
-        def apply(self, ops: Sequence[Add]) -> list[int | None]:
-            super().apply(ops)
-            return [self.counts.get(op.name) for op in ops]
+@pytest.mark.parametrize(
+    ("read", "name"),
+    [
+        (time.time, "time.time"),
+        (time.monotonic_ns, "time.monotonic_ns"),
+        (datetime.now, "datetime.now"),
+        (lambda: random.randrange(5), "random"),
+        (uuid.uuid4, "posix.urandom"),
+    ],
+)
+def test_contract_check_finds_external_input_that_has_no_effect_in_the_test(
+    read: Callable[[], object], name: str
+) -> None:
+    class Reading(Counters):
+        def apply(self, op: Add, now_s: float) -> None:
+            read()
 
-    found(Batching, "other batches returned different results")
+    found(Reading, f"apply called {name} at .*test_state_machine_contract.py")
 
 
-def test_contract_check_finds_a_dropped_batch() -> None:
-    class AllOrNothing(Counters):
-        def apply(self, ops: Sequence[Add]) -> list[int | None]:
-            before = dict(self.counts)
-            results = super().apply(ops)
-            if None in results:
-                self.counts = before
-            return [0 for _ in ops]
+def test_contract_check_allows_logging_and_seeded_generators() -> None:
+    class Seeded(Counters):
+        def apply(self, op: Add, now_s: float) -> int:
+            logging.getLogger(__name__).warning("applying %s", op)
+            return random.Random(op.amount).randrange(5)
 
-    found(AllOrNothing, "other batches led to a different state")
+    check_state_machine(Seeded, OPS, in_other_processes=False)
 
 
-def test_contract_check_finds_missing_results() -> None:
-    class Short(Counters):
-        def apply(self, ops: Sequence[Add]) -> list[int | None]:
-            return [r for r in super().apply(ops) if r is not None]
+class AnyOfASet(Counters):
+    def apply(self, op: Add, now_s: float) -> int:
+        super().apply(op, now_s)
+        return self.counts[set(self.counts).pop()]
 
-    found(Short, "10 results for 11 operations")
+
+@pytest.mark.slow
+def test_contract_check_finds_dependence_on_string_hashes() -> None:
+    with pytest.raises(ContractBroken, match="different string hashes"):
+        check_state_machine(AnyOfASet, OPS)
+
+
+@pytest.mark.slow
+def test_contract_check_warns_if_other_processes_cannot_create_the_state_machine() -> None:
+    class Local(Counters):
+        pass
+
+    with pytest.warns(UserWarning, match="string hashing was not checked"):
+        check_state_machine(Local, OPS)
+
+
+def test_contract_check_finds_dependence_on_a_dict_order_that_the_snapshot_loses() -> None:
+    class Oldest(Counters):
+        def apply(self, op: Add, now_s: float) -> int:
+            super().apply(op, now_s)
+            return next(iter(self.counts.values()))
+
+    with pytest.raises(ContractBroken, match="the order of a dict"):
+        check_state_machine(Oldest, OPS[::-1], in_other_processes=False)
 
 
 def test_contract_check_finds_an_incomplete_snapshot() -> None:
     class Leaky(Counters):
         """Its results depend on the number of refused operations, which its snapshot lacks."""
 
-        def __init__(self) -> None:
-            super().__init__()
-            self.refused = 0
+        refused = 0
 
-        def apply(self, ops: Sequence[Add]) -> list[int | None]:
-            results = []
-            for result in super().apply(ops):
-                self.refused += result is None
-                results.append(self.refused)
-            return results
+        def apply(self, op: Add, now_s: float) -> int:
+            self.refused += super().apply(op, now_s) is None
+            return self.refused
 
     found(Leaky, "the restored state returned different results")
 
@@ -144,48 +173,6 @@ def test_contract_check_finds_a_restore_that_fails_on_damage() -> None:
             return {name: count + 0 for name, count in json.loads(b"".join(chunks)).items()}
 
     found(Trusting, "only raise ValueError")
-
-
-@dataclass
-class Box:
-    amount: int
-
-
-class BoxCodec:
-    def encode(self, op: Box) -> bytes:
-        return b"%d" % op.amount
-
-    def decode(self, data: bytes) -> Box:
-        return Box(int(data))
-
-
-class Spending:
-    """Its ``apply`` modifies the operations."""
-
-    def apply(self, ops: Sequence[Box]) -> list[None]:
-        for op in ops:
-            op.amount = 0
-        return [None for _ in ops]
-
-    def snapshot(self) -> Iterator[bytes]:
-        return iter([b""])
-
-    def decode_snapshot(self, chunks: Iterable[bytes]) -> None:
-        if b"".join(chunks):
-            raise ValueError("more than nothing")
-
-    def adopt(self, image: None) -> None: ...
-
-
-def test_contract_check_finds_modified_operations() -> None:
-    class Exact(BoxCodec):
-        def decode(self, data: bytes) -> Box:
-            if b"%d" % int(data) != data:
-                raise ValueError(data)
-            return super().decode(data)
-
-    with pytest.raises(ContractBroken, match="apply modified an operation"):
-        check_state_machine(Spending, [Box(1), Box(2)], codec=Exact())
 
 
 class TestCodecs:

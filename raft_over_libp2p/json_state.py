@@ -1,0 +1,82 @@
+"""Encode operations and snapshots as JSON, according to their type annotations.
+
+msgspec does the work. It supports the built-in types, dataclasses, enums, dates, and unions of tagged
+``msgspec.Struct`` classes: https://jcristharif.com/msgspec/supported-types.html
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Generic, Self, TypeVar, get_type_hints
+
+import msgspec
+
+from raft_over_libp2p.errors import LocalProtocolError
+
+Op = TypeVar("Op")
+
+
+class JSONCodec(Generic[Op]):
+    """The default codec: JSON, checked against the type of the operation that ``apply`` takes.
+
+    Without an annotation, any JSON value is an operation, and tuples become lists.
+
+    Raises:
+        LocalProtocolError: the type cannot be decoded from JSON.
+
+    """
+
+    def __init__(self, apply: Callable[[Op, float], object]) -> None:
+        name = next(iter(inspect.signature(apply).parameters))
+        try:
+            self._decoder = msgspec.json.Decoder(get_type_hints(apply).get(name, Any))
+        except (NameError, TypeError) as error:
+            raise LocalProtocolError(
+                f"cannot decode the operations of {apply.__qualname__} from JSON: {error}. Derive "
+                "the classes of a union from Operation, or pass a codec"
+            ) from error
+
+    def encode(self, op: Op) -> bytes:
+        return msgspec.json.encode(op)
+
+    def decode(self, data: bytes) -> Op:
+        op: Op = self._decoder.decode(data)
+        return op
+
+
+class Operation(msgspec.Struct, tag=True, forbid_unknown_fields=True):
+    """A base class for operations. Declare fields as in a dataclass.
+
+    The log stores the name of the class, so ``apply`` can take a union of such classes. A server
+    refuses a field that it does not know, because ignoring it would make the states differ.
+    """
+
+
+class JSONState(msgspec.Struct, forbid_unknown_fields=True):
+    """A base class that gives a state machine its snapshots. Declare fields as in a dataclass.
+
+    The fields are the whole state: no other attribute can be set. An empty ``{}`` or ``[]`` is allowed
+    as a default. Annotate the fields precisely, because the types decide how JSON is decoded.
+
+    The state is encoded at once, while the server waits. For more than some tens of megabytes, write
+    the methods of ``StateMachine`` yourself.
+    """
+
+    def snapshot(self) -> Iterator[bytes]:
+        try:
+            return self._verified(msgspec.json.encode(self))
+        except TypeError as error:
+            raise ValueError(f"the state cannot be encoded as JSON: {error}") from error
+
+    def _verified(self, data: bytes) -> Iterator[bytes]:
+        """Yield ``data`` if it decodes. Otherwise the log would be replaced by a useless snapshot."""
+        self.decode_snapshot([data])
+        yield data
+
+    def decode_snapshot(self, chunks: Iterable[bytes]) -> Self:
+        return msgspec.json.decode(b"".join(chunks), type=type(self))
+
+    def adopt(self, image: Self) -> None:
+        for name in self.__struct_fields__:
+            setattr(self, name, getattr(image, name))

@@ -1,0 +1,109 @@
+"""Assemble the server of ``Raft.serve``: host, data folder, transport, founding and driver."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import AsyncIterator, Iterable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import trio
+
+from raft_over_libp2p.addresses import addresses_of, founding_configuration
+from raft_over_libp2p.config import RaftConfig
+from raft_over_libp2p.core.ready import Alarm
+from raft_over_libp2p.errors import RaftError
+from raft_over_libp2p.raft.driver import Driver, run_driver
+from raft_over_libp2p.raft.founding import Founding
+from raft_over_libp2p.raft.observers import Observer
+from raft_over_libp2p.raft.single_error import single_error
+from raft_over_libp2p.raft.state_machine import DecodingFSM
+from raft_over_libp2p.storage.data_folder import DataFolder
+from raft_over_libp2p.transport.founders import answer_founders, ask_founder
+from raft_over_libp2p.transport.libp2p_transport import Libp2pTransport
+from raft_over_libp2p.transport.streams import Host, HostAdapter
+from raft_over_libp2p.transport.timing import TransportTiming
+from raft_over_libp2p.types import Configuration, ServerID
+
+_log = logging.getLogger(__name__)
+
+
+@asynccontextmanager
+async def serve_driver(
+    host: Host,
+    folder: str | os.PathLike[str],
+    fsm: DecodingFSM[Any, Any, Any],
+    founders: Iterable[object],
+    config: RaftConfig | None,
+) -> AsyncIterator[Driver]:
+    """Run a driver until the block ends, and then hand over its leadership.
+
+    The driver is shielded from the cancellation of the block, so that it can still do that.
+    """
+    first = founding_configuration(founders)
+    scope = trio.CancelScope()
+
+    async def run(task_status: trio.TaskStatus[Driver]) -> None:
+        with scope:
+            async with _open_driver(host, Path(folder), fsm, first, config) as driver:
+                task_status.started(driver)
+                await _log_alarms(driver)
+
+    with single_error():
+        async with trio.open_nursery() as nursery:
+            driver: Driver = await nursery.start(run)
+            scope.shield = driver.hands_over = True
+            try:
+                yield driver
+            except* RaftError:
+                if not driver.failure:  # Otherwise the nursery raises the cause of these errors.
+                    raise
+            finally:
+                with trio.CancelScope(shield=True):
+                    await driver.stop("its block was left")
+
+
+@asynccontextmanager
+async def _open_driver(
+    host: Host,
+    folder: Path,
+    fsm: DecodingFSM[Any, Any, Any],
+    founders: Configuration,
+    config: RaftConfig | None,
+) -> AsyncIterator[Driver]:
+    async def dial(peer: ServerID, timeout_s: float) -> None:
+        known = addresses_of(driver.latest_configuration, peer) + addresses_of(founders, peer)
+        await adapter.dial_at(peer, known, timeout_s)
+
+    async with AsyncExitStack() as stack:
+        if isinstance(host, AbstractAsyncContextManager):
+            host = await stack.enter_async_context(host)
+        adapter = HostAdapter(host, dial)
+        own_id = adapter.server_id
+        founders = founders if founders.servers else Configuration.of_voters(own_id)
+        config = config or RaftConfig()
+        if config.trusted_peers is None and not adapter.is_private:
+            # Anyone can connect to this host, and could claim to be the leader.
+            config = replace(config, trusted_peers=frozenset(founders.ids))
+        folder.parent.mkdir(parents=True, exist_ok=True)
+        stores = stack.enter_context(DataFolder.open(folder, own_id))
+        if stores.is_fresh and not founders.has(own_id):
+            _log.warning("%s is not a founder, and waits until the leader calls join", own_id)
+        transport = Libp2pTransport(host, TransportTiming.of(config), dial=dial)
+        driver = Driver(stores, transport, fsm, config, fsm.codec)
+        founding = Founding(driver, founders, partial(ask_founder, adapter))
+        stack.enter_context(answer_founders(adapter, founding.report))
+        async with run_driver(driver, after=None if await founding.advance() else founding.finish):
+            yield driver
+
+
+async def _log_alarms(driver: Driver) -> None:
+    """Log the faults that Raft reports, such as a failed snapshot, until the driver ends."""
+    with driver.observed_by(Observer(lambda observed: isinstance(observed, Alarm))) as alarms:
+        async for alarm in alarms:
+            if isinstance(alarm, Alarm):
+                _log.warning("%s", alarm.message)

@@ -1,0 +1,135 @@
+"""The parts of ``Raft``'s calls that wait over several turns: for a leader, an entry or a new voter."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+import trio
+
+from raft_over_libp2p import limits
+from raft_over_libp2p.core.ready import LeaderChanged, Role
+from raft_over_libp2p.errors import (
+    ChangeConflict,
+    ForwardingUnsupported,
+    NoLeader,
+    NotLeader,
+    OutcomeUnknown,
+    ReadIndexUnsupported,
+    TransferInProgress,
+)
+from raft_over_libp2p.raft.driver import Driver
+from raft_over_libp2p.raft.request_ids import RequestID
+from raft_over_libp2p.types import Index, ServerID
+
+T = TypeVar("T")
+
+
+async def with_retries(
+    driver: Driver, attempt: Callable[[float], Awaitable[T]], timeout_s: float
+) -> T:
+    """Call ``attempt`` with the seconds that are left, until a leader accepts it.
+
+    Raises:
+        NoLeader: every attempt within ``timeout_s`` was definitely not done.
+
+    """
+    deadline = trio.current_time() + timeout_s
+    left_s = timeout_s
+    why = ""
+    while True:
+        tried = driver.leader_changed
+        try:
+            if driver.leader is not None:
+                return await attempt(left_s)
+        except (ForwardingUnsupported, ReadIndexUnsupported):
+            raise
+        except (NotLeader, TransferInProgress) as error:
+            why = f": {error}"
+        with trio.move_on_at(deadline):
+            await _wait_to_retry(driver, tried)
+        driver.check_running()
+        left_s = deadline - trio.current_time()
+        if left_s < limits.RETRY_S:  # An attempt that times out has an unknown outcome.
+            why = why if driver.leader else ""
+            raise no_leader(driver, f"no leader was available within {timeout_s:.3g} s{why}")
+
+
+async def _wait_to_retry(driver: Driver, tried: LeaderChanged) -> None:
+    """Wait for another leader than ``tried``, or for ``RETRY_S`` while that one stays."""
+    with trio.move_on_after(limits.RETRY_S):
+        while driver.leader_changed is tried and not driver.end_reason:
+            await driver.changed()
+    while driver.leader is None and not driver.end_reason:
+        await driver.changed()
+
+
+async def wait_for_request(
+    driver: Driver, request: RequestID, index: Index, deadline: float
+) -> None:
+    """Wait until the entry of ``request`` at ``index`` is applied."""
+    with trio.move_on_at(deadline):
+        while driver.requests.find(request) == index and not driver.end_reason:
+            if driver.applied_index >= index:
+                return
+            await driver.changed()
+        raise OutcomeUnknown(
+            f"entry {index} of request {request} was not applied on this server: ask the leader"
+        )
+    raise OutcomeUnknown(f"request {request} is entry {index}, which is not committed yet")
+
+
+def no_leader(driver: Driver, message: str) -> NoLeader:
+    """Return a ``NoLeader`` error with the reason: no cluster, or voters that cannot be reached."""
+    if driver.start_blocker:
+        return NoLeader(f"{message}: {driver.start_blocker}")
+    configuration = driver.latest_configuration
+    if not configuration.servers:
+        message += (
+            ": this server belongs to no cluster yet; bootstrap it, or have a member of a "
+            "cluster add it"
+        )
+    elif not configuration.has(driver.folder.server_id):
+        message += ": this server was removed from its cluster; have a member add it again"
+    return NoLeader(
+        message,
+        {
+            peer: link.last_error or "not connected"
+            for peer, link in driver.transport.links().items()
+            if peer in configuration.voters and not link.is_connected
+        },
+    )
+
+
+async def wait_for_promotion(
+    driver: Driver, member: ServerID, deadline: float, timeout_s: float
+) -> Index:
+    """Return the index of a committed configuration in which ``member`` votes (``Raft.join``)."""
+    why = ""
+    with trio.move_on_at(deadline):
+        while True:
+            core = driver.core_status()
+            # Until the promotion is committed, further changes are refused.
+            if core.configuration.is_voter(member) and core.configuration_committed:
+                return core.configuration_index
+            if not core.configuration.has(member):
+                # Not PeerNotAdded: the peer was a member until now.
+                raise ChangeConflict(
+                    f"{member} did not answer after it was added, and was removed again{why}"
+                )
+            if core.role is not Role.LEADER:
+                raise OutcomeUnknown(
+                    f"{member} is a member; the next leader decides whether it votes"
+                )
+            why = _link_error(driver, member)
+            await driver.changed()
+    raise OutcomeUnknown(
+        f"{member} is a member, and had not caught up in {timeout_s:g} s"
+        f"{_link_error(driver, member)}"
+    )
+
+
+def _link_error(driver: Driver, member: ServerID) -> str:
+    """Return the connection error of ``member``, as the end of a message, or an empty text."""
+    link = driver.transport.links().get(member)
+    return f": {link.last_error}" if link is not None and link.last_error else ""

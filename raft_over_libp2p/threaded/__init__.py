@@ -1,0 +1,1 @@
+"""``Raft`` for programs without trio. The server runs in a thread of its own."""

@@ -1,0 +1,134 @@
+"""``Raft`` for asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
+from contextlib import asynccontextmanager, suppress
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
+
+from raft_over_libp2p.changes import Change
+from raft_over_libp2p.config import RaftConfig
+from raft_over_libp2p.errors import ProposalRefused
+from raft_over_libp2p.limits import CALL_TIMEOUT_S
+from raft_over_libp2p.raft.raft import Raft
+from raft_over_libp2p.raft.state_machine import OpCodec, StateMachine
+from raft_over_libp2p.raft.status import RaftStatus
+from raft_over_libp2p.threaded.server_thread import (
+    ServerHandle,
+    ServerThread,
+    Subscription,
+    describe_as,
+)
+
+if TYPE_CHECKING:
+    from raft_over_libp2p.transport.streams import Host
+
+P = ParamSpec("P")
+T = TypeVar("T")
+R = TypeVar("R")
+Op = TypeVar("Op")
+Result = TypeVar("Result")
+
+
+def _in_thread(
+    method: Callable[Concatenate[Any, P], Awaitable[T]],
+) -> Callable[Concatenate[AsyncioRaft[Any, Any], P], Coroutine[Any, Any, T]]:
+    """Return ``method`` of ``Raft`` as a method of ``AsyncioRaft``."""
+
+    async def call(self: AsyncioRaft[Any, Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return await self.run(lambda raft: method(raft, *args, **kwargs))
+
+    describe_as(call, method)
+    return call
+
+
+class AsyncioRaft(ServerHandle, Generic[Op, Result]):
+    """A server for asyncio programs. Its methods have the arguments and errors of :class:`Raft`.
+
+    The server and its state machine run in a thread of their own. Access the state machine only in the
+    functions that you pass to :meth:`read`, :meth:`changes` and :meth:`run`, and return copies.
+    """
+
+    @staticmethod
+    @asynccontextmanager
+    async def serve(
+        host: Host,
+        folder: str | os.PathLike[str],
+        state_machine: StateMachine[T, R, Any],
+        codec: OpCodec[T] | None = None,
+        *,
+        founders: Iterable[object] = (),
+        config: RaftConfig | None = None,
+    ) -> AsyncIterator[AsyncioRaft[T, R]]:
+        """Run a server until the block ends, like :meth:`Raft.serve`.
+
+        ``host`` must be a context manager, which is entered in the server's thread. If the server
+        fails, all calls are refused with the reason, and the end of the block raises the error.
+        """
+        thread = ServerThread(
+            Raft.serve(host, folder, state_machine, codec, founders=founders, config=config)
+        )
+        try:
+            await asyncio.wrap_future(thread.started)
+            yield AsyncioRaft(thread)
+        finally:
+            await asyncio.wrap_future(thread.stop())
+
+    @overload
+    async def run(self, call: Callable[[Raft[Op, Result]], Awaitable[T]]) -> T: ...
+    @overload
+    async def run(self, call: Callable[[Raft[Op, Result]], T]) -> T: ...
+    async def run(self, call: Callable[[Raft[Op, Result]], object]) -> object:
+        """Pass the :class:`Raft` to ``call`` in the server's thread. ``call`` may be async, in trio."""
+        return await asyncio.wrap_future(self._thread.submit(call))
+
+    async def propose(self, op: Op, *, timeout_s: float = CALL_TIMEOUT_S) -> Result:
+        """Apply ``op`` at most once, and return its result; see :meth:`Raft.propose`."""
+        return await self.run(lambda raft: raft.propose(op, timeout_s=timeout_s))
+
+    async def read(self, view: Callable[[], T], *, timeout_s: float = CALL_TIMEOUT_S) -> T:
+        """Call ``view`` when the state is up to date; see :meth:`Raft.read`."""
+        return await self.run(lambda raft: raft.read(view, timeout_s=timeout_s))
+
+    def changes(self, view: Callable[[], T]) -> AsyncIterator[Change[T, Op]]:
+        """Iterate over the applied operations; see :meth:`Raft.changes`."""
+        return _AsyncioChanges(self._thread, view)
+
+    async def status(self) -> RaftStatus:
+        """Return the status of this server and of its connections to peers."""
+        return await self.run(Raft.status)
+
+    join = _in_thread(Raft.join)
+    add_voter = _in_thread(Raft.add_voter)
+    add_nonvoter = _in_thread(Raft.add_nonvoter)
+    demote_voter = _in_thread(Raft.demote_voter)
+    remove_server = _in_thread(Raft.remove_server)
+    leadership_transfer = _in_thread(Raft.leadership_transfer)
+    wait_for_leader = _in_thread(Raft.wait_for_leader)
+    verify_leader = _in_thread(Raft.verify_leader)
+    read_index = _in_thread(Raft.read_index)
+    barrier = _in_thread(Raft.barrier)
+    snapshot = _in_thread(Raft.snapshot)
+    new_request_id = _in_thread(Raft.new_request_id)
+    outcome = _in_thread(Raft.outcome)
+    shutdown = _in_thread(Raft.shutdown)
+
+
+class _AsyncioChanges(Subscription[T, Op]):
+    """Unlike a generator, this iterator can be used again after a timeout."""
+
+    _awaited: asyncio.Future[Change[T, Op] | None] | None = None
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Change[T, Op]:
+        self._awaited = self._awaited or asyncio.wrap_future(self.peek())
+        with suppress(ProposalRefused):  # the server is shut down
+            if (change := await asyncio.shield(self._awaited)) is not None:
+                self._awaited = None
+                self.consume()
+                return change
+        raise StopAsyncIteration

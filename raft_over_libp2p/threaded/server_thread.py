@@ -1,0 +1,203 @@
+"""A thread that runs a server in trio, and takes calls from other threads.
+
+Contract
+--------
+Only this thread touches the server and its state machine. Every future that :meth:`ServerThread.submit`
+returns is completed or cancelled, also if the server fails. Cancelling a future cancels its call.
+"""
+
+from __future__ import annotations
+
+import inspect
+import logging
+import threading
+import weakref
+from collections.abc import Callable
+from concurrent.futures import Future, InvalidStateError
+from contextlib import AbstractAsyncContextManager, suppress
+from functools import partial, update_wrapper
+from typing import Any, Generic, TypeAlias, TypeVar
+
+import trio
+
+from raft_over_libp2p import limits
+from raft_over_libp2p.changes import Change, Changes
+from raft_over_libp2p.errors import LocalProtocolError, OutcomeUnknown, ProposalRefused
+from raft_over_libp2p.raft.raft import Raft
+from raft_over_libp2p.types import Configuration, ServerID
+
+T = TypeVar("T")
+Op = TypeVar("Op")
+
+AnyRaft: TypeAlias = Raft[Any, Any]
+
+_log = logging.getLogger(__name__)
+
+
+class ServerThread:
+    """Enters ``serving`` in a new thread, and leaves it after :meth:`stop`."""
+
+    def __init__(self, serving: AbstractAsyncContextManager[AnyRaft]) -> None:
+        self.started: Future[None] = Future()
+        """Completed when the server takes calls, or with the error that prevented that."""
+        self._ended: Future[None] = Future()
+        self._end_reason = ""
+        self._stop = trio.Event()
+        token: Future[trio.lowlevel.TrioToken] = Future()
+        self._thread = threading.Thread(
+            target=self._run, args=(serving, token), name="raft", daemon=True
+        )
+        self._thread.start()
+        self._token = token.result()
+
+    def _run(
+        self, serving: AbstractAsyncContextManager[AnyRaft], token: Future[trio.lowlevel.TrioToken]
+    ) -> None:
+        try:
+            error = trio.run(self._serve, serving, token)
+        except BaseException as fatal:  # noqa: BLE001 - raised in the thread that waits
+            error = fatal
+        _complete(token, error=error)
+        if not self.started.done():
+            _complete(self.started, error=error)
+            error = None
+        elif error is not None:
+            _log.error("the Raft server has stopped: %s", error)
+        _complete(self._ended, error=error)
+
+    async def _serve(
+        self, serving: AbstractAsyncContextManager[AnyRaft], token: Future[trio.lowlevel.TrioToken]
+    ) -> BaseException | None:
+        token.set_result(trio.lowlevel.current_trio_token())
+        failure = None
+        # Calls outlive the server, so that it can tell each of them its outcome.
+        async with trio.open_nursery() as self._calls:
+            try:
+                async with serving as self.raft:
+                    _complete(self.started)
+                    await self._stop.wait()
+            except Exception as error:  # noqa: BLE001 - returned
+                failure = error
+            finally:
+                self._end_reason = f"this server is shut down: {failure or 'its block was left'}"
+            self._calls.cancel_scope.relative_deadline = limits.LAST_CALLS_S
+        return failure
+
+    def stop(self) -> Future[None]:
+        """Stop the server. The future has the error that stopped it earlier, if there was one."""
+        self._soon(self._stop.set)
+        return self._ended
+
+    def submit(self, call: Callable[[AnyRaft], object]) -> Future[Any]:
+        """Run ``call`` in the server's thread, and await its result if that is awaitable.
+
+        Raises:
+            LocalProtocolError: the caller is in the server's thread, and would wait for itself.
+
+        """
+        if threading.current_thread() is self._thread:
+            raise LocalProtocolError(
+                "nothing was done: a state machine or a view must not call its own server"
+            )
+        future: Future[Any] = Future()
+        if not self._soon(self._start_call, call, future):
+            future.set_exception(ProposalRefused(self._end_reason))
+        return future
+
+    def _soon(self, function: Callable[..., object], *arguments: object) -> bool:
+        """Schedule ``function`` in the server's thread. Return False if that has ended."""
+        try:
+            self._token.run_sync_soon(function, *arguments)
+        except trio.RunFinishedError:
+            return False
+        return True
+
+    def _start_call(self, call: Callable[[AnyRaft], object], future: Future[Any]) -> None:
+        if self._end_reason:
+            _complete(future, error=ProposalRefused(self._end_reason))
+        elif not future.cancelled():
+            self._calls.start_soon(self._call, call, future)
+
+    async def _call(self, call: Callable[[AnyRaft], object], future: Future[Any]) -> None:
+        try:
+            with trio.CancelScope() as scope:
+                future.add_done_callback(lambda done: done.cancelled() and self._soon(scope.cancel))
+                result = call(self.raft)
+                _complete(future, await result if inspect.isawaitable(result) else result)
+        except Exception as error:  # noqa: BLE001 - raised in the thread that waits
+            _complete(future, error=error)
+        except BaseException:
+            _complete(future, error=OutcomeUnknown("the server stopped during the call"))
+            raise
+
+
+def _complete(
+    future: Future[Any], value: object = None, error: BaseException | None = None
+) -> None:
+    """Complete ``future``, unless it is completed or cancelled already."""
+    with suppress(InvalidStateError):
+        if error is None:
+            future.set_result(value)
+        else:
+            future.set_exception(error)
+
+
+class ServerHandle:
+    """The part of ``Raft`` that any thread can read without waiting: single, immutable values."""
+
+    def __init__(self, thread: ServerThread) -> None:
+        self._thread = thread
+
+    @property
+    def server_id(self) -> ServerID:
+        """The peer ID of this server."""
+        return self._thread.raft.server_id
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this server considers itself the leader."""
+        return self._thread.raft.is_leader
+
+    def leader(self) -> ServerID | None:
+        """Return the leader, or None if this server does not know it."""
+        return self._thread.raft.leader()
+
+    def configuration(self) -> Configuration:
+        """Return the latest configuration, which may not be committed yet."""
+        return self._thread.raft.configuration()
+
+
+def describe_as(wrapper: Callable[..., object], method: Callable[..., object]) -> None:
+    """Give ``wrapper`` the name and the signature of a ``method`` of ``Raft``, for ``help``."""
+    update_wrapper(wrapper, method, assigned=("__name__",))
+    wrapper.__doc__ = f"See :meth:`Raft.{method.__name__}`."
+
+
+class Subscription(Generic[T, Op]):
+    """Fetches the changes of ``Raft.changes`` from the server's thread, one at a time.
+
+    A change stays available until :meth:`consume`, so a caller that stops waiting loses nothing.
+    """
+
+    def __init__(self, thread: ServerThread, view: Callable[[], T]) -> None:
+        changes: Changes[T, Op] | None = None
+
+        async def fetch(raft: Raft[Op, Any]) -> Change[T, Op] | None:
+            nonlocal changes
+            changes = changes or raft.changes(view)
+            return await anext(changes, None)
+
+        self._fetch = partial(thread.submit, fetch)
+        self._next: Future[Change[T, Op] | None] | None = None
+
+    def peek(self) -> Future[Change[T, Op] | None]:
+        """Return the next change. After the server's end it is None, or ``ProposalRefused``."""
+        if self._next is None:
+            self._next = self._fetch()
+            self._cancel_when_dropped = weakref.finalize(self, self._next.cancel)
+        return self._next
+
+    def consume(self) -> None:
+        """Continue with the change after that of :meth:`peek`."""
+        self._cancel_when_dropped.detach()
+        self._next = None

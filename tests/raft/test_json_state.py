@@ -1,0 +1,77 @@
+"""Operations and snapshots that are encoded by their type annotations."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import pytest
+
+from raft_over_libp2p import JSONCodec, JSONState, LocalProtocolError, ProposalRefused
+from raft_over_libp2p.replicated import Counters
+from raft_over_libp2p.testing import memory_cluster
+
+
+class Pairs(JSONState):
+    pairs: dict[int, tuple[int, bytes]] = {}
+
+    def apply(self, op: tuple[int, bytes], now_s: float) -> None:
+        self.pairs[op[0]] = op
+
+
+def test_json_snapshot_keeps_types_and_the_order_of_a_dict() -> None:
+    restored = Pairs({7: (7, b"")})
+
+    restored.adopt(restored.decode_snapshot(Pairs({2: (2, b"\xff"), 1: (1, b"")}).snapshot()))
+
+    assert [(2, (2, b"\xff")), (1, (1, b""))] == list(restored.pairs.items())
+
+
+def test_json_state_has_no_attribute_that_its_snapshot_lacks() -> None:
+    with pytest.raises(AttributeError):
+        Pairs().forgotten = 1
+
+
+@pytest.mark.parametrize("value", ["no pair", object()])
+async def test_state_that_contradicts_its_annotations_gets_no_snapshot_and_keeps_running(
+    autojump_clock, value: object
+) -> None:
+    async with memory_cluster(1, state_machine=Pairs) as cluster:
+        server = await cluster.leader()
+        await server.raft.propose((1, b""))
+        server.state_machine.pairs[2] = value
+
+        with pytest.raises(ProposalRefused, match="no snapshot was taken"):
+            await server.raft.snapshot()
+        await server.raft.propose((3, b""))
+
+
+async def test_operation_of_a_wrong_type_is_not_proposed(autojump_clock) -> None:
+    async with memory_cluster(1, state_machine=Pairs) as cluster:
+        with pytest.raises(LocalProtocolError, match="Expected `int`, got `str`"):
+            await cluster.running[0].raft.propose(("one", b""))
+
+
+def test_operation_with_a_field_of_a_newer_version_is_rejected() -> None:
+    with pytest.raises(ValueError, match="unknown field `limit`"):
+        JSONCodec(Counters().apply).decode(b'{"type":"Add","name":"a","limit":3}')
+
+
+def test_apply_without_annotations_takes_any_json_value() -> None:
+    assert [1, {}] == JSONCodec(lambda op, _: op).decode(b"[1,{}]")
+
+
+@dataclass
+class Left:
+    pass
+
+
+@dataclass
+class Right:
+    pass
+
+
+def test_union_that_json_cannot_tell_apart_is_explained() -> None:
+    def apply(op: Left | Right, now_s: float) -> None: ...
+
+    with pytest.raises(LocalProtocolError, match="Derive the classes of a union from Operation"):
+        JSONCodec(apply)

@@ -1,0 +1,125 @@
+"""``AsyncioRaft`` and ``BlockingRaft``, whose server runs in a thread."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+import trio
+
+from node import open_host
+from raft_over_libp2p import (
+    AsyncioRaft,
+    BlockingRaft,
+    Change,
+    DataDirLocked,
+    LocalProtocolError,
+    OutcomeUnknown,
+    ProposalRefused,
+    RaftConfig,
+)
+from raft_over_libp2p.replicated import Add, Counters
+
+QUICK = RaftConfig(heartbeat_timeout_s=0.02, leader_lease_timeout_s=0.02, election_timeout_s=10)
+
+
+def serve(kind, folder: Path, machine: Counters | None = None):
+    return kind.serve(
+        open_host(folder / "key"), folder / "raft", machine or Counters(), config=QUICK
+    )
+
+
+def test_threads_propose_at_the_same_time_and_the_state_survives_a_restart(tmp_path: Path) -> None:
+    with serve(BlockingRaft, tmp_path) as raft, ThreadPoolExecutor(8) as pool:
+        assert list(range(1, 51)) == sorted(pool.map(raft.propose, [Add("n")] * 50))
+        raft.snapshot()
+
+    with serve(BlockingRaft, tmp_path, counters := Counters()) as raft:
+        assert 50 == raft.read(lambda: counters.counts["n"])
+
+
+def test_error_at_the_start_is_raised_in_the_calling_thread(tmp_path: Path) -> None:
+    with serve(BlockingRaft, tmp_path), pytest.raises(DataDirLocked), serve(BlockingRaft, tmp_path):
+        pytest.fail("the block began")
+
+
+def test_after_the_block_calls_are_refused_and_subscriptions_end(tmp_path: Path) -> None:
+    with serve(BlockingRaft, tmp_path) as raft:
+        changes = raft.changes(int)
+        next(changes)
+
+    assert [] == list(changes)
+    with pytest.raises(ProposalRefused, match="shut down"):
+        raft.propose(Add("n"))
+
+
+class Failing(Counters):
+    def apply(self, op: Add, now_s: float) -> int:
+        raise KeyError(op.name)
+
+
+def test_failure_of_the_server_reaches_callers_and_the_end_of_the_block(tmp_path: Path) -> None:
+    errors = []
+
+    def use() -> None:
+        with serve(BlockingRaft, tmp_path, Failing()) as raft:
+            for expected in (OutcomeUnknown, ProposalRefused):
+                with pytest.raises(expected, match="KeyError") as caught:
+                    raft.propose(Add("n"))
+                errors.append(caught.type)
+
+    with pytest.raises(LocalProtocolError, match="KeyError"):
+        use()
+
+    assert [OutcomeUnknown, ProposalRefused] == errors
+
+
+def test_view_that_calls_its_own_server_gets_an_error_instead_of_a_deadlock(tmp_path: Path) -> None:
+    with (
+        serve(BlockingRaft, tmp_path) as raft,
+        pytest.raises(LocalProtocolError, match="own server"),
+    ):
+        raft.read(raft.status)
+
+
+def test_asyncio_subscription_loses_no_change_after_a_timeout(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with serve(AsyncioRaft, tmp_path, counters := Counters()) as raft:
+            changes = raft.changes(lambda: dict(counters.counts))
+            await anext(changes)
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(anext(changes), 0.01)
+
+            assert 1 == await raft.propose(Add("n"))
+            assert Change({"n": 1}, (Add("n"),), (1,)) == await anext(changes)
+
+    asyncio.run(main())
+
+
+def test_cancelling_an_asyncio_call_cancels_it_in_the_servers_thread(tmp_path: Path) -> None:
+    began, ended = threading.Event(), threading.Event()
+
+    async def wait(_raft: object) -> None:
+        began.set()
+        try:
+            await trio.sleep_forever()
+        finally:
+            ended.set()
+
+    async def main() -> None:
+        async with serve(AsyncioRaft, tmp_path) as raft:
+            call = asyncio.create_task(raft.run(wait))
+            await asyncio.to_thread(began.wait)
+
+            call.cancel()
+
+            assert await asyncio.to_thread(ended.wait, 30)
+
+    asyncio.run(main())
+
+
+def test_asyncio_and_threads_have_the_same_methods() -> None:
+    assert dir(AsyncioRaft) == dir(BlockingRaft)
