@@ -5,7 +5,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 
-.PHONY: run test test-all check lint format types imports simulate mutants model crash-images interop interop-cluster chaos fuzz bench bench-changes lock clean
+.PHONY: run test test-all docs check lint format types imports simulate mutants model crash-images interop interop-cluster chaos fuzz bench bench-changes lock clean
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
@@ -18,7 +18,13 @@ test: $(VENV)/.dev
 # All other tests but those of interop-cluster: Go peers, real daemons, faults, crash images, the model
 # checker. Up to ten minutes.
 test-all: $(VENV)/.dev
-	@$(BIN)/python -m pytest -n 3 --dist worksteal -m "($(NOT_QUICK)) and not ipfs_cluster" $(ARGS)
+	@$(if $(ARGS),:,$(BIN)/python -m pytest -m alone tests/hostile)
+	@$(BIN)/python -m pytest -n 3 --dist worksteal -m "($(NOT_QUICK)) and not (ipfs_cluster or alone)" $(ARGS)
+
+# The documentation with the API reference.
+docs: $(VENV)/.dev
+	@$(BIN)/sphinx-build --quiet --fail-on-warning -c docs . build/html
+	@echo "Open build/html/docs/index.html"
 
 check: lint types imports
 
@@ -113,7 +119,7 @@ $(VENV)/.run: requirements/run.lock pyproject.toml | $(VENV)/bin/python
 	@touch $@
 
 $(VENV)/.dev: requirements/dev.lock pyproject.toml | $(VENV)/bin/python
-	@echo "Setting up .venv: downloading about 110 packages (90 MB) named in requirements/dev.lock ..."
+	@echo "Setting up .venv: downloading about 130 packages named in requirements/dev.lock ..."
 	@$(PIP) --no-deps --require-hashes -r requirements/dev.lock
 	@$(PIP) --no-deps --no-build-isolation -e .
 	@# libp2p pulls in trio-typing, whose outdated stubs would hide trio's own types from mypy.

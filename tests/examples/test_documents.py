@@ -1,54 +1,175 @@
-"""Each Python block in the documentation is part of an example that the tests run.
-
-``make types`` also checks the types of the examples.
-"""
+"""Runs the code of the documentation, checks its types, and builds the documentation."""
 
 from __future__ import annotations
 
+import os
 import re
+import shutil
+import socket
+import subprocess
+import sys
 import textwrap
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+import httpx
 import pytest
 
+from tests.system.daemons import free_ports
+
 PROJECT = Path(__file__).parents[2]
-EXAMPLES = {path: path.read_text() for path in sorted((PROJECT / "examples").glob("*.py"))}
-DOCUMENTS = ["README.md", "docs/embedding.md"]
+PAGES = {path.stem: path for path in sorted((PROJECT / "docs/embedding").glob("*.md"))}
+KV = PROJECT / "examples/kv.py"
+KV_PYSYNCOBJ = Path(__file__).with_name("kv_pysyncobj.py")
+ENVIRONMENT = {
+    **os.environ,
+    "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+    "PYTHONUNBUFFERED": "1",
+    "PYRIGHT_PYTHON_IGNORE_WARNINGS": "1",  # Do not look for a newer version.
+}
 
 
-def blocks(document: str) -> list[str]:
-    return re.findall(
-        r"^```python\n(.*?)^```", (PROJECT / document).read_text(), re.DOTALL | re.MULTILINE
+def blocks(page: Path, language: str = "python") -> list[str]:
+    return re.findall(rf"^```{language}\n(.*?)^```", page.read_text(), re.DOTALL | re.MULTILINE)
+
+
+def save(name: str, path: Path) -> Path:
+    """Write the program of the page ``name`` to ``path``."""
+    path.write_text("\n\n".join(blocks(PAGES[name])))
+    return path
+
+
+def run(*command: str | Path, cwd: Path, stdin: str = "") -> str:
+    ran = subprocess.run(
+        command, cwd=cwd, env=ENVIRONMENT, input=stdin, capture_output=True, text=True
+    )
+    assert 0 == ran.returncode, ran.stdout + ran.stderr
+    return ran.stdout
+
+
+@contextmanager
+def started(command: str, cwd: Path, **options) -> Iterator[subprocess.Popen[str]]:
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "bufsize": 1}
+    with subprocess.Popen(
+        ["sh", "-c", f"exec {command}"], cwd=cwd, env=ENVIRONMENT, **pipes, **options
+    ) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def test_python_blocks_of_the_readme_are_parts_of_examples() -> None:
+    examples = "".join(path.read_text() for path in (PROJECT / "examples").glob("*.py"))
+    found = blocks(PROJECT / "README.md")
+
+    assert found
+    for block in found:
+        assert block in examples or textwrap.indent(block, "    ") in examples
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", sorted(set(PAGES) - {"api", "asyncio", "testing", "tutorial"}))
+def test_program_of_a_page_prints_what_the_page_shows(name: str, tmp_path: Path) -> None:
+    printed = run("python", save(name, tmp_path / "program.py"), cwd=tmp_path)
+
+    assert blocks(PAGES[name], "text") == [printed]
+
+
+@pytest.mark.slow
+def test_tests_on_the_page_about_testing_pass(tmp_path: Path) -> None:
+    save("testing", tmp_path / "test_jobs.py")
+
+    assert "3 passed" in run("pytest", "-W", "error::UserWarning", cwd=tmp_path)
+
+
+@pytest.mark.slow
+def test_fastapi_application_of_the_documentation_runs_on_uvicorn(tmp_path: Path) -> None:
+    save("asyncio", tmp_path / "app.py")
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        started(
+            f"uvicorn app:app --fd {listener.fileno()}", tmp_path, pass_fds=[listener.fileno()]
+        ),
+        httpx.Client(timeout=50, trust_env=False) as client,
+    ):
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}/counters/visits"
+
+        assert [1, 2, 2] == [client.request(verb, url).json() for verb in ("POST", "POST", "GET")]
+
+
+def ask(server: subprocess.Popen[str], line: str) -> str:
+    server.stdin.write(f"{line}\n")
+    return server.stdout.readline().strip()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(120)
+def test_store_of_the_tutorial_survives_the_loss_of_its_leader(tmp_path: Path) -> None:
+    save("tutorial", tmp_path / "kv.py")
+    ports = dict(zip(("9001", "9002", "9003"), map(str, free_ports(3)), strict=True))
+    create_keys, start = (
+        re.sub("900[123]", lambda port: ports[port[0]], block)
+        for block in blocks(PAGES["tutorial"], "sh")
+    )
+    run("sh", "-c", create_keys, cwd=tmp_path)
+    ids = [line.rpartition("/")[2] for line in (tmp_path / "founders.txt").read_text().split()]
+    commands = start.splitlines()
+    with ExitStack() as stack:
+        servers = [stack.enter_context(started(command, tmp_path)) for command in commands]
+        for server in servers:
+            ask(server, "")
+        assert "stored" == ask(servers[0], "set colour blue")
+        assert "blue" == ask(servers[1], "get colour")
+
+        leader = ids.index(ask(servers[1], "").split()[-1])
+        servers[leader].kill()
+        assert "stored" == ask(servers[leader - 1], "set colour green")
+
+        restarted = stack.enter_context(started(commands[leader], tmp_path))
+        assert "green" == ask(restarted, "get colour")
+
+
+def test_store_of_the_tutorial_has_at_most_40_lines_and_no_more_than_with_pysyncobj() -> None:
+    ours, theirs = KV.read_text(), KV_PYSYNCOBJ.read_text()
+
+    assert [ours] == blocks(PAGES["tutorial"])
+    assert ours.count("\n") <= min(40, theirs.count("\n"))
+
+
+@pytest.mark.slow
+def test_store_with_pysyncobj_is_a_working_program(tmp_path: Path) -> None:
+    port = str(free_ports(1)[0])
+
+    assert "stored\nb\n" == run(
+        "python", KV_PYSYNCOBJ, port, cwd=tmp_path, stdin="set a b\nget a\n"
     )
 
 
-def is_shown(block: str, example: str) -> bool:
-    """Return whether ``example`` contains the lines of ``block``, at some indentation."""
-    indents = {" " * width for width in (0, 4, 8)}
-    return any(f"\n{textwrap.indent(block, indent)}" in f"\n{example}" for indent in indents)
+@pytest.mark.slow
+@pytest.mark.timeout(240)
+@pytest.mark.parametrize(
+    "checker",
+    [
+        "mypy",
+        pytest.param(
+            "pyright", marks=pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js")
+        ),
+    ],
+)
+def test_checker_infers_operations_and_results_and_accepts_every_page(
+    checker: str, tmp_path: Path
+) -> None:
+    files = [save(name, tmp_path / f"page_{name}.py") for name in PAGES]
+    inferred = shutil.copy(Path(__file__).with_name("inferred_types.py"), tmp_path)
+
+    run(checker, inferred, *files, cwd=PROJECT)
 
 
-@pytest.mark.parametrize("document", DOCUMENTS)
-def test_every_block_of_a_document_stands_in_an_example(document: str) -> None:
-    strange = [
-        block
-        for block in blocks(document)
-        if not any(is_shown(block, example) for example in EXAMPLES.values())
-    ]
+@pytest.mark.slow
+@pytest.mark.timeout(240)
+def test_documentation_builds_without_broken_links(tmp_path: Path) -> None:
+    run("sphinx-build", "--quiet", "--fail-on-warning", "-c", "docs", ".", tmp_path, cwd=PROJECT)
 
-    assert [] == strange
-
-
-@pytest.mark.parametrize("document", DOCUMENTS)
-def test_a_document_has_blocks(document: str) -> None:
-    assert blocks(document)
-
-
-def test_a_changed_line_is_seen() -> None:
-    block = blocks("docs/embedding.md")[0]
-
-    assert not any(is_shown(block.replace("amount", "size"), e) for e in EXAMPLES.values())
-
-
-def test_examples_are_type_checked() -> None:
-    assert '"examples"' in (PROJECT / "pyproject.toml").read_text().split("[tool.mypy]")[1]
+    assert "raft_over_libp2p.Raft.propose" in (tmp_path / "docs/embedding/api.html").read_text()

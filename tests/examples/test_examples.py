@@ -42,10 +42,6 @@ def test_example_with_three_peers_reads_the_same_pin_from_all() -> None:
     assert 1 == len({line.partition(" holds ")[2] for line in lines[1:]})
 
 
-def test_counters_example_prints_the_count() -> None:
-    assert "after 3 more there are 6 apples\nthe leader reads 6\n" == run("examples/counters.py")
-
-
 def test_pin_over_http_example_pins_a_file(tmp_path: Path) -> None:
     (tmp_path / "hello.txt").write_text("hello")
     with made_peers(tmp_path) as [daemon]:
