@@ -14,7 +14,10 @@ from tests.simulation.rule_faults import STRANGER_LEADS
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("kind", ATTACKS)
+@pytest.mark.parametrize(
+    "kind",
+    [pytest.param(kind, marks=pytest.mark.alone if kind == "floods" else ()) for kind in ATTACKS],
+)
 async def test_a_cluster_endures(kind: str, caplog: pytest.LogCaptureFixture) -> None:
     # py-libp2p logs several lines for each reset stream.
     caplog.set_level(logging.CRITICAL, logger="libp2p")

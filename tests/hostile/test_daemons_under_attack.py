@@ -42,6 +42,7 @@ from tests.system.daemons import PATIENCE_S, Daemon, made_peers
 
 pytestmark = [
     pytest.mark.slow,
+    pytest.mark.alone,
     pytest.mark.timeout(240),
     pytest.mark.skipif(not can_limit_memory(), reason="needs root and memory control groups"),
 ]

@@ -56,6 +56,11 @@ def test_every_line_of_the_json_log_is_an_object(tmp_path: Path) -> None:
     assert {"time", "level", "component", "text"} == set().union(*lines)
 
 
+def _log_in(terminal: int) -> None:
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)  # The tests themselves may run under nohup.
+    os.login_tty(terminal)
+
+
 def test_closing_its_terminal_stops_the_daemon(tmp_path: Path) -> None:
     with made_peers(tmp_path) as [daemon]:
         terminal, inside = pty.openpty()
@@ -70,7 +75,7 @@ def test_closing_its_terminal_stops_the_daemon(tmp_path: Path) -> None:
                 daemon.log,
             ],
             env=os.environ | {"CLUSTER_PINSVCAPI_HTTPLISTENMULTIADDRESS": ""},
-            preexec_fn=partial(os.login_tty, inside),  # noqa: PLW1509 - no other thread runs
+            preexec_fn=partial(_log_in, inside),  # noqa: PLW1509 - no other thread runs
         )
         os.close(inside)
         daemon.wait_for("leader: ")
