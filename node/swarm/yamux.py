@@ -598,7 +598,7 @@ class YamuxConnection(IMuxedConn):
             self._end(f"the peer ended the connection (code {length})")
             return False
         stream = self._streams.get(stream_id)
-        if stream is None and flags & _SYN:
+        if stream is None and flags & _SYN and not self.is_closed:
             stream = self._accept(stream_id)
         if kind == _WINDOW_UPDATE:
             if stream is not None:

@@ -371,3 +371,13 @@ async def test_closing_a_connection_ends_its_streams_on_both_sides() -> None:
                 await stream.read()
         with pytest.raises(MuxedConnUnavailable):
             await pair.one.open_stream()
+
+
+async def test_stream_that_the_peer_opens_after_a_failed_write_is_ignored() -> None:
+    """The reader may still hold data when the writer ends the connection."""
+    async with against_bytes() as (conn, _):
+        conn._end("broken pipe")
+
+        conn._parse(HEADER.pack(0, 1, 1, 2, 0))
+
+        assert not conn._streams
