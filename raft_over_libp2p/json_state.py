@@ -8,11 +8,14 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from itertools import chain
 from typing import Any, Generic, Self, TypeVar, get_type_hints
 
 import msgspec
 
 from raft_over_libp2p.errors import LocalProtocolError
+from raft_over_libp2p.limits import MAX_JSON_NESTING
 
 Op = TypeVar("Op")
 
@@ -41,8 +44,22 @@ class JSONCodec(Generic[Op]):
         return msgspec.json.encode(op)
 
     def decode(self, data: bytes) -> Op:
+        if data.count(b"[") + data.count(b"{") > MAX_JSON_NESTING:
+            _check_nesting(data)
         op: Op = self._decoder.decode(data)
         return op
+
+
+def _check_nesting(data: bytes) -> None:
+    """Raise ValueError for deep nesting. Python's own limit depends on the caller's stack."""
+    with suppress(RecursionError):
+        level = [msgspec.json.decode(data)]
+        for _ in range(MAX_JSON_NESTING + 1):
+            lists = [v.values() if type(v) is dict else v for v in level if type(v) in {dict, list}]
+            if not lists:
+                return
+            level = list(chain.from_iterable(lists))
+    raise ValueError(f"the operation is nested more than {MAX_JSON_NESTING} levels deep")
 
 
 class Operation(msgspec.Struct, tag=True, forbid_unknown_fields=True):
@@ -57,25 +74,29 @@ class JSONState(msgspec.Struct, forbid_unknown_fields=True):
     """A base class that gives a state machine its snapshots. Declare fields as in a dataclass.
 
     The fields are the whole state: no other attribute can be set. An empty ``{}`` or ``[]`` is allowed
-    as a default. Annotate the fields precisely, because the types decide how JSON is decoded.
+    as a default. Annotate the fields precisely, because the types decide how JSON is decoded. If the
+    decoded state would differ, the server takes no snapshot, keeps its log, and logs a warning.
 
-    The state is encoded at once, while the server waits. For more than some tens of megabytes, write
+    The state is encoded and verified at once, while the server waits. For more than about 10 MB, write
     the methods of ``StateMachine`` yourself.
     """
 
     def snapshot(self) -> Iterator[bytes]:
         try:
-            return self._verified(msgspec.json.encode(self))
-        except TypeError as error:
+            data = msgspec.json.encode(self)
+            decoded = self.decode_snapshot([data])
+        except (TypeError, RecursionError) as error:
             raise ValueError(f"the state cannot be encoded as JSON: {error}") from error
-
-    def _verified(self, data: bytes) -> Iterator[bytes]:
-        """Yield ``data`` if it decodes. Otherwise the log would be replaced by a useless snapshot."""
-        self.decode_snapshot([data])
-        yield data
+        for name in self.__struct_fields__:
+            if getattr(decoded, name) != getattr(self, name):
+                raise ValueError(f"JSON would change the field {name}; annotate its exact type")
+        return iter([data])
 
     def decode_snapshot(self, chunks: Iterable[bytes]) -> Self:
-        return msgspec.json.decode(b"".join(chunks), type=type(self))
+        try:
+            return msgspec.json.decode(b"".join(chunks), type=type(self))
+        except RecursionError as error:
+            raise ValueError("the snapshot is nested too deeply") from error
 
     def adopt(self, image: Self) -> None:
         for name in self.__struct_fields__:

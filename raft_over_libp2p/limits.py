@@ -32,6 +32,8 @@ MAX_SMALL_FIELD_BYTES: Final = 4 * KIB
 """Size of a field other than entry data, extensions and configurations."""
 MAX_NESTING: Final = 8
 """Nesting depth of a msgpack message. Valid messages need 4."""
+MAX_JSON_NESTING: Final = 100
+"""Nesting depth of an operation of ``JSONCodec``, far below Python's recursion limit."""
 MAX_DECODE_BYTES: Final = 160 * MIB
 """Memory for incomplete messages, over all streams."""
 FIRST_BYTE_TO_FRAME_S: Final = 10.0

@@ -179,7 +179,7 @@ class OpLog(Generic[StateT, OpT]):
             config=config,
             rng=rng,
             sync_inline=sync_inline,
-            check=codec.decode,
+            check=lambda data: codec.encode(codec.decode(data)),
         ) as raft:
             yield cls(raft, fsm, codec)
 

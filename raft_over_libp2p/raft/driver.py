@@ -35,12 +35,14 @@ from raft_over_libp2p.core.interfaces import InitialState, Random
 from raft_over_libp2p.core.machine import Machine
 from raft_over_libp2p.core.membership_change import MembershipChange
 from raft_over_libp2p.core.messages import (
+    AppendEntriesRequest,
     ErrorResponse,
     ForwardRequest,
     InstallSnapshotRequest,
     ReadIndexRequest,
 )
 from raft_over_libp2p.core.ready import (
+    Alarm,
     ConfigurationChanged,
     LeaderChanged,
     Observation,
@@ -120,7 +122,7 @@ async def _serve(
         if after is not None:
             with driver.recording_failure():
                 await after()
-        driver.start_blocker = ""
+        driver.obstacle = ""
         await nursery.start(driver.transport.run, driver.deliver, driver.snapshots)
         nursery.start_soon(driver.run)
 
@@ -148,8 +150,8 @@ class Driver:
 
     end_reason = ""
     """Why the driver ended; empty while it runs."""
-    start_blocker = ""
-    """Why the driver does not run yet (``raft.founding``)."""
+    obstacle = ""
+    """Why this server can have no leader: a founder is missing, or it does not trust the leader."""
     hands_over = False
     """Whether :meth:`stop` transfers the leadership."""
     failure = ""
@@ -460,10 +462,22 @@ class Driver:
                 return
             if isinstance(event.request, ReadIndexRequest):
                 self.core.send_commit_promptly(event.peer)
+            elif self.leader is None and isinstance(event.request, AppendEntriesRequest):
+                self._report_if_untrusted(event.peer)
         elif isinstance(event, (ResponseReceived, CallFailed)) and event.call < 0:
             self._forwarder.handle(event, now)
             return
         self.core.handle(event, now)
+
+    def _report_if_untrusted(self, peer: ServerID) -> None:
+        """Say once why the core refuses ``peer``, which claims to lead."""
+        trusted = self.config.trusted_peers
+        if trusted is not None and peer not in trusted | self.members and not self.obstacle:
+            self.obstacle = (
+                f"{peer} claims to lead, but this server knows it neither as a member nor as trusted; "
+                "if it is a member, add it to trusted_peers, or to the founders of Raft.serve"
+            )
+            self._observe(Alarm(peer, self.obstacle))
 
     def _answer_forward(
         self, call: CallID, peer: ServerID, request: ForwardRequest, now: float
@@ -580,7 +594,7 @@ class Driver:
             self._growth.restart()
             self.role_changed = observation
         elif isinstance(observation, LeaderChanged):
-            self.leader = observation.leader
+            self.leader, self.obstacle = observation.leader, ""
             self.leader_changed = observation
         elif isinstance(observation, ConfigurationChanged):
             changes = peer_changes(self.latest_configuration, observation.configuration)

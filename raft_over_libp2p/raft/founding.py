@@ -73,7 +73,7 @@ class Founding:
         if stage is Stage.BLANK and not problems:
             driver.bootstrap(self._founders)
         waiting = problems or [peer for peer, answer in answers.items() if answer is Stage.BLANK]
-        driver.start_blocker = f"a new cluster needs all founders; waiting for {', '.join(waiting)}"
+        driver.obstacle = f"a new cluster needs all founders; waiting for {', '.join(waiting)}"
         return not waiting
 
     async def finish(self) -> None:
@@ -81,8 +81,8 @@ class Founding:
         logged = ""
         quiet_until = trio.current_time() + limits.ASK_FOUNDER_S
         while not await self.advance():
-            if trio.current_time() >= quiet_until and logged != self._driver.start_blocker:
-                logged = self._driver.start_blocker
+            if trio.current_time() >= quiet_until and logged != self._driver.obstacle:
+                logged = self._driver.obstacle
                 quiet_until = trio.current_time() + limits.ASK_FOUNDER_S
                 _log.warning("%s", logged)
             await trio.sleep(limits.ASK_FOUNDERS_INTERVAL_S)

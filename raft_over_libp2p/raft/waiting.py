@@ -36,14 +36,22 @@ async def with_retries(
     """
     deadline = trio.current_time() + timeout_s
     left_s = timeout_s
+    rejected_at: dict[LeaderChanged, float] = {}
     why = ""
     while True:
         tried = driver.leader_changed
         try:
             if driver.leader is not None:
                 return await attempt(left_s)
-        except (ForwardingUnsupported, ReadIndexUnsupported):
+        except ForwardingUnsupported:
             raise
+        except ReadIndexUnsupported:
+            # A Python leader that has stopped rejects the protocol, too, but sends no heartbeats.
+            rejected_for_s = trio.current_time() - rejected_at.setdefault(
+                tried, trio.current_time()
+            )
+            if (driver.core_status().last_leader_contact_s or 0) < rejected_for_s:
+                raise
         except (NotLeader, TransferInProgress) as error:
             why = f": {error}"
         with trio.move_on_at(deadline):
@@ -81,8 +89,8 @@ async def wait_for_request(
 
 def no_leader(driver: Driver, message: str) -> NoLeader:
     """Return a ``NoLeader`` error with the reason: no cluster, or voters that cannot be reached."""
-    if driver.start_blocker:
-        return NoLeader(f"{message}: {driver.start_blocker}")
+    if driver.obstacle:
+        return NoLeader(f"{message}: {driver.obstacle}")
     configuration = driver.latest_configuration
     if not configuration.servers:
         message += (
@@ -130,6 +138,8 @@ async def wait_for_promotion(
 
 
 def _link_error(driver: Driver, member: ServerID) -> str:
-    """Return the connection error of ``member``, as the end of a message, or an empty text."""
+    """Return the last error of ``member``, as the end of a message, or an empty text."""
     link = driver.transport.links().get(member)
-    return f": {link.last_error}" if link is not None and link.last_error else ""
+    errors = [link.last_error] if link is not None else []
+    errors += [peer.last_failure for peer in driver.core_status().peers if peer.peer == member]
+    return next((f": {error}" for error in errors if error), "")

@@ -1,5 +1,9 @@
 """Replicated counters."""
 
+from typing import Annotated
+
+from msgspec import Meta
+
 from raft_over_libp2p.json_state import JSONState, Operation
 
 
@@ -7,7 +11,7 @@ class Add(Operation):
     """Add ``amount``, which may be negative, to the counter ``name``. Returns the new count."""
 
     name: str
-    amount: int = 1
+    amount: Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)] = 1
 
 
 class Counters(JSONState):

@@ -124,6 +124,8 @@ class ServerThread:
                 future.add_done_callback(lambda done: done.cancelled() and self._soon(scope.cancel))
                 result = call(self.raft)
                 _complete(future, await result if inspect.isawaitable(result) else result)
+        except StopIteration:  # asyncio's futures do not accept it
+            _complete(future, error=RuntimeError("the function raised StopIteration"))
         except Exception as error:  # noqa: BLE001 - raised in the thread that waits
             _complete(future, error=error)
         except BaseException:

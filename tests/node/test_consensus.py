@@ -22,6 +22,7 @@ from node.rpc.limits import MAX_CONCURRENT_CALLS_OUT
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID
 from node.swarm.host import open_swarm
+from pinstate.log_op import LogOp
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import (
@@ -472,3 +473,10 @@ async def test_calls_from_asyncio_are_refused_and_change_nothing(autojump_clock)
                 await trio.to_thread.run_sync(lambda call=call: asyncio.run(call()))
 
         assert last == alone.status().core.last_index
+
+
+async def test_leader_refuses_a_forwarded_pin_that_no_state_can_hold(autojump_clock) -> None:
+    unstorable = LogOp.pin(replace(pin("a"), name="\udcff")).encode()
+    async with three_peers() as three:
+        with pytest.raises(ProposalRefused, match="cannot be stored"):
+            await three.followers[0].raft.propose(unstorable)

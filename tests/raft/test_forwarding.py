@@ -20,6 +20,7 @@ from raft_over_libp2p.errors import (
     NoLeader,
     OutcomeUnknown,
     ProposalRefused,
+    ReadIndexUnsupported,
 )
 from raft_over_libp2p.raft.request_ids import REQUEST_ID_BYTES, RequestID, frame_request
 from raft_over_libp2p.raft.single_error import single_error
@@ -82,6 +83,37 @@ async def test_read_waits_for_the_next_leader(autojump_clock) -> None:
         cluster.network.isolate(leader.server_id)
 
         assert [b"a"] == await follower.raft.read(lambda: follower.fsm.applied)
+
+
+async def test_read_under_a_go_leader_is_unsupported(autojump_clock) -> None:
+    async with three() as (cluster, leader, follower):
+        cluster.network.speak_only_go(leader.server_id)
+
+        with pytest.raises(ReadIndexUnsupported):
+            await follower.raft.read(list)
+
+
+@pytest.mark.parametrize("is_read", [True, False])
+async def test_silent_leader_that_rejects_the_protocol_is_not_taken_for_a_go_peer(
+    autojump_clock, is_read: bool
+) -> None:
+    async with three() as (cluster, leader, follower):
+        cluster.network.speak_only_go(leader.server_id)
+        for node in cluster.followers(leader):
+            cluster.network.cut(leader.server_id, node.server_id)
+
+        await (follower.raft.read(list) if is_read else follower.raft.propose(b"a"))
+
+
+async def test_both_sides_say_that_a_new_server_does_not_trust_its_leader(autojump_clock) -> None:
+    config = RaftConfig(trusted_peers=frozenset())
+    async with memory_cluster(1, state_machine=Counters, config=config) as cluster:
+        leader, new = await cluster.leader(), await cluster.add_server()
+
+        with pytest.raises(OutcomeUnknown, match="neither a member nor trusted"):
+            await leader.raft.join(new.server_id, timeout_s=1)
+        with pytest.raises(NoLeader, match=r"n1 claims to lead.*trusted_peers"):
+            await new.raft.propose(Add("a", 1), timeout_s=1)
 
 
 async def test_each_caller_of_a_forwarded_batch_gets_its_own_result(autojump_clock) -> None:

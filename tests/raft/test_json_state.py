@@ -75,3 +75,21 @@ def test_union_that_json_cannot_tell_apart_is_explained() -> None:
 
     with pytest.raises(LocalProtocolError, match="Derive the classes of a union from Operation"):
         JSONCodec(apply)
+
+
+@pytest.mark.parametrize("depth", [101, 100_000])
+def test_operation_with_deep_nesting_is_rejected_at_a_fixed_depth(depth: int) -> None:
+    codec = JSONCodec(lambda op, _: op)
+    codec.decode(b"[" * 100 + b'"[["' + b"]" * 100)
+
+    with pytest.raises(ValueError, match="more than 100 levels"):
+        codec.decode(b"[" * depth + b"]" * depth)
+
+
+@pytest.mark.parametrize("value", [{1: 2}, {"a": (1, 2)}, {"a": float("inf")}])
+def test_state_that_json_would_change_gets_no_snapshot(value: dict) -> None:
+    class Vague(JSONState):
+        values: dict
+
+    with pytest.raises(ValueError, match="would change the field values"):
+        Vague(value).snapshot()
