@@ -21,6 +21,16 @@ if TYPE_CHECKING:
     from multiaddr import Multiaddr
 
 
+def check_member_id(server_id: str) -> None:
+    """Raise LocalProtocolError unless ``server_id`` is a peer ID in the form that servers use."""
+    with suppress(ValueError):
+        if canonical_peer_id(server_id) == server_id:
+            return
+    raise LocalProtocolError(
+        f"nothing was changed: {server_id!r} is not a peer ID like 12D3Koo...; give it without an address"
+    )
+
+
 def address_field(server_id: ServerID, addresses: Iterable[str | Multiaddr]) -> str:
     """Return the address field of a member with these ``addresses``.
 

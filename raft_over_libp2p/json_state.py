@@ -7,7 +7,7 @@ msgspec does the work. It supports the built-in types, dataclasses, enums, dates
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain
 from typing import Any, Generic, Self, TypeVar, get_type_hints
@@ -80,6 +80,19 @@ class JSONState(msgspec.Struct, forbid_unknown_fields=True):
     The state is encoded and verified at once, while the server waits. For more than about 10 MB, write
     the methods of ``StateMachine`` yourself.
     """
+
+    def __init_subclass__(cls) -> None:
+        annotated = inspect.get_annotations(cls)
+        for name, value in vars(cls).items():
+            if (
+                name not in annotated
+                and not name.startswith("__")
+                and not isinstance(value, Hashable)
+            ):
+                raise TypeError(
+                    f"{cls.__name__}.{name} has no type annotation, so snapshots would lose it; "
+                    "annotate it, with ClassVar if it is a constant"
+                )
 
     def snapshot(self) -> Iterator[bytes]:
         try:

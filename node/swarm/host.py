@@ -226,8 +226,18 @@ async def open_host(
         identity = Identity.load_or_create(identity)
     if isinstance(secret, str):
         secret = ClusterSecret.from_hex(secret)
-    async with open_swarm(identity, secret, [Multiaddr(address) for address in listen]) as swarm:
-        yield swarm.host
+    try:
+        addresses = [Multiaddr(address) for address in listen]
+    except ValueError as error:
+        raise ListenFailed(f"{error}; write an address as /ip4/0.0.0.0/tcp/9000") from error
+    # Without a handler, py-libp2p writes several lines to stderr for each failed dial.
+    quiet = logging.NullHandler()
+    logging.getLogger("libp2p").addHandler(quiet)
+    try:
+        async with open_swarm(identity, secret, addresses) as swarm:
+            yield swarm.host
+    finally:
+        logging.getLogger("libp2p").removeHandler(quiet)
 
 
 @asynccontextmanager

@@ -20,6 +20,7 @@ from weakref import WeakSet
 import trio
 
 from raft_over_libp2p import limits
+from raft_over_libp2p.addresses import check_member_id
 from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.events import (
@@ -152,8 +153,8 @@ class Driver:
     """Why the driver ended; empty while it runs."""
     obstacle = ""
     """Why this server can have no leader: a founder is missing, or it does not trust the leader."""
-    hands_over = False
-    """Whether :meth:`stop` transfers the leadership."""
+    is_served = False
+    """Whether ``Raft.serve`` runs it: members need peer IDs, and :meth:`stop` hands over."""
     failure = ""
     """What :meth:`run` raised."""
 
@@ -273,6 +274,8 @@ class Driver:
         self, change: MembershipChange, prev_index: Index, deadline: float
     ) -> Index:
         """Commit ``change`` and return its index (``Raft.change_membership``)."""
+        if self.is_served:
+            check_member_id(change.server_id)
         now = trio.current_time()
         if now >= deadline:
             raise ProposalRefused("no time was left to change the members; nothing was changed")
@@ -347,7 +350,7 @@ class Driver:
     async def stop(self, why: str) -> None:
         """Call :meth:`end`, and return when all tasks and threads have ended."""
         try:
-            if self.hands_over and self.role is Role.LEADER:
+            if self.is_served and self.role is Role.LEADER:
                 with trio.move_on_after(self.config.election_timeout_s), suppress(RaftError):
                     await self.transfer_leadership(None)
         finally:

@@ -72,7 +72,11 @@ class Founding:
         problems = [f"{peer} ({why})" for peer, why in answers.items() if isinstance(why, str)]
         if stage is Stage.BLANK and not problems:
             driver.bootstrap(self._founders)
-        waiting = problems or [peer for peer, answer in answers.items() if answer is Stage.BLANK]
+        waiting = problems or [
+            f"{peer} (it has not reached all founders yet)"
+            for peer, answer in answers.items()
+            if answer is Stage.BLANK
+        ]
         driver.obstacle = f"a new cluster needs all founders; waiting for {', '.join(waiting)}"
         return not waiting
 
@@ -86,6 +90,8 @@ class Founding:
                 quiet_until = trio.current_time() + limits.ASK_FOUNDER_S
                 _log.warning("%s", logged)
             await trio.sleep(limits.ASK_FOUNDERS_INTERVAL_S)
+        if logged:
+            _log.warning("all founders are there; the cluster starts")
 
     async def _ask_all(self) -> dict[ServerID, Stage | str]:
         """Return the stage of each other founder, or why it does not count."""

@@ -15,7 +15,7 @@ import trio
 
 from raft_over_libp2p.addresses import addresses_of, founding_configuration
 from raft_over_libp2p.config import RaftConfig
-from raft_over_libp2p.core.ready import Alarm
+from raft_over_libp2p.core.ready import Alarm, Role
 from raft_over_libp2p.errors import RaftError
 from raft_over_libp2p.raft.driver import Driver, run_driver
 from raft_over_libp2p.raft.founding import Founding
@@ -56,7 +56,7 @@ async def serve_driver(
     with single_error():
         async with trio.open_nursery() as nursery:
             driver: Driver = await nursery.start(run)
-            scope.shield = driver.hands_over = True
+            scope.shield = driver.is_served = True
             try:
                 yield driver
             except* RaftError:
@@ -91,19 +91,34 @@ async def _open_driver(
             config = replace(config, trusted_peers=frozenset(founders.ids))
         folder.parent.mkdir(parents=True, exist_ok=True)
         stores = stack.enter_context(DataFolder.open(folder, own_id))
-        if stores.is_fresh and not founders.has(own_id):
-            _log.warning("%s is not a founder, and waits until the leader calls join", own_id)
         transport = Libp2pTransport(host, TransportTiming.of(config), dial=dial)
         driver = Driver(stores, transport, fsm, config, fsm.codec)
+        _explain_membership(driver, founders)
         founding = Founding(driver, founders, partial(ask_founder, adapter))
         stack.enter_context(answer_founders(adapter, founding.report))
         async with run_driver(driver, after=None if await founding.advance() else founding.finish):
             yield driver
 
 
+def _explain_membership(driver: Driver, founders: Configuration) -> None:
+    """Warn if the server will not form a cluster with ``founders``."""
+    own_id = driver.folder.server_id
+    if not driver.members and not founders.has(own_id):
+        _log.warning("%s is not a founder, and waits until the leader calls join", own_id)
+    elif driver.members == {own_id} != set(founders.ids):
+        _log.warning(
+            "%s contains a cluster of one, so the other founders are no members; add them with join, "
+            "or start with an empty folder",
+            driver.folder.path,
+        )
+
+
 async def _log_alarms(driver: Driver) -> None:
     """Log the faults that Raft reports, such as a failed snapshot, until the driver ends."""
     with driver.observed_by(Observer(lambda observed: isinstance(observed, Alarm))) as alarms:
         async for alarm in alarms:
-            if isinstance(alarm, Alarm):
+            # A leader still replicates to a removed server for a while, whose folder may be emptied.
+            if isinstance(alarm, Alarm) and (
+                driver.role is not Role.LEADER or alarm.peer in {None, *driver.members}
+            ):
                 _log.warning("%s", alarm.message)

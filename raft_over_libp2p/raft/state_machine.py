@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from operator import length_hint
@@ -149,6 +150,7 @@ class DecodingFSM(Generic[Op, Result, Image]):
     def __init__(
         self, machine: StateMachine[Op, Result, Image], codec: OpCodec[Op] | None = None
     ) -> None:
+        _check_interface(machine)
         self.codec: OpCodec[Op] = codec or JSONCodec(machine.apply)
         self._machine = machine
         self._now_s = 0.0
@@ -191,6 +193,24 @@ class DecodingFSM(Generic[Op, Result, Image]):
     def adopt(self, image: tuple[float, Image]) -> None:
         self._now_s, state = image
         self._machine.adopt(state)
+
+
+def _check_interface(machine: StateMachine[Op, Result, Image]) -> None:
+    """Raise LocalProtocolError for mistakes that would show only after a commit, or never."""
+    if isinstance(machine, type):
+        raise LocalProtocolError(f"pass a state machine, not its class: {machine.__name__}()")
+    name = type(machine).__name__
+    for method in ("apply", "snapshot", "decode_snapshot", "adopt"):
+        if not hasattr(machine, method):
+            raise LocalProtocolError(
+                f"{name} has no method {method}; see StateMachine and JSONState"
+            )
+        if inspect.iscoroutinefunction(getattr(machine, method)):
+            raise LocalProtocolError(f"{name}.{method} must not be async")
+    try:
+        inspect.signature(machine.apply).bind("op", "now_s")
+    except TypeError:
+        raise LocalProtocolError(f"{name} needs the method apply(self, op, now_s)") from None
 
 
 class _Batch(list[T]):

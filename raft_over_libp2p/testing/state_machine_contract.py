@@ -61,7 +61,7 @@ def check_state_machine(
         codec: is checked, too; by default ``JSONCodec``.
         seed: determines the random choices.
         interval_s: the time between two operations, as ``apply`` sees it.
-        in_other_processes: whether to check string hashing, which takes about a second.
+        in_other_processes: whether to check string hashing, which imports your module four times.
 
     Raises:
         ContractBroken: a check failed.
@@ -156,7 +156,10 @@ class _Contract(Generic[Op, Result, Image]):
             ) from error
         check_equal("restore changed the state; only adopt may do that", before, _state(machine))
         machine.adopt(image)
-        check_equal("the adopted state differs from its snapshot", kept, _state(machine))
+        differs = (
+            "the adopted state differs from its snapshot (does a float field hold 0, not 0.0?)"
+        )
+        check_equal(differs, kept, _state(machine))
         results = self._applied(machine, self._ops[cut:])
         hint = "(does the snapshot lack a field, or the order of a dict?)"
         check_equal(

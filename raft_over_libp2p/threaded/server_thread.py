@@ -172,7 +172,8 @@ class ServerHandle:
 def describe_as(wrapper: Callable[..., object], method: Callable[..., object]) -> None:
     """Give ``wrapper`` the name and the signature of a ``method`` of ``Raft``, for ``help``."""
     update_wrapper(wrapper, method, assigned=("__name__",))
-    wrapper.__doc__ = f"See :meth:`Raft.{method.__name__}`."
+    summary = (method.__doc__ or "").partition("\n")[0]
+    wrapper.__doc__ = f"{summary} See :meth:`Raft.{method.__name__}`."
 
 
 class Subscription(Generic[T, Op]):

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from raft_over_libp2p import JSONCodec, JSONState, LocalProtocolError, ProposalRefused
+from raft_over_libp2p import DecodingFSM, JSONCodec, JSONState, LocalProtocolError, ProposalRefused
 from raft_over_libp2p.replicated import Counters
 from raft_over_libp2p.testing import memory_cluster
 
@@ -93,3 +93,32 @@ def test_state_that_json_would_change_gets_no_snapshot(value: dict) -> None:
 
     with pytest.raises(ValueError, match="would change the field values"):
         Vague(value).snapshot()
+
+
+def test_json_state_refuses_a_container_without_an_annotation() -> None:
+    with pytest.raises(TypeError, match=r"Forgetful\.data has no type annotation"):
+
+        class Forgetful(JSONState):
+            data = {}
+
+
+class Awaiting(JSONState):
+    async def apply(self, op: int, now_s: float) -> None: ...
+
+
+class Timeless(JSONState):
+    def apply(self, op: int) -> None: ...
+
+
+@pytest.mark.parametrize(
+    ("machine", "advice"),
+    [
+        (Pairs, "not its class"),
+        (Awaiting(), "must not be async"),
+        (Timeless(), "now_s"),
+        (object(), "no method apply"),
+    ],
+)
+def test_state_machine_with_a_wrong_interface_is_refused_at_the_start(machine, advice: str) -> None:
+    with pytest.raises(LocalProtocolError, match=advice):
+        DecodingFSM(machine)

@@ -124,3 +124,14 @@ async def test_server_without_a_secret_accepts_only_founders_and_members_as_lead
 ) -> None:
     async with hosts(tmp_path, 1, founders=1, secret=secret) as all_, all_.serve(0) as raft:
         assert (None if trusts_all else {raft.server_id}) == raft._driver.config.trusted_peers
+
+
+async def test_cluster_of_one_that_is_started_with_other_founders_warns(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with hosts(tmp_path, 2, founders=1) as all_:
+        for founders in (all_.founders, all_.addresses):
+            async with all_.serve(0, founders):
+                pass
+
+    assert 1 == caplog.text.count("contains a cluster of one")

@@ -123,3 +123,12 @@ def test_cancelling_an_asyncio_call_cancels_it_in_the_servers_thread(tmp_path: P
 
 def test_asyncio_and_threads_have_the_same_methods() -> None:
     assert dir(AsyncioRaft) == dir(BlockingRaft)
+
+
+@pytest.mark.parametrize("method", [BlockingRaft.join, BlockingRaft.remove_server])
+def test_change_of_a_member_without_a_peer_id_is_refused(tmp_path: Path, method) -> None:
+    with serve(BlockingRaft, tmp_path) as raft:
+        raft.wait_for_leader()
+
+        with pytest.raises(LocalProtocolError, match="without an address"):
+            method(raft, f"/ip4/127.0.0.1/tcp/1/p2p/{raft.server_id}")
