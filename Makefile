@@ -5,7 +5,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 
-.PHONY: run test test-all check lint format types imports simulate mutants model crash-images interop interop-cluster chaos fuzz bench bench-changes lock clean
+.PHONY: run test test-all check lint format types imports simulate mutants model crash-images interop interop-cluster chaos fuzz bench lock clean
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
@@ -78,13 +78,10 @@ fuzz: $(VENV)/.dev
 	@$(BIN)/python -m tests.fuzz $(TARGET) --seconds $(SECONDS)
 	@[ "$(TARGET)" != all ] || $(BIN)/python -m tests.fuzz.against_go --seconds $(SECONDS)
 
-# Go and Python clusters in turn, in one run, with ratios. Needs go.
+# Ours, Go and PySyncObj side by side; updates docs/performance.md. QUICK=1: small sizes, and no update.
+# Needs go, and root for wide networks.
 bench: $(VENV)/.dev
-	@$(BIN)/python -m benchmarks $(ARGS)
-
-# Snapshot, install and transfer of a large pinset, timed.
-bench-changes: $(VENV)/.dev
-	@$(BIN)/python -m benchmarks.changing_cluster $(ARGS)
+	@$(BIN)/python -m benchmarks $(if $(QUICK),--quick) $(ARGS)
 
 # The lock files: every package with its version and hashes. Needs uv (https://docs.astral.sh/uv).
 LOCK := uv pip compile --quiet --universal --generate-hashes --no-emit-find-links --no-emit-index-url \

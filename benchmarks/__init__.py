@@ -1,1 +1,1 @@
-"""Measurements of three peers, ours and theirs, side by side in one run (``make bench``)."""
+"""Measures this project and its contenders side by side. See docs/performance.md."""

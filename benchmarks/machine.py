@@ -1,13 +1,16 @@
-"""A line about the machine: figures mean little without it."""
+"""Describes the machine and the commit that a run measures."""
 
 from __future__ import annotations
 
 import os
 import platform
 import statistics
+import subprocess
 import time
 from pathlib import Path
 from typing import Final
+
+from benchmarks.plan import PROJECT
 
 _PROBES: Final = 100
 _PROBE_BYTES: Final = 4096
@@ -20,6 +23,13 @@ def describe_machine(folder: Path) -> str:
         f"{cores} cores, {platform.system()} {platform.machine()}, Python "
         f"{platform.python_version()}, 4 KiB fdatasync p50 {_fdatasync_us(folder):.0f} us"
     )
+
+
+def describe_commit() -> str:
+    """Return the short hash of the commit, with ``-dirty`` if files were changed since."""
+    command = ["git", "describe", "--always", "--dirty", "--exclude=*"]
+    done = subprocess.run(command, cwd=PROJECT, capture_output=True, text=True, check=False)
+    return done.stdout.strip() or "unknown"
 
 
 def _fdatasync_us(folder: Path) -> float:

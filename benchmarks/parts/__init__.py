@@ -1,0 +1,1 @@
+"""The parts of the benchmark suite. Each module defines one ``PART``."""

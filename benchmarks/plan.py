@@ -1,0 +1,87 @@
+"""What a run measures: its parts, sizes, and the order of the contenders."""
+
+from __future__ import annotations
+
+import sys
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, TypeVar
+
+from benchmarks.results import Results
+
+PROJECT: Final = Path(__file__).resolve().parents[1]
+CACHE: Final = PROJECT / ".cache"
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plan:
+    """The settings of a run. The defaults are those of a full run."""
+
+    rounds: int = 3
+    seconds: float = 2.0
+    """The measured time of each load."""
+    pins: int = 1_000_000
+    missed_entries: int = 50_000
+    round_trips_ms: Sequence[int] = (5, 50, 200)
+    only: str = ""
+    """Selects the contenders whose names begin with this text."""
+    in_flight: Sequence[int] = ()
+    """Replaces the usual numbers of clients."""
+    limits: bool = False
+    """Adds Go's in-memory store, and PySyncObj with its default settings."""
+    private_network: bool = False
+    """Gives plain Raft peers a cluster secret. Daemons always have one."""
+
+    @property
+    def warm_up_s(self) -> float:
+        return self.seconds / 4
+
+    def selected(self, *contenders: T) -> list[T]:
+        """Return the contenders that ``only`` selects."""
+        return [each for each in contenders if str(each).lower().startswith(self.only.lower())]
+
+    def turns(self, contenders: Sequence[T]) -> Iterator[T]:
+        """Yield each contender once per round, and show the progress on a terminal.
+
+        Every second round has the reverse order, so that no contender always runs first.
+        """
+        for number in range(self.rounds):
+            for contender in reversed(contenders) if number % 2 else contenders:
+                _show(f"round {number + 1} of {self.rounds}: {contender}")
+                yield contender
+        _show("")
+
+
+QUICK: Final = Plan(rounds=1, seconds=0.4, pins=20_000, missed_entries=5_000, round_trips_ms=(5,))
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """Measurements that share a table and a chart."""
+
+    name: str
+    title: str
+    """May contain fields of the plan, such as ``{plan.pins}``."""
+    measure: Callable[[Plan, Results], None]
+
+
+class LeftOut(Exception):
+    """A part cannot run on this machine. The message says why."""
+
+
+@contextmanager
+def scratch_folder() -> Iterator[Path]:
+    """Create a temporary folder on the project's disk. /tmp may be in memory."""
+    CACHE.mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix="bench-", dir=CACHE) as folder:
+        yield Path(folder)
+
+
+def _show(progress: str) -> None:
+    if sys.stderr.isatty():
+        print(f"\x1b[K{progress}", end="\r", file=sys.stderr, flush=True)

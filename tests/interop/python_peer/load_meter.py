@@ -1,0 +1,49 @@
+"""Computes the throughput and latencies of a closed loop, like the Go peer's ``bench.go``."""
+
+from __future__ import annotations
+
+from time import perf_counter
+from typing import TypedDict
+
+
+class Figures(TypedDict):
+    commits: int
+    """All commits, including those before and after the measured time."""
+    commits_per_s: float
+    p50_us: float
+    p99_us: float
+    max_us: float
+
+
+class LoadMeter:
+    """Measures the time from ``start`` to ``end``. Clients begin no operation after ``end``.
+
+    The throughput counts the operations that finish in this time. The latencies also include those
+    that finish later, because the slowest operations would be missing otherwise.
+    """
+
+    def __init__(self, warm_up_s: float, seconds: float) -> None:
+        self.start = perf_counter() + warm_up_s
+        self.end = self.start + seconds
+        self._early = 0
+        self._late = 0
+        self._latencies_s: list[float] = []
+
+    def record(self, began: float, finished: float) -> None:
+        """Record a successful operation. The times are those of ``time.perf_counter``."""
+        if finished < self.start:
+            self._early += 1
+            return
+        self._latencies_s.append(finished - began)
+        if finished > self.end:
+            self._late += 1
+
+    def figures(self) -> Figures:
+        took = sorted(self._latencies_s)
+        return Figures(
+            commits=self._early + len(took),
+            commits_per_s=(len(took) - self._late) / (self.end - self.start),
+            p50_us=took[len(took) // 2] * 1e6,
+            p99_us=took[len(took) * 99 // 100] * 1e6,
+            max_us=took[-1] * 1e6,
+        )
