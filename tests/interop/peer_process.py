@@ -241,9 +241,13 @@ class PeerProcess:
         )
         return PeerStatus(**result)
 
+    def remember(self, peer: ServerID, address: str) -> None:
+        """Pass the address of ``peer`` to the process at each start."""
+        self._known[peer] = address
+
     async def connect(self, peer: ServerID, address: str) -> None:
         """Dial ``peer``, and keep its address for restarts."""
-        self._known[peer] = address
+        self.remember(peer, address)
         await self.ask("connect", peer=peer, address=address)
 
     async def apply(self, *data: bytes, extensions: bytes = b"") -> list[Index]:

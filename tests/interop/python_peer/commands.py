@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 import trio
@@ -13,12 +15,14 @@ from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.raft.request_ids import RequestID
 from raft_over_libp2p.types import Index, ServerID
 from raft_over_libp2p.types import Server as RaftServer
-from tests.interop.python_peer.bench import bench
+from tests.interop.python_peer.bench import closed_loop
 from tests.interop.python_peer.console import Command, CommandFailed
+from tests.interop.python_peer.load_meter import Figures, LoadMeter
 from tests.interop.python_peer.pins import PinCommands
 from tests.interop.python_peer.server import Server
 
 _TIMEOUT_S: Final = 15.0
+_BENCH_TIMEOUT_S: Final = 60.0
 _MAX_DUMP_BYTES: Final = 16 << 20
 
 
@@ -190,14 +194,9 @@ class _Commands:
         seconds: float,
         bytes: int,  # noqa: A002 - the name of the field in the command
         in_flight: int,
-    ) -> dict[str, float]:
-        return await bench(
-            self._raft,
-            warm_up_s=warm_up_s,
-            seconds=seconds,
-            payload_bytes=bytes,
-            in_flight=in_flight,
-        )
+    ) -> Figures:
+        write = partial(self._raft.apply, os.urandom(bytes), timeout_s=_BENCH_TIMEOUT_S)
+        return await closed_loop(write, in_flight, LoadMeter(warm_up_s, seconds))
 
 
 def _suffrage(server: RaftServer) -> str:

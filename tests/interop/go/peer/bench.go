@@ -16,7 +16,8 @@ type benchArgs struct {
 }
 
 // bench runs in_flight clients inside the leader. Each repeatedly proposes a command and waits until it
-// is applied here. Commands that were proposed during the warm-up are not counted.
+// is applied here. The throughput counts the commands that finish in the measured time. The latencies
+// also include those that finish later, because the slowest commands would be missing otherwise.
 func bench(p *peerNode, args benchArgs) (any, error) {
 	if args.InFlight < 1 || args.Bytes < 1 || args.Seconds <= 0 {
 		return nil, errors.New("bench needs seconds, bytes and in_flight")
@@ -27,44 +28,58 @@ func bench(p *peerNode, args benchArgs) (any, error) {
 	}
 	start := time.Now().Add(seconds(args.WarmUpS))
 	end := start.Add(seconds(args.Seconds))
-	took := make([][]time.Duration, args.InFlight)
+	tallies := make([]tally, args.InFlight)
 	errs := make([]error, args.InFlight)
 	var clients sync.WaitGroup
 	for i := range args.InFlight {
-		clients.Go(func() { took[i], errs[i] = client(p, payload, start, end) })
+		clients.Go(func() { tallies[i], errs[i] = client(p, payload, start, end) })
 	}
 	clients.Wait()
-	elapsed := time.Since(start)
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
-	all := slices.Concat(took...)
+	var all []time.Duration
+	var early, late int
+	for _, t := range tallies {
+		all, early, late = append(all, t.took...), early+t.early, late+t.late
+	}
 	if len(all) == 0 {
 		return nil, errors.New("nothing was committed in time")
 	}
 	slices.Sort(all)
 	return map[string]any{
-		"commits": len(all), "seconds": elapsed.Seconds(),
-		"commits_per_s": float64(len(all)) / elapsed.Seconds(),
+		"commits":       early + len(all),
+		"commits_per_s": float64(len(all)-late) / args.Seconds,
 		"p50_us":        all[len(all)/2].Microseconds(),
 		"p99_us":        all[len(all)*99/100].Microseconds(),
+		"max_us":        all[len(all)-1].Microseconds(),
 	}, nil
 }
 
-func client(p *peerNode, payload []byte, start, end time.Time) ([]time.Duration, error) {
-	var took []time.Duration
-	for {
-		began := time.Now()
-		if began.After(end) {
-			return took, nil
-		}
+// tally contains the results of one client.
+type tally struct {
+	took        []time.Duration // latencies of the commands that finished after the warm-up
+	early, late int             // commands that finished before and after the measured time
+}
+
+func client(p *peerNode, payload []byte, start, end time.Time) (tally, error) {
+	var t tally
+	for began := time.Now(); began.Before(end); {
 		if err := p.raft.Apply(payload, enqueueTimeout).Error(); err != nil {
-			return nil, err
+			return t, err
 		}
-		if began.After(start) {
-			took = append(took, time.Since(began))
+		finished := time.Now()
+		if finished.Before(start) {
+			t.early++
+		} else {
+			t.took = append(t.took, finished.Sub(began))
 		}
+		if finished.After(end) {
+			t.late++
+		}
+		began = finished
 	}
+	return t, nil
 }
 
 func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
