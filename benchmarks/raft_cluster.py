@@ -1,0 +1,157 @@
+"""Clusters of one contender, with a process for each peer. The clients run inside the leader."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from typing import Final
+
+import trio
+
+from benchmarks.contenders import Contender
+from benchmarks.plan import Plan, scratch_folder
+from benchmarks.validity import SETTLE_S, InvalidRun, State, check_states
+from tests.chaos.namespaces import Namespace
+from tests.interop.peer_process import PeerOptions, PeerProcess, id_of
+from tests.interop.python_peer.load_meter import Figures
+from tests.system.daemons import free_ports
+
+_PAYLOAD_BYTES: Final = 128
+_BATCH_ENTRIES: Final = 2000
+_COMPARED_ENTRIES: Final = 100
+_POLL_S: Final = 0.005
+_SECRET: Final = "5a" * 32
+_OPTIONS: Final = PeerOptions(
+    record=False,
+    heartbeat_timeout="1s",
+    election_timeout="1s",
+    leader_lease_timeout="500ms",
+    commit_timeout="50ms",
+    # A peer that installs a snapshot forgets its number of applied commands.
+    snapshot_interval="1h",
+)
+"""The timeouts are hashicorp/raft's defaults."""
+
+
+class RaftCluster:
+    """Writes to a cluster, and counts the acknowledged writes."""
+
+    def __init__(self, contender: Contender, peers: Sequence[PeerProcess]) -> None:
+        self._contender = contender
+        self._peers = peers
+        self._acknowledged = 0
+
+    @property
+    def running(self) -> list[PeerProcess]:
+        return [peer for peer in self._peers if peer.is_running]
+
+    async def leader(self) -> PeerProcess:
+        """Wait until a peer is the leader, and return that peer."""
+        with trio.move_on_after(SETTLE_S):
+            while True:
+                for peer in self.running:
+                    if (await peer.ask("status"))["state"] == "Leader":
+                        return peer
+                await trio.sleep(_POLL_S)
+        raise InvalidRun(f"{self._contender}: no leader was elected within {SETTLE_S:g} s")
+
+    async def follower(self) -> PeerProcess:
+        leader = await self.leader()
+        return next(peer for peer in self.running if peer is not leader)
+
+    async def commit(self, entries: int = 1) -> None:
+        leader = await self.leader()
+        for done in range(0, entries, _BATCH_ENTRIES):
+            await leader.apply(*[os.urandom(_PAYLOAD_BYTES)] * min(_BATCH_ENTRIES, entries - done))
+        self._acknowledged += entries
+
+    async def load(self, in_flight: int, warm_up_s: float, seconds: float) -> Figures:
+        """Run a closed loop, then wait until the followers have applied its writes."""
+        # Thousands of clients take time to start, and their writes finish in bursts.
+        shortest_s = in_flight / 4096
+        warm_up_s, seconds = max(warm_up_s, shortest_s / 2), max(seconds, shortest_s)
+        figures: Figures = await (await self.leader()).ask(
+            "bench",
+            warm_up_s + seconds + SETTLE_S,
+            warm_up_s=warm_up_s,
+            seconds=seconds,
+            bytes=_PAYLOAD_BYTES,
+            in_flight=in_flight,
+        )
+        self._acknowledged += figures["commits"]
+        await self.check()
+        return figures
+
+    async def accept_unknown_outcomes(self) -> None:
+        """Count the failed writes that were committed as acknowledged."""
+        await self.commit()
+        state = await (await self.leader()).ask("state")
+        self._acknowledged = max(self._acknowledged, state["count"])
+
+    async def check(self) -> None:
+        """Raise ``InvalidRun`` unless all running peers apply exactly the acknowledged writes."""
+        states = [await self._final_state(peer) for peer in self.running]
+        check_states(self._contender.name, states, self._acknowledged)
+
+    async def _final_state(self, peer: PeerProcess) -> State:
+        state = await peer.ask("state")
+        with trio.move_on_after(SETTLE_S):
+            while state["count"] < self._acknowledged:
+                await trio.sleep(10 * _POLL_S)
+                state = await peer.ask("state")
+        if self._contender.is_library:
+            return State(state["count"], state["digest"])
+        # The state of a test peer is only a counter, so compare entries near the end of the log.
+        last = self._acknowledged
+        entries = await peer.dump(max(1, last - _COMPARED_ENTRIES), last)
+        contents = [(entry.index, entry.term, entry.data) for entry in entries]
+        return State(state["count"], hashlib.sha256(repr(contents).encode()).hexdigest())
+
+
+@asynccontextmanager
+async def open_cluster(
+    contender: Contender, plan: Plan, size: int = 3, namespaces: Sequence[Namespace] = ()
+) -> AsyncIterator[RaftCluster]:
+    """Run a new cluster on loopback, or in ``namespaces``. Check its states when the block ends."""
+    command = contender.command()
+    names = [f"{contender} {number + 1}" for number in range(size)]
+    secret = _SECRET if plan.private_network else None
+    options = replace(_OPTIONS, voters=[id_of(name) for name in names], secret=secret)
+    hosts = [(_enter(each), each.address) for each in namespaces] or [([], "127.0.0.1")] * size
+    with scratch_folder() as folder:
+        async with trio.open_nursery() as nursery:
+            peers = []
+            for name, (prefix, host), port in zip(names, hosts, free_ports(size), strict=True):
+                peer = PeerProcess(name, [*prefix, *command], folder / name, nursery, options)
+                peer.addresses = [f"/ip4/{host}/tcp/{port}"]
+                peers.append(peer)
+            try:
+                await _start(peers)
+                cluster = RaftCluster(contender, peers)
+                await cluster.commit()
+                await cluster.check()
+                yield cluster
+                await cluster.check()
+            finally:
+                for peer in peers:
+                    await peer.kill()
+
+
+async def _start(peers: Sequence[PeerProcess]) -> None:
+    async with trio.open_nursery() as nursery:
+        for peer in peers:
+            for other in peers:
+                if other is not peer:
+                    peer.remember(other.id, other.address)
+            nursery.start_soon(peer.start)
+
+
+def _enter(namespace: Namespace) -> list[str]:
+    """Return the prefix of a command that runs in ``namespace``.
+
+    The prefix omits ``setpriv``, which would kill the peer when trio's worker thread ends.
+    """
+    return namespace.command[namespace.command.index("nsenter") :]
