@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import re
 import shutil
-import sys
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
@@ -111,7 +110,7 @@ class PythonDaemons(DaemonCluster):
         return bool(status["leader"] and status["applied_index"]) and status["pins"] >= self.pins
 
     def _program(self) -> Sequence[str]:
-        return (sys.executable, "-m", "node.cli.main")
+        return Daemon.program
 
     def _is_leader(self, daemon: Daemon) -> bool:
         return bool(daemon.status()["role"] == "Leader")
