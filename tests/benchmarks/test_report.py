@@ -1,0 +1,40 @@
+"""Tables, and their places in the documentation."""
+
+from __future__ import annotations
+
+import pytest
+
+from benchmarks.__main__ import PARTS
+from benchmarks.plan import PROJECT
+from benchmarks.report import number, replace_section, text_table
+from benchmarks.results import Goal, Metric, Results
+
+
+def test_table_shows_median_spread_ratio_and_verdict() -> None:
+    metric, results = Metric("load", "pins/s", (Goal(">=", 2, "Go"),)), Results()
+    for value in (100, 200, 800):
+        results.add(metric, "Python", 1.5 * value)
+        results.add(metric, "Go", value)
+
+    assert [
+        "Measurement   Of      Median   Min-max  Ratio  Goal   Met",
+        "load, pins/s  Python     300  150-1200",
+        "              Go         200   100-800  1.50x  >= 2x  NO",
+    ] == text_table(results).splitlines()
+
+
+def test_numbers_in_tables_have_no_exponent() -> None:
+    values = (0, 0.0123, 0.5, 12.34, 99.99, 1234567.8)
+
+    assert ["0", "0.012", "0.500", "12.3", "100", "1234568"] == list(map(number, values))
+
+
+def test_section_without_an_end_marker_is_not_replaced() -> None:
+    with pytest.raises(ValueError, match="/bench:raft"):
+        replace_section("<!-- bench:raft --> text", "raft", "table")
+
+
+def test_performance_document_has_markers_for_every_part() -> None:
+    document = (PROJECT / "docs" / "performance.md").read_text()
+    for part in PARTS:
+        assert "new table" in replace_section(document, part.name, "new table")

@@ -1,0 +1,90 @@
+"""What a benchmark run writes, and its exit code."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from benchmarks import plan, runner
+from benchmarks.plan import LeftOut, Part
+from benchmarks.results import Metric
+from benchmarks.validity import InvalidRun
+
+SECTION_B = "<!-- bench:b -->old b<!-- /bench:b -->"
+DOCUMENT = f"<!-- bench:a -->old a<!-- /bench:a -->{SECTION_B}"
+
+
+@pytest.fixture
+def folder(tmp_path: Path, monkeypatch) -> Path:
+    """Return a folder for the documentation and the output, with fake charts."""
+    monkeypatch.setattr(plan, "CACHE", tmp_path)
+    monkeypatch.setattr(runner, "describe_machine", lambda _: "2 cores")
+    monkeypatch.setattr(runner, "describe_commit", lambda: "abc1234")
+    monkeypatch.setattr(runner, "_draw_charts", lambda *_: True)
+    (tmp_path / "images").mkdir()
+    (tmp_path / "performance.md").write_text(DOCUMENT)
+    for name in "ab":
+        (tmp_path / f"bench-{name}.svg").touch()
+    return tmp_path
+
+
+def part(name: str, error: Exception | None = None) -> Part:
+    def measure(_, results) -> None:
+        results.add(Metric("load", "s"), "Python", 7)
+        if error:
+            raise error
+
+    return Part(name, "title", measure)
+
+
+def run(folder: Path, flags: str = "", error_of_b: Exception | None = None) -> tuple[int, str]:
+    parts = [part("b", error_of_b), part("a")]
+    code = runner.run(parts, [*flags.split(), f"--output={folder}"], docs=folder)
+    return code, (folder / "performance.md").read_text()
+
+
+def test_full_benchmark_run_updates_all_tables_and_charts(folder) -> None:
+    code, document = run(folder)
+
+    assert (0, 2) == (code, document.count("| load, s | Python | 7 |"))
+    assert "old" not in document
+    assert 2 == len(list((folder / "images").iterdir()))
+    record = json.loads((folder / "results.json").read_text())
+    assert (True, "abc1234", "2 cores") == (record["counts"], record["commit"], record["machine"])
+
+
+@pytest.mark.parametrize("flags", ["--quick", "a", "--only python", "--rounds 1", "--pins 9"])
+def test_partial_benchmark_run_leaves_the_documentation_alone(folder, flags) -> None:
+    assert (0, DOCUMENT) == run(folder, flags)
+
+
+def test_update_docs_replaces_only_the_selected_parts(folder) -> None:
+    _, document = run(folder, "a --update-docs --rounds 5")
+
+    assert "old a" not in document
+    assert SECTION_B in document
+
+
+@pytest.mark.parametrize("flags", ["--quick", "--only go", "--rounds 2", "--seconds 1"])
+def test_update_docs_is_refused_for_a_reduced_run(folder, flags) -> None:
+    with pytest.raises(SystemExit):
+        run(folder, f"--update-docs {flags}")
+
+
+def test_benchmark_run_with_a_failed_part_does_not_count(folder, capsys) -> None:
+    error = ExceptionGroup("tasks", [InvalidRun("the states differ")])
+
+    assert (1, DOCUMENT) == run(folder, error_of_b=error)
+    assert "does not count. InvalidRun: the states differ" in capsys.readouterr().out
+    record = json.loads((folder / "results.json").read_text())
+    assert (False, ["a"]) == (record["counts"], list(record["parts"]))
+
+
+def test_benchmark_part_that_is_left_out_keeps_its_table(folder, capsys) -> None:
+    code, document = run(folder, error_of_b=LeftOut("needs root"))
+
+    assert 0 == code
+    assert SECTION_B in document
+    assert "left out: needs root" in capsys.readouterr().out
