@@ -80,7 +80,7 @@ fuzz: $(VENV)/.dev
 
 # Ours, Go and PySyncObj side by side; updates docs/performance.md. QUICK=1: small sizes, and no update.
 # Needs go, and root for wide networks.
-bench: $(VENV)/.dev
+bench: $(VENV)/.bench
 	@$(BIN)/python -m benchmarks $(if $(QUICK),--quick) $(ARGS)
 
 # The lock files: every package with its version and hashes. Needs uv (https://docs.astral.sh/uv).
@@ -116,6 +116,11 @@ $(VENV)/.dev: requirements/dev.lock pyproject.toml | $(VENV)/bin/python
 	@# libp2p pulls in trio-typing, whose outdated stubs would hide trio's own types from mypy.
 	@rm -rf $(VENV)/lib/python*/site-packages/trio-stubs
 	@touch $@ $(VENV)/.run
+
+$(VENV)/.bench: requirements/bench.lock $(VENV)/.dev
+	@echo "Adding matplotlib to .venv: downloading the packages named in requirements/bench.lock ..."
+	@$(PIP) --no-deps --require-hashes -r requirements/bench.lock
+	@touch $@
 
 clean:
 	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis dist build
