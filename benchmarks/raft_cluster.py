@@ -20,7 +20,8 @@ from tests.interop.python_peer.load_meter import Figures
 from tests.system.daemons import free_ports
 
 _PAYLOAD_BYTES: Final = 128
-_BATCH_ENTRIES: Final = 2000
+_BATCH_ENTRIES: Final = 50
+_WRITERS: Final = 64
 _COMPARED_ENTRIES: Final = 100
 _POLL_S: Final = 0.005
 _SECRET: Final = "5a" * 32
@@ -63,9 +64,17 @@ class RaftCluster:
         return next(peer for peer in self.running if peer is not leader)
 
     async def commit(self, entries: int = 1) -> None:
+        """Commit ``entries`` with many writers. Go batches only the proposals of different writers."""
         leader = await self.leader()
-        for done in range(0, entries, _BATCH_ENTRIES):
-            await leader.apply(*[os.urandom(_PAYLOAD_BYTES)] * min(_BATCH_ENTRIES, entries - done))
+        writers = trio.Semaphore(_WRITERS)
+
+        async def write(count: int) -> None:
+            async with writers:
+                await leader.apply(*[os.urandom(_PAYLOAD_BYTES)] * count)
+
+        async with trio.open_nursery() as nursery:
+            for done in range(0, entries, _BATCH_ENTRIES):
+                nursery.start_soon(write, min(_BATCH_ENTRIES, entries - done))
         self._acknowledged += entries
 
     async def load(self, in_flight: int, warm_up_s: float, seconds: float) -> Figures:

@@ -14,6 +14,7 @@ from benchmarks.validity import SETTLE_S
 
 _TOTAL: Final = Metric("listening to last entry", "s", (Goal("<=", 0.5), Goal("<=", 0.2, GO.name)))
 _TRANSFER: Final = Metric("first to last entry", "s")
+_DOWN: Final = Metric("down time before that", "s")
 _ENTRIES_PER_S: Final = 8000
 """Sets the same down time for all contenders. A Go leader retries less often the longer it fails."""
 
@@ -27,10 +28,10 @@ async def _run_round(contender: Contender, plan: Plan, results: Results) -> None
     async with open_cluster(contender, plan) as cluster:
         leader, follower = await cluster.leader(), await cluster.follower()
         await follower.kill()
-        restart_at = trio.current_time() + plan.missed_entries / _ENTRIES_PER_S
+        killed_at = trio.current_time()
         await cluster.commit(plan.missed_entries)
         last = (await leader.status()).last_index
-        await trio.sleep_until(restart_at)
+        await trio.sleep_until(killed_at + plan.missed_entries / _ENTRIES_PER_S)
 
         await follower.start()
         listening_at = trio.current_time()
@@ -39,6 +40,7 @@ async def _run_round(contender: Contender, plan: Plan, results: Results) -> None
         await follower.wait(applied=last, timeout_s=SETTLE_S)
         results.add(_TOTAL, contender.name, trio.current_time() - listening_at)
         results.add(_TRANSFER, contender.name, trio.current_time() - first_at)
+        results.add(_DOWN, contender.name, listening_at - killed_at)
 
 
 PART: Final = Part("catch-up", "A follower that missed {plan.missed_entries} entries", _measure)
