@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 import statistics
+import subprocess
 from contextlib import ExitStack
 from time import perf_counter
 from typing import Final
@@ -32,7 +33,15 @@ def _measure(plan: Plan, results: Results) -> None:
         raise LeftOut(missing)
     for seed, contender in enumerate(plan.turns(plan.selected(PYTHON, GO))):
         with open_network(_ADDRESSES, seed) as network:
+            _use_cubic(network)
             trio.run(_run_round, contender, network, plan, results)
+
+
+def _use_cubic(network: Network) -> None:
+    """Select Linux's default congestion control. BBR slows down for 10 s when the round trip grows."""
+    for namespace in network.namespaces:
+        route = ["ip", "route", "change", "10.78.0.0/24", "dev", "chaos", "congctl", "cubic"]
+        subprocess.run([*namespace.command, *route], check=True)
 
 
 async def _run_round(contender: Contender, network: Network, plan: Plan, results: Results) -> None:

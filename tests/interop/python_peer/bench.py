@@ -7,6 +7,7 @@ from time import perf_counter
 
 import trio
 
+from tests.interop.python_peer.console import CommandFailed
 from tests.interop.python_peer.load_meter import Figures, LoadMeter
 
 
@@ -22,7 +23,11 @@ async def closed_loop(
             meter.record(began, finished := perf_counter())
             began = finished
 
-    async with trio.open_nursery() as nursery:
-        for _ in range(in_flight):
-            nursery.start_soon(client)
+    try:
+        async with trio.open_nursery() as nursery:
+            for _ in range(in_flight):
+                nursery.start_soon(client)
+    except ExceptionGroup as errors:
+        first = errors.exceptions[0]
+        raise CommandFailed(f"a write failed with {in_flight} in flight: {first!r}") from errors
     return meter.figures()
