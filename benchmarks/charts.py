@@ -17,7 +17,10 @@ from benchmarks.results import Metric, Results, Row
 _COLUMNS: Final = 3
 _SUBJECT_COLOUR: Final = "#1f6fb5"
 _OTHER_COLOUR: Final = "#b4bcc4"
-_LEGEND: Final = "Bars show medians. Lines reach from the minimum to the maximum."
+_GOAL_COLOUR: Final = "#e07b00"
+_LEGEND: Final = (
+    "Bars and numbers: median. Lines: minimum to maximum. Triangle: the strictest goal."
+)
 
 
 def draw(title: str, results: Results, path: Path) -> None:
@@ -27,7 +30,7 @@ def draw(title: str, results: Results, path: Path) -> None:
     lines = math.ceil(len(summary) / columns)
     bars = max(map(len, summary.values()))
     # With a fixed salt and no date, equal figures give equal files.
-    with rc_context({"font.size": 9, "svg.hashsalt": "bench"}):
+    with rc_context({"font.size": 9, "svg.hashsalt": "bench", "svg.fonttype": "none"}):
         figure = Figure(figsize=(10, 0.6 + lines * (0.6 + 0.27 * bars)), layout="constrained")
         figure.suptitle(title, x=0.005, ha="left", size=12, weight="bold")
         figure.supxlabel(_LEGEND, x=0.005, ha="left", size=8, color="dimgrey")
@@ -38,7 +41,12 @@ def draw(title: str, results: Results, path: Path) -> None:
 
 
 def _draw_panel(axes: Axes, metric: Metric, rows: Sequence[Row], bars: int) -> None:
-    longest = max(max(row.values) for row in rows) or 1
+    is_rate = metric.unit.endswith("/s")
+    goals = [row.goal.bound * (row.median if row.goal.against else 1) for row in rows if row.goal]
+    strictest = sorted(goals, reverse=is_rate)[:1] if rows[0].series == metric.subject else []
+    for goal in strictest:
+        axes.plot(goal, -0.42, "v", color=_GOAL_COLOUR, markersize=6, clip_on=False)
+    longest = max(strictest + [max(row.values) for row in rows]) or 1
     for place, row in enumerate(rows):
         low, high = min(row.values), max(row.values)
         colour = _SUBJECT_COLOUR if row.series == metric.subject else _OTHER_COLOUR
@@ -46,7 +54,7 @@ def _draw_panel(axes: Axes, metric: Metric, rows: Sequence[Row], bars: int) -> N
         if low < high:
             axes.plot([low, high], [place, place], "|-", color="black", lw=0.8, markersize=4)
         axes.text(high + 0.03 * longest, place, number(row.median), va="center")
-    better = "higher" if metric.unit.endswith("/s") else "lower"
+    better = "higher" if is_rate else "lower"
     axes.set_title(metric.name, loc="left", size=9, weight="bold", pad=15)
     axes.text(0, 1.04, f"{metric.unit}, {better} is better", transform=axes.transAxes, size=8)
     axes.set_yticks(range(len(rows)), [row.series for row in rows])
