@@ -16,8 +16,7 @@ type benchArgs struct {
 }
 
 // bench runs in_flight clients inside the leader. Each repeatedly proposes a command and waits until it
-// is applied here. The throughput counts the commands that finish in the measured time. The latencies
-// also include those that finish later, because the slowest commands would be missing otherwise.
+// is applied here. The figures are those of the Python peer's load_meter.py.
 func bench(p *peerNode, args benchArgs) (any, error) {
 	if args.InFlight < 1 || args.Bytes < 1 || args.Seconds <= 0 {
 		return nil, errors.New("bench needs seconds, bytes and in_flight")
@@ -38,28 +37,32 @@ func bench(p *peerNode, args benchArgs) (any, error) {
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
-	var all []time.Duration
-	var early, late int
+	var all, late []time.Duration
+	var early int
 	for _, t := range tallies {
-		all, early, late = append(all, t.took...), early+t.early, late+t.late
+		all, early, late = append(all, t.took...), early+t.early, append(late, t.late...)
+	}
+	measured := len(all)
+	if measured == 0 {
+		all = late
 	}
 	if len(all) == 0 {
 		return nil, errors.New("nothing was committed in time")
 	}
 	slices.Sort(all)
 	return map[string]any{
-		"commits":       early + len(all),
-		"commits_per_s": float64(len(all)-late) / args.Seconds,
+		"commits":       early + measured + len(late),
+		"commits_per_s": float64(measured) / args.Seconds,
 		"p50_us":        all[len(all)/2].Microseconds(),
 		"p99_us":        all[len(all)*99/100].Microseconds(),
-		"max_us":        all[len(all)-1].Microseconds(),
+		"max_us":        slices.Max(slices.Concat(all, late)).Microseconds(),
 	}, nil
 }
 
 // tally contains the results of one client.
 type tally struct {
-	took        []time.Duration // latencies of the commands that finished after the warm-up
-	early, late int             // commands that finished before and after the measured time
+	took, late []time.Duration // latencies of the commands that finished in and after the measured time
+	early      int             // commands that finished in the warm-up
 }
 
 func client(p *peerNode, payload []byte, start, end time.Time) (tally, error) {
@@ -71,11 +74,10 @@ func client(p *peerNode, payload []byte, start, end time.Time) (tally, error) {
 		finished := time.Now()
 		if finished.Before(start) {
 			t.early++
+		} else if finished.After(end) {
+			t.late = append(t.late, finished.Sub(began))
 		} else {
 			t.took = append(t.took, finished.Sub(began))
-		}
-		if finished.After(end) {
-			t.late++
 		}
 		began = finished
 	}
