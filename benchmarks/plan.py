@@ -28,6 +28,7 @@ class Plan:
     pins: int = 1_000_000
     missed_entries: int = 50_000
     round_trips_ms: Sequence[int] = (5, 50, 200)
+    wide_in_flight: Sequence[int] = (64, 4096)
     only: str = ""
     """Selects the contenders whose names begin with this text."""
     in_flight: Sequence[int] = ()
@@ -57,7 +58,14 @@ class Plan:
         _show("")
 
 
-QUICK: Final = Plan(rounds=1, seconds=0.4, pins=20_000, missed_entries=5_000, round_trips_ms=(5,))
+QUICK: Final = Plan(
+    rounds=1,
+    seconds=0.4,
+    pins=10_000,
+    missed_entries=5_000,
+    round_trips_ms=(5,),
+    wide_in_flight=(64,),
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,15 +7,17 @@ import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import cache
 from typing import Final
 
 import trio
 
-from benchmarks.contenders import Contender
+from benchmarks.contenders import PYTHON, Contender
 from benchmarks.plan import Plan, scratch_folder
 from benchmarks.validity import SETTLE_S, InvalidRun, State, check_states
 from tests.chaos.namespaces import Namespace
 from tests.interop.peer_process import PeerOptions, PeerProcess, id_of
+from tests.interop.processes import PythonForks, spawn
 from tests.interop.python_peer.load_meter import Figures
 from tests.system.daemons import free_ports
 
@@ -35,6 +37,8 @@ _OPTIONS: Final = PeerOptions(
     snapshot_interval="1h",
 )
 """The timeouts are hashicorp/raft's defaults."""
+_forks: Final = cache(PythonForks)
+"""Saves the time that each Python peer needs for its imports. Ends with this process."""
 
 
 class RaftCluster:
@@ -130,11 +134,14 @@ async def open_cluster(
     secret = _SECRET if plan.private_network else None
     options = replace(_OPTIONS, voters=[id_of(name) for name in names], secret=secret)
     hosts = [(_enter(each), each.address) for each in namespaces] or [([], "127.0.0.1")] * size
+    start = _forks().spawn if contender is PYTHON and not namespaces else spawn
     with scratch_folder() as folder:
         async with trio.open_nursery() as nursery:
             peers = []
             for name, (prefix, host), port in zip(names, hosts, free_ports(size), strict=True):
-                peer = PeerProcess(name, [*prefix, *command], folder / name, nursery, options)
+                peer = PeerProcess(
+                    name, [*prefix, *command], folder / name, nursery, options, start
+                )
                 peer.addresses = [f"/ip4/{host}/tcp/{port}"]
                 peers.append(peer)
             try:

@@ -58,7 +58,7 @@ async def _run_round(contender: Contender, network: Network, plan: Plan, results
             results.add(latency, contender.name, figures["p50_us"] / 1000)
             if contender is PYTHON:
                 results.add(latency, _EXPECTED, _ping_ms(network) + local_ms)
-            for in_flight in plan.in_flight or (64, 4096):
+            for in_flight in plan.in_flight or plan.wide_in_flight:
                 figures = await cluster.load(in_flight, warm_up_s, seconds)
                 throughput = Metric(f"RTT {rtt_ms} ms, {in_flight} in flight", "commits/s")
                 results.add(throughput, contender.name, figures["commits_per_s"])
