@@ -5,7 +5,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 
-.PHONY: run test test-all docs check lint format types imports simulate mutants model crash-images interop interop-cluster chaos fuzz bench bench-changes lock clean
+.PHONY: run test test-all docs check lint format types imports simulate mutants model crash-images interop interop-cluster chaos fuzz bench bench-embedding lock clean
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
@@ -84,13 +84,10 @@ fuzz: $(VENV)/.dev
 	@$(BIN)/python -m tests.fuzz $(TARGET) --seconds $(SECONDS)
 	@[ "$(TARGET)" != all ] || $(BIN)/python -m tests.fuzz.against_go --seconds $(SECONDS)
 
-# Go and Python clusters in turn, in one run, with ratios. Needs go.
-bench: $(VENV)/.dev
-	@$(BIN)/python -m benchmarks $(ARGS)
-
-# Snapshot, install and transfer of a large pinset, timed.
-bench-changes: $(VENV)/.dev
-	@$(BIN)/python -m benchmarks.changing_cluster $(ARGS)
+# Ours, Go and PySyncObj side by side; updates docs/performance.md. QUICK=1: small sizes, and no update.
+# Needs go, and root for wide networks.
+bench: $(VENV)/.bench
+	@$(BIN)/python -m benchmarks $(if $(QUICK),--quick) $(ARGS)
 
 # The lock files: every package with its version and hashes. Needs uv (https://docs.astral.sh/uv).
 LOCK := uv pip compile --quiet --universal --generate-hashes --no-emit-find-links --no-emit-index-url \
@@ -125,6 +122,11 @@ $(VENV)/.dev: requirements/dev.lock pyproject.toml | $(VENV)/bin/python
 	@# libp2p pulls in trio-typing, whose outdated stubs would hide trio's own types from mypy.
 	@rm -rf $(VENV)/lib/python*/site-packages/trio-stubs
 	@touch $@ $(VENV)/.run
+
+$(VENV)/.bench: requirements/bench.lock $(VENV)/.dev
+	@echo "Adding matplotlib to .venv: downloading the packages named in requirements/bench.lock ..."
+	@$(PIP) --no-deps --require-hashes -r requirements/bench.lock
+	@touch $@
 
 clean:
 	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis dist build
