@@ -89,6 +89,10 @@ fuzz: $(VENV)/.dev
 bench: $(VENV)/.bench
 	@$(BIN)/python -m benchmarks $(if $(QUICK),--quick) $(ARGS)
 
+# A key-value store from trio, asyncio and threads, against PySyncObj. Needs only Python.
+bench-embedding: $(VENV)/.bench
+	@$(BIN)/python -m benchmarks.embedding $(if $(QUICK),--quick) $(ARGS)
+
 # The lock files: every package with its version and hashes. Needs uv (https://docs.astral.sh/uv).
 LOCK := uv pip compile --quiet --universal --generate-hashes --no-emit-find-links --no-emit-index-url \
   --no-annotate --custom-compile-command 'make lock' --python-version 3.11

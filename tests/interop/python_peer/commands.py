@@ -20,6 +20,7 @@ from tests.interop.python_peer.console import Command, CommandFailed
 from tests.interop.python_peer.load_meter import Figures, LoadMeter
 from tests.interop.python_peer.pins import PinCommands
 from tests.interop.python_peer.server import Server
+from tests.interop.python_peer.usage import UsageCommands
 
 _TIMEOUT_S: Final = 15.0
 _BENCH_TIMEOUT_S: Final = 60.0
@@ -208,7 +209,7 @@ def _members(core: CoreStatus) -> dict[str, str]:
 
 
 def commands_of(server: Server) -> dict[str, Command]:
-    commands = (_Commands(server), PinCommands(server))
+    commands = (_Commands(server), PinCommands(server), UsageCommands())
     return {
         name: getattr(group, name)
         for group in commands
