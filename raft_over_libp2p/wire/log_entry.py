@@ -5,11 +5,9 @@ and depends only on the value of the entry. Go's old log store does not distingu
 nil. So empty data is always written as an empty string in a command, as Go does for
 ``Apply([]byte{})``, and as nil in other entries. Empty extensions are nil.
 
-Peers may send other valid forms, which are converted to the canonical one. Entries in canonical
-form, which is the normal case, are recognised by their constant parts and not encoded again.
+Peers may send other valid forms, which are converted to the canonical one. Usual commands in
+canonical form are recognised by patterns, and not encoded again.
 """
-
-# ruff: noqa: PLR2004 - the numbers are msgpack's type bytes and sizes
 
 from __future__ import annotations
 
@@ -17,60 +15,43 @@ from typing import Final
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.errors import FrameTooLarge, MalformedMessage
-from raft_over_libp2p.types import Index, LogEntry, LogType, Term
+from raft_over_libp2p.types import CONFIGURATION_TYPES, LogEntry, LogType
 from raft_over_libp2p.wire.configuration import decode_configuration
 from raft_over_libp2p.wire.go_time import canonical_time
 from raft_over_libp2p.wire.msgpack_reader import MoreBytesNeeded, MsgpackReader
 from raft_over_libp2p.wire.msgpack_writer import (
     NIL,
     pack_array_header,
-    pack_map_header,
     pack_raw,
-    pack_text,
     pack_uint,
 )
+from raft_over_libp2p.wire.patterns import UINT, fields, uint_of
 from raft_over_libp2p.wire.schema import LOG, GoType
 
-_APPENDED_AT: Final = pack_map_header(6) + pack_text("AppendedAt")
-_DATA: Final = pack_text("Data")
-_EXTENSIONS: Final = pack_text("Extensions")
-_INDEX: Final = pack_text("Index")
-_TERM: Final = pack_text("Term")
-_TYPE: Final = pack_text("Type")
+_CANONICAL: Final = b"\x86\xaaAppendedAt%b\xa4Data%b\xaaExtensions%b\xa5Index%b\xa4Term%b\xa4Type%c"
 _EMPTY: Final = pack_raw(b"")
 
-# The most frequent form: a time of 15 bytes and no extensions.
-_TIME_AT: Final = len(_APPENDED_AT) + 1
-_HEAD: Final = _APPENDED_AT + b"\xaf\x01"
-_DATA_AT: Final = _TIME_AT + 15
-_NO_EXTENSIONS: Final = _EXTENSIONS + NIL + _INDEX
-_TYPES: Final = tuple(LogType)
-# Indexed by type. A set would call the hash function of the enum, which is slow.
-_HOLDS_CONFIGURATION: Final = tuple(
-    log_type in {LogType.ADD_PEER_DEPRECATED, LogType.REMOVE_PEER_DEPRECATED, LogType.CONFIGURATION}
-    for log_type in _TYPES
+# The usual entry is a command of 1 byte to 64 KiB, without extensions or with a request ID.
+_BEFORE_DATA: Final = fields(
+    rb"\x86", AppendedAt=rb"\xaf(\x01.{14})", Data=rb"(?:([\xa1-\xbf])|\xda(?!\0[\0-\x1f])(..))"
 )
-_UINT_FORMS: Final = {0xCC: (1, 0x80), 0xCD: (2, 0x100), 0xCE: (4, 1 << 16), 0xCF: (8, 1 << 32)}
+_AFTER_DATA: Final = fields(
+    Extensions=rb"(?:\xc0|\xda\0\x20(.{32}))", Index=UINT, Term=UINT, Type=rb"\0"
+)
+_TYPES: Final = tuple(LogType)
+_COMMAND: Final = LogType.COMMAND
 
 
 def encode_entry(entry: LogEntry) -> bytes:
     """Return the canonical form of ``entry``, and store it in ``entry.encoded``."""
     if entry.encoded is None:
-        entry.encoded = b"".join(
-            (
-                _APPENDED_AT,
-                pack_raw(entry.appended_at),
-                _DATA,
-                pack_raw(entry.data) if entry.data else _no_data(entry.type),
-                _EXTENSIONS,
-                pack_raw(entry.extensions or None),
-                _INDEX,
-                pack_uint(entry.index),
-                _TERM,
-                pack_uint(entry.term),
-                _TYPE,
-                pack_uint(entry.type),
-            )
+        entry.encoded = _CANONICAL % (
+            pack_raw(entry.appended_at),
+            pack_raw(entry.data) if entry.data else _no_data(entry.type),
+            pack_raw(entry.extensions) if entry.extensions else NIL,
+            pack_uint(entry.index),
+            pack_uint(entry.term),
+            entry.type,
         )
     return entry.encoded
 
@@ -128,15 +109,24 @@ ENTRIES: Final = GoType(_read_entries, encode_entries)
 
 
 def _read_entry(reader: MsgpackReader) -> LogEntry:
-    try:
-        entry, reader.position = _canonical_entry(reader.data, reader.position)
-    except (IndexError, _OtherFormError):
-        # The entry has another form, or is incomplete.
-        entry = _read_any_form(reader)
-    if _HOLDS_CONFIGURATION[entry.type]:
-        # Validate the configuration now, because the core decodes it later.
-        decode_configuration(entry.data)
-    return entry
+    data, start = reader.data, reader.position
+    if head := _BEFORE_DATA.match(data, start):
+        appended_at, short, long = head.groups()
+        begin = head.end()
+        end = begin + (short[0] - 0xA0 if short else long[0] << 8 | long[1])
+        if tail := _AFTER_DATA.match(data, end):
+            extensions, index, term = tail.groups(b"")
+            reader.position = stop = tail.end()
+            return LogEntry(
+                uint_of(index),
+                uint_of(term),
+                _COMMAND,
+                data[begin:end],
+                extensions,
+                appended_at,
+                data[start:stop],
+            )
+    return _read_any_form(reader)
 
 
 def _read_any_form(reader: MsgpackReader) -> LogEntry:
@@ -153,87 +143,8 @@ def _read_any_form(reader: MsgpackReader) -> LogEntry:
         values["Extensions"] or b"",
         canonical_time(values["AppendedAt"]),
     )
+    if entry.type in CONFIGURATION_TYPES:
+        # Validate the configuration now, because the core decodes it later.
+        decode_configuration(entry.data)
     encode_entry(entry)
     return entry
-
-
-def _canonical_entry(data: bytes, start: int) -> tuple[LogEntry, int]:
-    """Decode the entry in canonical form at ``start``, and return it with its end.
-
-    Raises:
-        IndexError, _OtherFormError: the entry has another form, or is incomplete.
-
-    """
-    if not data.startswith(_HEAD, start) or not data.startswith(_DATA, start + _DATA_AT):
-        raise _OtherFormError
-    begin, end = _canonical_raw(data, start + _DATA_AT + len(_DATA))
-    if data.startswith(_NO_EXTENSIONS, end):
-        extensions = b""
-        at = end + len(_NO_EXTENSIONS)
-    else:
-        begin_extensions, at = _canonical_raw(data, end + len(_EXTENSIONS))
-        extensions = data[begin_extensions:at]
-        if not (extensions and data.startswith(_EXTENSIONS, end) and data.startswith(_INDEX, at)):
-            raise _OtherFormError
-        at += len(_INDEX)
-    index, at = _canonical_uint(data, at)
-    if not data.startswith(_TERM, at):
-        raise _OtherFormError
-    term, at = _canonical_uint(data, at + len(_TERM))
-    if not data.startswith(_TYPE, at):
-        raise _OtherFormError
-    at += len(_TYPE)
-    entry_type = _TYPES[data[at]]
-    if begin == end and data[begin - 1 : begin] != _no_data(entry_type):
-        raise _OtherFormError
-    at += 1
-    entry = LogEntry(
-        Index(index),
-        Term(term),
-        entry_type,
-        data[begin:end],
-        extensions,
-        data[start + _TIME_AT : start + _DATA_AT],
-        data[start:at],
-    )
-    return entry, at
-
-
-class _OtherFormError(Exception):
-    """A value does not have its canonical form, or exceeds a limit."""
-
-
-def _canonical_raw(data: bytes, at: int) -> tuple[int, int]:
-    """Return start and end of the contents of a byte string. They are equal for nil."""
-    first = data[at]
-    if first == 0xC0:
-        return at + 1, at + 1
-    if 0xA0 <= first < 0xC0:
-        return at + 1, at + 1 + first - 0xA0
-    if first == 0xDA:
-        begin = at + 3
-        length = int.from_bytes(data[at + 1 : begin])
-        if length >= 32:
-            return begin, begin + length
-    elif first == 0xDB:
-        begin = at + 5
-        length = int.from_bytes(data[at + 1 : begin])
-        if 1 << 16 <= length <= limits.MAX_ENTRY_DATA_BYTES:
-            return begin, begin + length
-    raise _OtherFormError
-
-
-def _canonical_uint(data: bytes, at: int) -> tuple[int, int]:
-    """Return an unsigned integer in its shortest form, and its end."""
-    first = data[at]
-    if first < 0x80:
-        return first, at + 1
-    form = _UINT_FORMS.get(first)
-    if form is None:
-        raise _OtherFormError
-    width, smallest = form
-    end = at + 1 + width
-    value = int.from_bytes(data[at + 1 : end])
-    if value < smallest or end > len(data):
-        raise _OtherFormError
-    return value, end

@@ -27,7 +27,8 @@ from raft_over_libp2p.wire.configuration import (
 from raft_over_libp2p.wire.header import PROTOCOL_VERSION, RPCHeader, RPCType, header_of
 from raft_over_libp2p.wire.log_entry import ENTRIES, encode_entries
 from raft_over_libp2p.wire.msgpack_reader import MsgpackReader
-from raft_over_libp2p.wire.msgpack_writer import pack_int, pack_map_header, pack_text, pack_uint
+from raft_over_libp2p.wire.msgpack_writer import pack_text, pack_uint
+from raft_over_libp2p.wire.patterns import PEER_ID, UINT, fields, uint_of
 from raft_over_libp2p.wire.schema import GoStruct, Values, message_of, values_of
 
 _MESSAGES: Final[dict[RPCType, tuple[type[GoRequest], GoStruct]]] = {
@@ -42,17 +43,19 @@ _MESSAGES: Final[dict[RPCType, tuple[type[GoRequest], GoStruct]]] = {
 }
 _RPC_TYPES: Final = {message_type: rpc_type for rpc_type, (message_type, _) in _MESSAGES.items()}
 
-# The constant parts of AppendEntries are encoded in advance, because it is the most frequent
-# request.
-_APPEND_HEAD: Final = bytes((RPCType.APPEND_ENTRIES,)) + pack_map_header(9) + pack_text("Addr")
-_ENTRIES: Final = pack_text("Entries")
-_ID: Final = pack_text("ID")
-_LEADER: Final = pack_text("Leader")
-_LEADER_COMMIT_INDEX: Final = pack_text("LeaderCommitIndex")
-_PREV_LOG_ENTRY: Final = pack_text("PrevLogEntry")
-_PREV_LOG_TERM: Final = pack_text("PrevLogTerm")
-_VERSION_AND_TERM: Final = (
-    pack_text("ProtocolVersion") + pack_int(PROTOCOL_VERSION) + pack_text("Term")
+_APPEND: Final = (
+    b"\0\x89\xa4Addr%b\xa7Entries%b\xa2ID%b\xa6Leader%b\xb1LeaderCommitIndex%b"
+    b"\xacPrevLogEntry%b\xabPrevLogTerm%b\xafProtocolVersion\x03\xa4Term%b"
+)
+_BEFORE_ENTRIES: Final = fields(rb"\x89", Addr=PEER_ID, Entries=b"")
+_AFTER_ENTRIES: Final = fields(
+    ID=PEER_ID,
+    Leader=PEER_ID,
+    LeaderCommitIndex=UINT,
+    PrevLogEntry=UINT,
+    PrevLogTerm=UINT,
+    ProtocolVersion=rb"\x03",
+    Term=UINT,
 )
 
 
@@ -84,6 +87,8 @@ def read_request(rpc_type: RPCType, reader: MsgpackReader) -> tuple[RPCHeader, R
         MalformedMessage, FrameTooLarge: close the stream without a response, as Go does.
 
     """
+    if rpc_type is RPCType.APPEND_ENTRIES and (usual := _read_usual_append(reader)):
+        return usual
     message_type, struct = _MESSAGES[rpc_type]
     values = struct.read(reader)
     header = header_of(values)
@@ -98,25 +103,39 @@ def read_request(rpc_type: RPCType, reader: MsgpackReader) -> tuple[RPCHeader, R
 
 def _append_entries(request: AppendEntriesRequest, local_id: ServerID) -> bytes:
     us = pack_text(local_id)
-    return b"".join(
-        (
-            _APPEND_HEAD,
-            us,
-            _ENTRIES,
-            encode_entries(request.entries),
-            _ID,
-            us,
-            _LEADER,
-            us if request.leader == local_id else pack_text(request.leader),
-            _LEADER_COMMIT_INDEX,
-            pack_uint(request.leader_commit_index),
-            _PREV_LOG_ENTRY,
-            pack_uint(request.prev_log_index),
-            _PREV_LOG_TERM,
-            pack_uint(request.prev_log_term),
-            _VERSION_AND_TERM,
-            pack_uint(request.term),
-        )
+    return _APPEND % (
+        us,
+        encode_entries(request.entries),
+        us,
+        us if request.leader == local_id else pack_text(request.leader),
+        pack_uint(request.leader_commit_index),
+        pack_uint(request.prev_log_index),
+        pack_uint(request.prev_log_term),
+        pack_uint(request.term),
+    )
+
+
+def _read_usual_append(reader: MsgpackReader) -> tuple[RPCHeader, Request] | None:
+    """Decode an AppendEntries in its usual form (``wire.patterns``). Otherwise consume nothing."""
+    head = _BEFORE_ENTRIES.match(reader.data, reader.position)
+    if head is None:
+        return None
+    inner = MsgpackReader(reader.data, head.end(), reader.budget_end)
+    inner.enter()
+    entries = ENTRIES.read(inner)
+    tail = _AFTER_ENTRIES.match(reader.data, inner.position, reader.budget_end)
+    if tail is None:
+        return None
+    reader.position = tail.end()
+    sender_id, _, commit_index, prev_index, prev_term, term = tail.groups()
+    leader = ServerID(head[1].decode())
+    return RPCHeader(PROTOCOL_VERSION, sender_id.decode(), leader), AppendEntriesRequest(
+        term=uint_of(term),
+        leader=leader,
+        prev_log_index=uint_of(prev_index),
+        prev_log_term=uint_of(prev_term),
+        entries=entries,
+        leader_commit_index=uint_of(commit_index),
     )
 
 
