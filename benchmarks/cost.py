@@ -1,59 +1,104 @@
-"""``python -m benchmarks.cost`` counts what one commit costs on the leader and on a follower."""
+"""Count what a commit costs, in the working tree and in earlier versions of this project.
+
+All clusters run at the same time and take turns with short loads, so that a change in the speed of the
+machine affects all of them. Each cost is given as "leader / follower". Needs git, go and strace.
+"""
 
 from __future__ import annotations
 
-import shutil
+import argparse
 import signal
 import subprocess
-import sys
+from collections import defaultdict
+from contextlib import AsyncExitStack
+from pathlib import Path
+from statistics import median
+from typing import Final
 
 import trio
 
-from benchmarks.contenders import PYTHON
-from benchmarks.plan import Part, Plan
+from benchmarks.contenders import GO, PYTHON, Contender
+from benchmarks.plan import PROJECT, Plan, scratch_folder
 from benchmarks.raft_cluster import RaftCluster, open_cluster
-from benchmarks.results import Metric, Results
-from benchmarks.runner import run
+
+_COSTS: Final = ("CPU µs", "wake-ups", "task steps", "system calls")
+_LOAD_S: Final = 0.4
 
 
-async def _run_round(plan: Plan, results: Results) -> None:
-    async with open_cluster(PYTHON, plan) as cluster:
-        peers = {"leader": await cluster.leader(), "follower": await cluster.follower()}
-        before = {role: await peer.ask("usage") for role, peer in peers.items()}
-        figures = await cluster.load(1, plan.warm_up_s, plan.seconds)
-        after = {role: await peer.ask("usage") for role, peer in peers.items()}
-        results.add(
-            Metric("1 client", "commits/s", (), "leader"), "leader", figures["commits_per_s"]
-        )
-        for role in peers:
-            costs = {
-                unit: (after[role][unit] - before[role][unit]) / figures["commits"]
-                for unit in ("CPU µs", "wake-ups", "task steps")
-            }
-            if shutil.which("strace"):
-                costs["system calls"] = await _system_calls(cluster, after[role]["pid"], plan)
-            for unit, cost in costs.items():
-                results.add(Metric("per commit", unit, (), "leader"), role, cost)
+def _checked_out(revision: str, folder: Path) -> Contender:
+    folder.mkdir()
+    archive = subprocess.check_output(["git", "archive", revision], cwd=PROJECT)  # noqa: S607
+    subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)  # noqa: S607
+    return Contender(revision[:12], lambda: ["env", "-C", str(folder), *PYTHON.command()])
 
 
-async def _system_calls(cluster: RaftCluster, pid: int, plan: Plan) -> float:
-    """Run another load, because strace slows the process down."""
-    command = ["strace", "-f", "-c", "-U", "calls", "-p", str(pid)]
-    strace = await trio.lowlevel.open_process(command, stderr=subprocess.PIPE)
-    try:
-        await strace.stderr.receive_some()  # "attached"
-        figures = await cluster.load(1, 0, plan.seconds / 2)
-    finally:
-        strace.send_signal(signal.SIGINT)
-    table = b"".join([data async for data in strace.stderr])
-    await strace.wait()
-    return int(table.split()[-2]) / figures["commits"]
+class _Meter:
+    """Collects the figures of one cluster."""
+
+    def __init__(self, contender: Contender, cluster: RaftCluster, in_flight: int) -> None:
+        self._contender, self._cluster, self._in_flight = contender, cluster, in_flight
+        self.rates: list[float] = []
+        self._costs: dict[tuple[str, int], list[float]] = defaultdict(list)
+
+    async def _usage(self) -> list[dict[str, float]]:
+        peers = [await self._cluster.leader(), await self._cluster.follower()]
+        return [] if self._contender is GO else [await peer.ask("usage") for peer in peers]
+
+    async def measure(self) -> None:
+        before = await self._usage()
+        figures = await self._cluster.load(self._in_flight, _LOAD_S / 4, _LOAD_S)
+        self.rates.append(figures["commits_per_s"])
+        for role, after in enumerate(await self._usage()):
+            for name in after:
+                used = after[name] - before[role][name]
+                self._costs[name, role].append(used / figures["commits"])
+
+    async def count_system_calls(self) -> None:
+        """Run further loads, because strace slows a process down."""
+        for role, usage in enumerate(await self._usage()):
+            command = ["strace", "-f", "-c", "-U", "calls", "-p", str(usage["pid"])]
+            strace = await trio.lowlevel.open_process(command, stderr=subprocess.PIPE)
+            try:
+                await strace.stderr.receive_some()  # "attached"
+                figures = await self._cluster.load(self._in_flight, 0, _LOAD_S)
+            finally:
+                strace.send_signal(signal.SIGINT)
+            table = b"".join([data async for data in strace.stderr])
+            await strace.wait()
+            self._costs["system calls", role].append(int(table.split()[-2]) / figures["commits"])
+
+    def row(self, go: _Meter) -> list[str]:
+        ratio = median(ours / theirs for ours, theirs in zip(self.rates, go.rates, strict=True))
+        costs = [[self._costs[name, role] for role in (0, 1)] for name in _COSTS]
+        cells = [" / ".join(f"{round(median(v), 1):.4g}" for v in pair if v) for pair in costs]
+        return [self._contender.name, f"{median(self.rates):.0f}", f"{ratio:.2f}x", *cells]
 
 
-def _measure(plan: Plan, results: Results) -> None:
-    for _ in plan.turns([PYTHON]):
-        trio.run(_run_round, plan, results)
+async def _compare(contenders: list[Contender], loads: list[int], rounds: int) -> None:
+    async with AsyncExitStack() as stack:
+        clusters = {c: await stack.enter_async_context(open_cluster(c, Plan())) for c in contenders}
+        for in_flight in loads:
+            meters = [_Meter(*pair, in_flight) for pair in clusters.items()]
+            for meter in meters * rounds:
+                await meter.measure()
+            for meter in meters if in_flight == 1 else ():
+                await meter.count_system_calls()
+            heading = [f"{in_flight} in flight", "commits/s", "to Go", *_COSTS]
+            for row in (heading, *(meter.row(meters[0]) for meter in meters)):
+                print("{:<15}{:>10}{:>7}{:>16}{:>13}{:>13}{:>14}".format(*row), flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.cost", description=__doc__)
+    parser.add_argument("revisions", nargs="*", help="commits to compare with")
+    parser.add_argument("--in-flight", type=int, nargs="+", default=[1, 64], metavar="N")
+    parser.add_argument("--rounds", type=int, default=7)
+    given = parser.parse_args()
+    with scratch_folder() as folder:
+        earlier = [_checked_out(each, folder / str(n)) for n, each in enumerate(given.revisions)]
+        current = Contender("working tree", PYTHON.command)
+        trio.run(_compare, [GO, *earlier, current], given.in_flight, given.rounds)
 
 
 if __name__ == "__main__":
-    sys.exit(run([Part("cost", "The cost of one commit", _measure)], ["cost", *sys.argv[1:]]))
+    main()
