@@ -73,6 +73,8 @@ MAX_PROPOSALS_QUEUED: Final = 8192
 MAX_PROPOSAL_BYTES_QUEUED: Final = 32 * MIB
 CALL_TIMEOUT_S: Final = 10.0
 """The default ``timeout_s`` of the methods of ``Raft``. It is enough for several elections."""
+TIMEOUT_PRECISION_S: Final = 0.01
+"""How late an operation may time out. Timeouts within this time are handled together."""
 RETRY_S: Final = 0.05
 """Delay before an operation or a read is sent to the same leader again."""
 MAX_PENDING_READS: Final = 8192

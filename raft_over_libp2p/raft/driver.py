@@ -130,7 +130,7 @@ async def _serve(
     driver.disk_writer.start()
     try:
         async with trio.open_nursery() as nursery:
-            driver.snapshots.run_in(nursery)
+            driver.run_in(nursery)
             if after is None:
                 await start()
             else:
@@ -255,11 +255,12 @@ class Driver:
 
     # -- what Raft asks for
 
-    async def propose(self, proposal: Proposal, *, timeout_s: float) -> list[Any]:
+    def propose(self, proposal: Proposal, timeout_s: float) -> Awaitable[list[Any]]:
         """Have the operations of ``proposal`` committed; return their results (``Raft.apply``)."""
-        if self.is_disk_full:
+        if self.end_reason or self.is_disk_full:
+            self.check_running()
             raise ProposalRefused("the disk is full; free some space on this peer or ask another")
-        return await self._proposals.propose(proposal, self.wake, timeout_s=timeout_s)
+        return self._proposals.propose(proposal, self.wake, timeout_s=timeout_s)
 
     def check_running(self) -> None:
         """Raise ``ProposalRefused`` if the driver has ended."""
@@ -327,6 +328,11 @@ class Driver:
         return stats_of(self.core_status(), fsm_pending=len(self._to_apply))
 
     # -- running
+
+    def run_in(self, nursery: trio.Nursery) -> None:
+        """Run the background tasks in ``nursery``."""
+        self.snapshots.run_in(nursery)
+        nursery.start_soon(self._proposals.expire)
 
     def deliver(self, event: Event) -> None:
         """Queue an event for the next turn (``transport.interface.Deliver``)."""
@@ -399,30 +405,35 @@ class Driver:
     async def _run(self) -> None:
         self._task = trio.lowlevel.current_task()
         while not self.end_reason:
+            # One cancel scope serves many turns. It may end before a timer is due, but never after.
+            with trio.CancelScope() as timer:
+                await self._make_turns(timer)
+            self._has_work = True
+            if self._storage_error is not None:
+                await self._handle_storage_error()
+
+    async def _make_turns(self, timer: trio.CancelScope) -> None:
+        """Make turns until the driver ends, the disk fails, or ``timer`` expires."""
+        wake_at = math.inf
+        while not self.end_reason and self._storage_error is None:
             if self._has_work or self._to_apply:
                 await trio.lowlevel.checkpoint()
             else:
-                await self._park()
+                due = min(self.core.next_timer(), self._next_disk_probe, self._forwarder.resend_at)
+                if due < wake_at:
+                    timer.deadline = wake_at = due
+                self._is_parked = True
+                await trio.lowlevel.wait_task_rescheduled(self._abort_parking)
             self._has_work = False
             if self._storage_error is None:
                 begun = trio.current_time()
                 self._turn(begun)
                 self.metrics.turned(begun, trio.current_time())
                 self.disk_writer.flush()
-            if self._storage_error is not None:
-                await self._handle_storage_error()
 
-    async def _park(self) -> None:
-        """Wait for :meth:`wake` or the next timer."""
-
-        def abort(_raise_cancel: Callable[[], object]) -> trio.lowlevel.Abort:
-            self._is_parked = False
-            return trio.lowlevel.Abort.SUCCEEDED
-
-        deadline = min(self.core.next_timer(), self._next_disk_probe, self._forwarder.resend_at)
-        with trio.CancelScope(deadline=deadline):
-            self._is_parked = True
-            await trio.lowlevel.wait_task_rescheduled(abort)
+    def _abort_parking(self, _raise_cancel: object) -> trio.lowlevel.Abort:
+        self._is_parked = False
+        return trio.lowlevel.Abort.SUCCEEDED
 
     # -- a turn
 

@@ -80,11 +80,11 @@ class Forwarder:
         leader = status.leader
         if leader is None or leader == status.server_id:
             for proposal in proposals:
-                proposal.waiter.set_error(NotLeader(leader))
+                proposal.set_error(NotLeader(leader))
             return []
         if self._is_unsupported(status, now):
             for proposal in proposals:
-                proposal.waiter.set_error(ForwardingUnsupported(leader))
+                proposal.set_error(ForwardingUnsupported(leader))
             return []
         self._drop_abandoned()
         calls = []
@@ -115,7 +115,7 @@ class Forwarder:
 
     def _drop_abandoned(self) -> None:
         """Drop the oldest batches if no caller waits for them."""
-        while (batch := self._oldest()) and not any(p.waiter.is_awaited for p in batch.proposals):
+        while (batch := self._oldest()) and not any(p.is_awaited for p in batch.proposals):
             del self._batches[batch.request.extensions]
 
     def _oldest(self) -> _Batch | None:
@@ -146,13 +146,13 @@ class Forwarder:
             return
         why = f"the leader {batch.leader} did not take the operation: {why}"
         if invalid is not None and invalid < len(batch.proposals):
-            batch.proposals[invalid].waiter.set_error(ProposalRefused(why))
+            batch.proposals[invalid].set_error(ProposalRefused(why))
         self._end_not_applied(batch, why)
 
     def _end_not_applied(self, batch: _Batch, why: str) -> None:
         del self._batches[batch.request.extensions]
         for proposal in batch.proposals:
-            proposal.waiter.set_error(NotLeader(None, why))
+            proposal.set_error(NotLeader(None, why))
 
     def resend(self) -> list[Call]:
         """Return the calls that repeat the batches without a response."""
@@ -166,7 +166,7 @@ class Forwarder:
             return
         for entry, result in zip(commands, results, strict=True):
             if (batch := self._batches.get(entry.extensions)) is not None:
-                batch.proposals.popleft().waiter.set_value([result])
+                batch.proposals.popleft().set_value([result])
                 if not batch.proposals:
                     del self._batches[entry.extensions]
         while (batch := self._oldest()) and batch.request.term < term:
@@ -176,7 +176,7 @@ class Forwarder:
         """Raise ``OutcomeUnknown`` to all callers."""
         for batch in self._batches.values():
             for proposal in batch.proposals:
-                proposal.waiter.set_error(OutcomeUnknown(f"the operation may be applied: {why}"))
+                proposal.set_error(OutcomeUnknown(f"the operation may be applied: {why}"))
         self._batches.clear()
         self._calls.clear()
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import chain, groupby
+from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
 import trio
@@ -27,7 +29,7 @@ from raft_over_libp2p.raft.request_ids import (
     frame_request,
     is_framed,
 )
-from raft_over_libp2p.types import Index, LogEntry, LogType, ServerID, Term
+from raft_over_libp2p.types import NO_INDEX, NO_TERM, Index, LogEntry, LogType, ServerID, Term
 
 T = TypeVar("T")
 
@@ -38,17 +40,10 @@ class Waiter(Generic[T]):
     The driver may still set the result after the task was cancelled.
     """
 
-    __slots__ = ("_error", "_task", "_values")
-
-    def __init__(self) -> None:
-        self._values: list[T] = []
-        """Contains the value once it is set. A list, because None is a valid value."""
-        self._error: Exception | None = None
-        self._task: trio.lowlevel.Task | None = None
-
-    @property
-    def is_set(self) -> bool:
-        return bool(self._values) or self._error is not None
+    is_set = False
+    _value: T
+    _error: Exception | None = None
+    _task: trio.lowlevel.Task | None = None
 
     @property
     def is_awaited(self) -> bool:
@@ -56,7 +51,7 @@ class Waiter(Generic[T]):
 
     def set_value(self, value: T) -> None:
         if not self.is_set:
-            self._values.append(value)
+            self._value = value
             self._wake()
 
     def set_error(self, error: Exception) -> None:
@@ -65,6 +60,7 @@ class Waiter(Generic[T]):
             self._wake()
 
     def _wake(self) -> None:
+        self.is_set = True
         if self._task is not None:
             trio.lowlevel.reschedule(self._task)
             self._task = None
@@ -78,15 +74,15 @@ class Waiter(Generic[T]):
             await trio.lowlevel.wait_task_rescheduled(self._abort)
         if self._error is not None:
             raise self._error
-        return self._values[0]
+        return self._value
 
     def _abort(self, _raise_cancel: object) -> trio.lowlevel.Abort:
         self._task = None
         return trio.lowlevel.Abort.SUCCEEDED
 
 
-class Proposal:
-    """Operations that one call proposes together.
+class Proposal(Waiter[list[Any]]):
+    """Operations that one call proposes together, and their results.
 
     Raises:
         LocalProtocolError: ``extensions`` are not bytes, or start like a request ID.
@@ -94,6 +90,16 @@ class Proposal:
             of the queue.
 
     """
+
+    first = last = NO_INDEX
+    """Indexes of the first and the last entry; 0 until the core appended them."""
+    term = NO_TERM
+    """The term in which the operations were appended or forwarded; 0 until then."""
+    repeats: Index | None = None
+    """Index of the earlier entry with the same request ID. If set, nothing was appended."""
+    results: Sequence[Any] = ()
+    """Those of the first entries, while later ones are not applied yet."""
+    timeout_s = math.inf
 
     def __init__(
         self,
@@ -104,28 +110,19 @@ class Proposal:
         *,
         is_for_any_leader: bool = False,
     ) -> None:
-        check_bytes("extensions", extensions)
-        if request is not None:
-            extensions = frame_request(request, extensions)
-        elif is_framed(extensions):
-            raise LocalProtocolError("the extensions start like a request ID; use another prefix")
+        if extensions != b"" or request is not None:
+            extensions = _with_request(extensions, request)
         self.data = data
         self.type = kind
         self.extensions = extensions
-        self.size_bytes = sum(map(len, data)) + len(extensions) * len(data)
-        self.is_for_any_leader = is_for_any_leader
-        """Whether a follower forwards the operation, and its caller waits beyond a change of leader."""
-        self._check_size()
-        self.waiter: Waiter[list[Any]] = Waiter()
-        self.first = Index(0)
-        """Index of the first entry; 0 until the core appended it."""
-        self.term = Term(0)
-        """The term in which the operations were appended or forwarded; 0 until then."""
-        self.results: list[Any] = []
         self.request = request
         """The request ID that makes this proposal repeatable. ``extensions`` starts with it."""
-        self.repeats: Index | None = None
-        """Index of the earlier entry with the same request ID. If set, nothing was appended."""
+        self.is_for_any_leader = is_for_any_leader
+        """Whether a follower forwards the operation, and its caller waits beyond a change of leader."""
+        self.size_bytes = len(data[0]) + len(extensions)
+        if len(data) > 1 or self.size_bytes > limits.MAX_ENTRY_DATA_BYTES - REQUEST_ID_BYTES:
+            self.size_bytes = sum(map(len, data)) + len(extensions) * len(data)
+            self._check_size()
 
     def _check_size(self) -> None:
         largest = max(map(len, self.data)) + len(self.extensions)
@@ -145,10 +142,24 @@ class Proposal:
                     "propose them in several consecutive calls"
                 )
 
-    @property
-    def last(self) -> int:
-        """Index of the last entry."""
-        return self.first + len(self.data) - 1
+    def timeout_error(self) -> Exception:
+        """Return the error that tells the outcome if the time is over now."""
+        within = f"within {self.timeout_s:.3g} s"
+        what = f"entry {self.first}" if self.first else "the forwarded operation"
+        return (
+            OutcomeUnknown(f"{what} was not committed {within}; it may still be applied")
+            if self.term
+            else ProposalRefused(f"the operation was not proposed {within}")
+        )
+
+
+def _with_request(extensions: bytes, request: RequestID | None) -> bytes:
+    check_bytes("extensions", extensions)
+    if request is not None:
+        return frame_request(request, extensions)
+    if is_framed(extensions):
+        raise LocalProtocolError("the extensions start like a request ID; use another prefix")
+    return extensions
 
 
 class PendingProposals:
@@ -164,6 +175,9 @@ class PendingProposals:
         """Whether a new proposal has a request ID."""
         self._count = 0
         self._bytes = 0
+        self._deadlines: dict[Proposal, float] = {}
+        self._expire_at = math.inf
+        self._expiring = trio.CancelScope()
 
     @property
     def has_new(self) -> bool:
@@ -184,20 +198,41 @@ class PendingProposals:
             )
         self._count += count
         self._bytes += size
-        try:
-            self._new.append(proposal)
-            self.has_requests = self.has_requests or proposal.request is not None
+        if not self._new:
             wake()
-            with trio.move_on_after(timeout_s):
-                return await proposal.waiter.wait()
+        self._new.append(proposal)
+        self.has_requests = self.has_requests or proposal.request is not None
+        proposal.timeout_s = timeout_s
+        deadline = self._deadlines[proposal] = trio.current_time() + timeout_s
+        if deadline < self._expire_at:
+            self._expire_at = self._expiring.deadline = deadline
+        try:
+            return await proposal.wait()
         finally:
             self._count -= count
             self._bytes -= size
-            if not proposal.term and not proposal.waiter.is_set and proposal in self._new:
-                self._new.remove(proposal)
-        if not proposal.term:
-            raise ProposalRefused(f"the operation was not proposed within {timeout_s:.3g} s")
-        raise _not_committed(proposal.first, timeout_s)
+            del self._deadlines[proposal]
+
+    async def expire(self) -> None:
+        """Fail the proposals whose time is over, until cancelled.
+
+        A cancel scope for each caller would take a third of the leader's time under load.
+        """
+        while True:
+            with trio.CancelScope(deadline=self._expire_at) as self._expiring:
+                await trio.sleep_forever()
+            now = trio.current_time()
+            for proposal, deadline in self._deadlines.items():
+                if deadline <= now:
+                    proposal.set_error(proposal.timeout_error())
+            later = [deadline for deadline in self._deadlines.values() if deadline > now]
+            self._expire_at = max(min(later, default=math.inf), now + limits.TIMEOUT_PRECISION_S)
+            self._new = self._take_new()
+
+    def _take_new(self) -> list[Proposal]:
+        """Remove the new proposals, and return those whose callers have not given up."""
+        new, self._new = self._new, []
+        return [proposal for proposal in new if proposal.is_awaited]
 
     async def await_entry(
         self, index: Index, term: Term, wake: Callable[[], None], *, timeout_s: float
@@ -208,29 +243,28 @@ class PendingProposals:
         :meth:`propose`.
         """
         proposal = Proposal((b"",), LogType.CONFIGURATION, b"")
-        proposal.first, proposal.term = index, term
+        proposal.first = proposal.last = index
+        proposal.term, proposal.timeout_s = term, timeout_s
         self._in_log.append(proposal)
         wake()
         with trio.move_on_after(timeout_s):
-            await proposal.waiter.wait()
+            await proposal.wait()
             return
-        raise _not_committed(index, timeout_s)
+        raise proposal.timeout_error()
 
     def take_forwardable(self) -> list[Proposal]:
         """Remove and return the new proposals that a follower forwards to the leader."""
-        taken = [proposal for proposal in self._new if proposal.is_for_any_leader]
-        self._new = [proposal for proposal in self._new if not proposal.is_for_any_leader]
-        return taken
+        new = self._take_new()
+        self._new = [proposal for proposal in new if not proposal.is_for_any_leader]
+        return [proposal for proposal in new if proposal.is_for_any_leader]
 
     def submit(self, core: Machine, requests: RequestTable, now: float, appended_at: bytes) -> None:
         """Propose all new operations to the core, consecutive ones of the same type in one call.
 
         If :attr:`has_requests`, ``requests`` must reflect the core's current log.
         """
-        proposals, self._new, self.has_requests = self._new, [], False
-        for (_, _, request), run in groupby(
-            proposals, lambda proposal: (proposal.type, proposal.extensions, proposal.request)
-        ):
+        proposals, self.has_requests = self._take_new(), False
+        for (_, _, request), run in groupby(proposals, attrgetter("type", "extensions", "request")):
             if request is None:
                 self._submit_run(core, list(run), now, appended_at)
                 continue
@@ -252,19 +286,19 @@ class PendingProposals:
         if index is not None:
             if status.role is Role.LEADER or index <= status.applied_index:
                 proposal.repeats = index
-                proposal.waiter.set_value([])
+                proposal.set_value([])
             else:
-                proposal.waiter.set_error(NotLeader(status.leader))
+                proposal.set_error(NotLeader(status.leader))
         elif status.role is not Role.LEADER:
-            proposal.waiter.set_error(NotLeader(status.leader))
+            proposal.set_error(NotLeader(status.leader))
         elif request.since > status.last_index:
             message = (
                 f"the request ID is valid since entry {request.since}, which this cluster does not have; "
                 "create a new ID"
             )
-            proposal.waiter.set_error(ProposalRefused(message))
+            proposal.set_error(ProposalRefused(message))
         elif not requests.reaches(request):
-            proposal.waiter.set_error(
+            proposal.set_error(
                 RequestExpired(
                     f"this call applied nothing. The log up to entry {requests.known_after} was compacted, "
                     f"so read the state to find out whether an earlier call applied request {request}"
@@ -289,10 +323,10 @@ class PendingProposals:
             )
         except NotLeader as error:
             for proposal in run:
-                proposal.waiter.set_error(NotLeader(error.leader))
+                proposal.set_error(NotLeader(error.leader))
         except ProposalRefused as error:
             if len(run) == 1:
-                run[0].waiter.set_error(error)
+                run[0].set_error(error)
                 return
             for proposal in run:  # There may be space for some of them.
                 self._submit_run(core, [proposal], now, appended_at)
@@ -300,7 +334,8 @@ class PendingProposals:
             for proposal in run:
                 proposal.first, proposal.term = index, term
                 index = Index(index + len(proposal.data))
-                self._in_log.append(proposal)
+                proposal.last = Index(index - 1)
+            self._in_log.extend(run)
 
     def resolve(
         self, batch: Sequence[LogEntry], results: Sequence[Any], leader: ServerID | None
@@ -314,19 +349,19 @@ class PendingProposals:
         start, last, term = batch[0].index, batch[-1].index, batch[-1].term
         while self._in_log and (self._in_log[0].first <= last or self._in_log[0].term < term):
             proposal = self._in_log[0]
-            if proposal.first + len(proposal.results) < start:
+            low = proposal.first + len(proposal.results)
+            if low < start:
                 why = "a snapshot replaced it before this server applied it"
-                self._in_log.popleft().waiter.set_error(_unknown(proposal, why))
-                continue
-            low = max(proposal.first, start)
-            if low > last or batch[low - start].term != proposal.term:
+                self._in_log.popleft().set_error(_unknown(proposal, why))
+            elif low > last or batch[low - start].term != proposal.term:
                 # Another leader's entry was committed at or before this index, so this one never will be.
-                self._in_log.popleft().waiter.set_error(NotLeader(leader))
-                continue
-            proposal.results.extend(results[low - start : proposal.last - start + 1])
-            if proposal.last > last:
-                return
-            self._in_log.popleft().waiter.set_value(proposal.results)
+                self._in_log.popleft().set_error(NotLeader(leader))
+            else:
+                known = [*proposal.results, *results[low - start : proposal.last - start + 1]]
+                if proposal.last > last:
+                    proposal.results = known
+                    return
+                self._in_log.popleft().set_value(known)
 
     def on_leadership_lost(self, commit_index: Index) -> None:
         """Raise ``OutcomeUnknown`` to the callers of uncommitted entries.
@@ -339,16 +374,16 @@ class PendingProposals:
             if proposal.last <= commit_index or proposal.is_for_any_leader:
                 self._in_log.append(proposal)
                 continue
-            proposal.waiter.set_error(_unknown(proposal, why))
+            proposal.set_error(_unknown(proposal, why))
 
     def fail_all(self, why: str) -> None:
         """Fail all proposals. Those that the core did not append were not applied."""
         while self._in_log:
             proposal = self._in_log.popleft()
-            proposal.waiter.set_error(_unknown(proposal, why))
+            proposal.set_error(_unknown(proposal, why))
         new, self._new = self._new, []
         for proposal in new:
-            proposal.waiter.set_error(ProposalRefused(f"nothing was proposed: {why}"))
+            proposal.set_error(ProposalRefused(f"nothing was proposed: {why}"))
 
 
 def check_bytes(name: str, value: object) -> None:
@@ -361,13 +396,6 @@ def check_bytes(name: str, value: object) -> None:
     if not isinstance(value, bytes):
         found = type(value).__name__
         raise LocalProtocolError(f"nothing was proposed: {name} must be bytes, not {found}")
-
-
-def _not_committed(index: Index, timeout_s: float) -> OutcomeUnknown:
-    what = f"entry {index}" if index else "the forwarded operation"
-    return OutcomeUnknown(
-        f"{what} was not committed within {timeout_s:.3g} s; it may still be applied"
-    )
 
 
 def _unknown(proposal: Proposal, why: str) -> OutcomeUnknown:

@@ -303,9 +303,9 @@ class Raft(Generic[Op, Result]):
         await self._propose(proposal, timeout_s)
         return proposal.first
 
-    async def _propose(self, proposal: Proposal, timeout_s: float) -> list[Any]:
-        self._check_open()
-        return await self._driver.propose(proposal, timeout_s=timeout_s)
+    def _propose(self, proposal: Proposal, timeout_s: float) -> Awaitable[list[Any]]:
+        self.check_caller()
+        return self._driver.propose(proposal, timeout_s)
 
     # -- operations that can be repeated safely
 

@@ -7,7 +7,6 @@ protocol, its stream is closed, as in Go, and the core does not receive the requ
 from __future__ import annotations
 
 import logging
-import math
 from collections import Counter, deque
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
@@ -280,7 +279,7 @@ class _ServedStream:
                 frame_began + limits.FIRST_BYTE_TO_FRAME_S + buffered_bytes / _SLOWEST_BYTES_PER_S
             )
         elif self._owner.is_member(self.peer):
-            deadline = math.inf
+            return await self._stream.read()
         else:
             deadline = trio.current_time() + limits.NONMEMBER_IDLE_S
         with trio.move_on_at(deadline):

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import random
 from collections import deque
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import islice
 
@@ -302,7 +301,7 @@ class _LaneStream:
         if self._withholds_commit:
             data = self._without_commit(waiting)
         self._waiting.append(waiting)
-        if len(self._waiting) == 1 and self._reading is not None:
+        if self._reading is not None and deadline < self._reading.deadline:
             self._reading.deadline = deadline
         if self._direct is not None and self._direct.stream.write_nowait(data):
             self._direct.reader.expect(request)
@@ -415,21 +414,26 @@ class _LaneStream:
 
         """
         while True:
+            # One cancel scope serves many calls. It may end before a deadline, but never after.
             with trio.CancelScope(deadline=self._deadline()) as self._reading:
-                try:
-                    data = await stream.read()
-                except StreamRefused:
-                    raise
-                except StreamBroken as error:
-                    return str(error)
-            if self._reading.cancelled_caught:
+                return await self._read_responses(stream, reader)
+            if not self._time_left_s():
                 self._owner.timed_out()
                 return "timed out waiting for a response"
+
+    async def _read_responses(self, stream: RaftStream, reader: ResponseReader) -> str:
+        while True:
+            try:
+                data = await stream.read()
+                responses = reader.feed(data)
+            except StreamRefused:
+                raise
+            except StreamBroken as error:
+                return str(error)
+            except RemoteProtocolError:  # It is in ``reader.failure``.
+                responses = []
             if not data:
                 return _CLOSED_WITHOUT_RESPONSE
-            responses = []
-            with suppress(RemoteProtocolError):  # It is in ``reader.failure``.
-                responses = reader.feed(data)
             self._owner.last_data_at = trio.current_time()
             for decoded in responses:
                 call = self._waiting.popleft()
