@@ -14,11 +14,12 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from typing import Final
+from typing import Final, cast
 
 from libp2p.io.abc import ReadWriteCloser
 from libp2p.io.exceptions import ConnectionClosedError
 
+from node.swarm.record_layer import DirectWriter
 from node.swarm.xsalsa20 import KEY_BYTES, NONCE_BYTES, XSalsa20
 
 _FIRST_BYTES: Final = b"\x13/multistream/1.0.0\n"
@@ -104,6 +105,11 @@ class PrivateConnection(ReadWriteCloser):
             await self._inner.write(nonce + self._writing.xor(data))
         else:
             await self._inner.write(self._writing.xor(data))
+
+    def write_nowait(self, data: bytes) -> bool:
+        """Like ``TCPConnection.write_nowait``. Use it only after the handshake."""
+        cipher, inner = cast("XSalsa20", self._writing), cast("DirectWriter", self._inner)
+        return inner.write_nowait(cipher.xor(data))
 
     async def read(self, n: int | None = None) -> bytes:
         """Return at most ``n`` bytes, or nothing at the end.

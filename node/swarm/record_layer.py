@@ -12,7 +12,7 @@ may leave half a record on the wire.
 from __future__ import annotations
 
 import ssl
-from typing import Any, Final, cast
+from typing import Any, Final, Protocol, cast, runtime_checkable
 
 from libp2p.abc import IRawConnection, ISecureConn
 from libp2p.connection_types import ConnectionType
@@ -27,6 +27,18 @@ from multiaddr import Multiaddr
 _READ_BYTES: Final = 256 * 1024
 _LENGTH_BYTES: Final = 2
 _MAX_NOISE_PLAINTEXT_BYTES: Final = 65535 - 16
+
+
+@runtime_checkable
+class DirectWriter(Protocol):
+    """A connection that can be written to without a switch to another task."""
+
+    def write_nowait(self, data: bytes) -> bool:
+        """Take all of ``data``, and return whether it was sent. Do not call this during a ``write``.
+
+        After False, call ``write``, with or without further data, to send the rest.
+        """
+        ...
 
 
 class _RecordSession(BaseSession):
@@ -44,6 +56,13 @@ class _RecordSession(BaseSession):
         )
         self._raw = raw
         self._plaintext = b""
+
+    async def write(self, data: bytes) -> None:
+        await self._raw.write(self._encrypt(data))
+
+    def write_nowait(self, data: bytes) -> bool:
+        connection: DirectWriter = cast("Any", self._raw).stream
+        return connection.write_nowait(self._encrypt(data))
 
     async def read(self, n: int | None = None) -> bytes:
         """Return at most ``n`` bytes (None: all available), or nothing at the end."""
@@ -69,6 +88,10 @@ class _RecordSession(BaseSession):
     def get_connection_type(self) -> ConnectionType:
         return self._raw.get_connection_type()
 
+    def _encrypt(self, data: bytes) -> bytes:
+        """Return the records for ``data``; none if it is empty."""
+        raise NotImplementedError
+
     async def _receive(self) -> bytes:
         """Return the next decrypted bytes, at least one, or nothing at the end."""
         raise NotImplementedError
@@ -85,16 +108,12 @@ class NoiseRecords(_RecordSession):
         self._noise = packets.noise_state
         self._received = bytearray()
 
-    async def write(self, data: bytes) -> None:
-        if len(data) <= _MAX_NOISE_PLAINTEXT_BYTES:
-            record = self._noise.encrypt(data)
-            await self._raw.write(len(record).to_bytes(_LENGTH_BYTES, "big") + record)
-            return
+    def _encrypt(self, data: bytes) -> bytes:
         records = []
         for start in range(0, len(data), _MAX_NOISE_PLAINTEXT_BYTES):
             record = self._noise.encrypt(data[start : start + _MAX_NOISE_PLAINTEXT_BYTES])
             records += [len(record).to_bytes(_LENGTH_BYTES, "big"), record]
-        await self._raw.write(b"".join(records))
+        return b"".join(records)
 
     async def _receive(self) -> bytes:
         received = self._received
@@ -141,11 +160,11 @@ class TLSRecords(_RecordSession):
         self._outgoing: ssl.MemoryBIO = stream._out_bio  # noqa: SLF001
         self._plaintext = bytes(stream._read_buffer)  # noqa: SLF001
 
-    async def write(self, data: bytes) -> None:
+    def _encrypt(self, data: bytes) -> bytes:
         left = memoryview(data)
         while left:
             left = left[self._tls.write(left) :]
-        await self._raw.write(self._outgoing.read())
+        return self._outgoing.read()
 
     async def _receive(self) -> bytes:
         while True:

@@ -31,7 +31,8 @@ from multiaddr import Multiaddr
 
 from node.swarm.private_network import PrivateConnection
 
-_READ_BYTES: Final = 256 * 1024
+_READ_BYTES: Final = 96 * 1024
+"""Each read allocates this much. From 128 KiB on, that takes system calls of its own."""
 _BACKLOG: Final = 128
 _HOST_PROTOCOLS: Final = ("ip4", "ip6", "dns", "dns4", "dns6")
 
@@ -48,24 +49,39 @@ class TCPConnection(ReadWriteCloser):
     def __init__(self, stream: trio.SocketStream, closed: Callable[[TCPConnection], None]) -> None:
         """Wrap a connected ``stream``; call ``closed`` when this side closes it."""
         self._stream = stream
+        self._socket = stream.socket
+        self._unsent = b""
         self._closed = closed
         self._remote_address = _address_of(stream)
 
+    def write_nowait(self, data: bytes) -> bool:
+        """Send what the socket takes, and return whether that was all. ``write`` sends the rest."""
+        self._unsent += data
+        try:
+            self._unsent = self._unsent[os.write(self._socket.fileno(), self._unsent) :]
+        except OSError:
+            return False  # ``write`` waits for space, or reports the error.
+        return not self._unsent
+
     async def write(self, data: bytes) -> None:
+        data, self._unsent = self._unsent + data, b""
         try:
             await self._stream.send_all(data)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             raise _connection_lost(error) from error
 
     async def read(self, n: int | None = None) -> bytes:
-        if n == 0:
-            return b""
-        try:
-            return bytes(await self._stream.receive_some(_READ_BYTES if n is None else n))
-        except trio.ClosedResourceError:
-            return b""
-        except trio.BrokenResourceError as error:
-            raise _connection_lost(error) from error
+        # trio's stream tries to receive before it waits. That usually fails, and costs as much again.
+        while n != 0 and (descriptor := self._socket.fileno()) >= 0:
+            try:
+                await trio.lowlevel.wait_readable(descriptor)
+                return os.read(self._socket.fileno(), min(n or _READ_BYTES, _READ_BYTES))
+            except (BlockingIOError, trio.ClosedResourceError):
+                continue
+            except OSError as error:
+                if self._socket.fileno() >= 0:
+                    raise _connection_lost(error) from error
+        return b""
 
     async def close(self) -> None:
         self.abort()

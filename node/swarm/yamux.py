@@ -41,6 +41,7 @@ from libp2p.stream_muxer.muxer_multistream import MuxerMultistream
 from multiaddr import Multiaddr
 
 from node.swarm import limits
+from node.swarm.record_layer import DirectWriter
 from raft_over_libp2p.transport.negotiation import preamble
 from raft_over_libp2p.transport.stream_rate import StreamRate
 
@@ -149,7 +150,7 @@ class YamuxStream(IMuxedStream):
                 position += size
 
     def write_nowait(self, data: bytes) -> bool:
-        """Queue all of ``data`` if that is possible without waiting; otherwise return False.
+        """Send all of ``data`` if that is possible without waiting; otherwise return False.
 
         Do not call it during a ``write`` of this stream. It saves a task switch.
         """
@@ -165,7 +166,7 @@ class YamuxStream(IMuxedStream):
             return False
         self._prepended = b""
         self._send_window_bytes -= size
-        self._conn.send_data(self.stream_id, data)
+        self._conn.send_data_now(self.stream_id, data)
         return True
 
     async def close(self) -> None:
@@ -214,7 +215,7 @@ class YamuxStream(IMuxedStream):
             return False
         if not self._discards_input:
             self._chunks.append(data)
-            self._has_data.unpark_all()
+            self._has_data.unpark()
             if self._write_closed_at is not None:
                 # A long answer may take longer than a peer has to close its side.
                 self._write_closed_at = trio.current_time()
@@ -350,6 +351,7 @@ class YamuxConnection(IMuxedConn):
         self._nursery: trio.Nursery | None = None
         self.peer_id = peer_id
         self.secured_conn = conn
+        self._direct = conn if isinstance(conn, DirectWriter) else None
         self.event_started = trio.Event()
         self.event_closed = trio.Event()
         self.on_close: Callable[[], Awaitable[None]] | None = None
@@ -470,6 +472,19 @@ class YamuxConnection(IMuxedConn):
     def send_data(self, stream_id: int, data: bytes) -> None:
         """Queue one frame of ``data``; the stream has checked its window."""
         self.queue(_HEADER.pack(_VERSION, _DATA, 0, stream_id, len(data)), data)
+
+    def send_data_now(self, stream_id: int, data: bytes) -> None:
+        """Like :meth:`send_data`, but write to the socket at once if the writer task is idle."""
+        frame = _HEADER.pack(_VERSION, _DATA, 0, stream_id, len(data)) + data
+        if self._direct is None or not self._wake_writer:
+            self.queue(frame)
+            return
+        try:
+            if not self._direct.write_nowait(frame):
+                self.queue(b"")  # The writer task sends the rest.
+        except OSError as error:  # of TLS
+            self._end(str(error))
+            self._scope.cancel()
 
     def update_window(self, stream: YamuxStream) -> None:
         """Allow the peer to send as much as was read; enlarge the window once if memory allows."""
