@@ -77,6 +77,10 @@ TIMEOUT_PRECISION_S: Final = 0.01
 """How late an operation may time out. Timeouts within this time are handled together."""
 RETRY_S: Final = 0.05
 """Delay before an operation or a read is sent to the same leader again."""
+MAX_DISK_WAIT_S: Final = 0.002
+"""How long the trio thread may block while the log thread writes."""
+DISK_WAITS_SKIPPED: Final = 8
+"""Writes for which it does not block after the disk was slower than that."""
 MAX_PENDING_READS: Final = 8192
 MAX_APPLY_BATCH_ENTRIES: Final = 1024
 """Entries applied in one turn of the driver, which keeps a turn far below 50 ms."""

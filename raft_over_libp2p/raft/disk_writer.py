@@ -13,6 +13,7 @@ from typing import Final
 
 import trio
 
+from raft_over_libp2p import limits
 from raft_over_libp2p.core.ready import HardState, Write
 from raft_over_libp2p.errors import DiskFull, DurabilityLost, StorageError, TooManyOpenFiles
 from raft_over_libp2p.storage.interface import LogStore, StableStore
@@ -29,6 +30,8 @@ def merge_writes(writes: Sequence[Write]) -> Write:
     the last write, so nothing relies on an earlier one alone. A reset replaces all earlier changes
     of the log, and ``remove_prefix`` comes last.
     """
+    if len(writes) == 1:
+        return writes[0]
     hard_state: HardState | None = None
     reset_to = truncate_from = remove_prefix = None
     append: list[LogEntry] = []
@@ -123,7 +126,7 @@ class DiskWriter:
             try:
                 if writes:
                     self._report(self._generation, self._write(merge_writes(writes)))
-                if None in current and self._has_space():
+                if len(writes) < len(current) and self._has_space():
                     self._report(self._generation, PROBE)
             except StorageError as error:
                 self._ended_generation = self._generation
@@ -158,20 +161,39 @@ class DiskWriter:
 
 
 class DiskWriterThread(DiskWriter):
-    """Writes in a thread of its own, while the driver continues.
+    """Writes in a thread of its own, so that a slow or hung disk does not stop the driver.
 
-    Passing a write to this thread costs a tenth of ``trio.to_thread``, which takes as long as the
-    fsync itself.
+    A fast disk takes less time than the report through trio's event loop. So :meth:`flush` blocks for
+    up to ``MAX_DISK_WAIT_S``. If that was in vain, it does not wait for the next writes.
     """
 
     def start(self) -> None:
         self._token = trio.lowlevel.current_trio_token()
-        self._is_closing = False
+        self._outcomes: queue.SimpleQueue[tuple[int, WriteID | StorageError]] = queue.SimpleQueue()
+        self._is_closing = self._is_waiting = self._has_new = False
+        self._waits_to_skip = 0
         self._thread = threading.Thread(target=self._run, name="raft-log", daemon=True)
         self._thread.start()
 
+    def submit(self, write: Write) -> None:
+        self._has_new = True
+        super().submit(write)
+
     def flush(self) -> None:
-        pass
+        if not self._has_new:
+            return
+        self._has_new = False
+        if self._waits_to_skip:
+            self._waits_to_skip -= 1
+            return
+        self._is_waiting = True
+        try:
+            super()._report(*self._outcomes.get(timeout=limits.MAX_DISK_WAIT_S))
+        except queue.Empty:
+            self._waits_to_skip = limits.DISK_WAITS_SKIPPED
+        finally:
+            self._is_waiting = False
+        self._report_outcomes()  # The thread may have added one just now.
 
     def close(self) -> None:
         self._is_closing = True
@@ -189,4 +211,10 @@ class DiskWriterThread(DiskWriter):
             self._report(self._generation, failure)
 
     def _report(self, generation: int, outcome: WriteID | StorageError) -> None:
-        self._token.run_sync_soon(super()._report, generation, outcome)
+        self._outcomes.put((generation, outcome))
+        if not self._is_waiting:
+            self._token.run_sync_soon(self._report_outcomes)
+
+    def _report_outcomes(self) -> None:
+        while not self._outcomes.empty():
+            super()._report(*self._outcomes.get())

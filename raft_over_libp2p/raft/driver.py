@@ -424,12 +424,17 @@ class Driver:
                     timer.deadline = wake_at = due
                 self._is_parked = True
                 await trio.lowlevel.wait_task_rescheduled(self._abort_parking)
-            self._has_work = False
-            if self._storage_error is None:
-                begun = trio.current_time()
-                self._turn(begun)
-                self.metrics.turned(begun, trio.current_time())
-                self.disk_writer.flush()
+            self._turn_and_write()
+            if self._events and not self.end_reason:  # The write has finished already.
+                self._turn_and_write()
+
+    def _turn_and_write(self) -> None:
+        self._has_work = False
+        if self._storage_error is None:
+            begun = trio.current_time()
+            self._turn(begun)
+            self.metrics.turned(begun, trio.current_time())
+            self.disk_writer.flush()
 
     def _abort_parking(self, _raise_cancel: object) -> trio.lowlevel.Abort:
         self._is_parked = False
@@ -520,17 +525,17 @@ class Driver:
             self._adopt_snapshot(ready.adopt_snapshot)
         if self._storage_error is not None:
             return False
+        if ready.send:
+            self.transport.send(list(map(self.snapshots.with_size, ready.send)))
+            self._unanswered.difference_update(
+                output.call for output in ready.send if isinstance(output, Reply)
+            )
         size_bytes = 0
         if ready.write is not None:
             size_bytes = sum([len(encode_entry(entry)) for entry in ready.write.append])
             self.requests.follow(ready.write)
             self.metrics.written(ready.write, size_bytes, now)
             self.disk_writer.submit(ready.write)
-        if ready.send:
-            self.transport.send(list(map(self.snapshots.with_size, ready.send)))
-            self._unanswered.difference_update(
-                output.call for output in ready.send if isinstance(output, Reply)
-            )
         self._process_snapshots(ready)
         self._to_apply.extend(ready.committed)
         for read in ready.read_states:

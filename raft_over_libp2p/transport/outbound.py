@@ -279,7 +279,7 @@ class _LaneStream:
         self._queued_bytes = 0
         self._waiting: deque[_Waiting] = deque()
         self._wake = trio.Event()
-        self._reading: trio.CancelScope | None = None
+        self._timer: trio.CancelScope | None = None
         self._is_writing = False
         self._direct: _Direct | None = None
         """Set while the writer task is idle, so that a call can be written directly."""
@@ -301,8 +301,8 @@ class _LaneStream:
         if self._withholds_commit:
             data = self._without_commit(waiting)
         self._waiting.append(waiting)
-        if self._reading is not None and deadline < self._reading.deadline:
-            self._reading.deadline = deadline
+        if self._timer is not None and deadline < self._timer.deadline:
+            self._timer.deadline = deadline
         if self._direct is not None and self._direct.stream.write_nowait(data):
             self._direct.reader.expect(request)
             return
@@ -342,7 +342,7 @@ class _LaneStream:
                 self._is_writing = True
                 nursery.start_soon(self._write_all, stream, reader, nursery.cancel_scope)
                 try:
-                    reason = await self._read_all(stream, reader)
+                    reason = await self._read_all(stream, reader, nursery)
                 except StreamRefused as error:
                     reason = str(error)
                     self._refuse(error)
@@ -356,7 +356,7 @@ class _LaneStream:
                 await stream.reset()
                 nursery.cancel_scope.cancel()
         finally:
-            self._reading = self._direct = None
+            self._timer = self._direct = None
             await stream.reset()
 
     async def _withhold_commit(self, until_ready: UntilReady, nursery: trio.Nursery) -> None:
@@ -406,20 +406,31 @@ class _LaneStream:
                 scope.cancel()
                 return
 
-    async def _read_all(self, stream: RaftStream, reader: ResponseReader) -> str:
+    async def _read_all(
+        self, stream: RaftStream, reader: ResponseReader, nursery: trio.Nursery
+    ) -> str:
         """Read responses until the stream ends, and return the reason for that.
 
         Raises:
             StreamRefused: the peer does not support the protocol.
 
         """
-        while True:
-            # One cancel scope serves many calls. It may end before a deadline, but never after.
-            with trio.CancelScope(deadline=self._deadline()) as self._reading:
-                return await self._read_responses(stream, reader)
-            if not self._time_left_s():
-                self._owner.timed_out()
-                return "timed out waiting for a response"
+        with trio.CancelScope() as reading:
+            nursery.start_soon(self._cancel_at_deadline, reading)
+            return await self._read_responses(stream, reader)
+        self._owner.timed_out()
+        return "timed out waiting for a response"
+
+    async def _cancel_at_deadline(self, reading: trio.CancelScope) -> None:
+        """Cancel ``reading`` when the oldest call has timed out.
+
+        This wakes up once per timeout, not once per call. The read itself is not interrupted before,
+        because py-libp2p's muxer could lose data.
+        """
+        while self._time_left_s():
+            with trio.CancelScope(deadline=self._deadline()) as self._timer:
+                await trio.sleep_forever()
+        reading.cancel()
 
     async def _read_responses(self, stream: RaftStream, reader: ResponseReader) -> str:
         while True:
