@@ -5,7 +5,6 @@ Each part stops after the parts that use it, so a request never reaches a stoppe
 
 from __future__ import annotations
 
-import gc
 import os
 from collections.abc import Callable, Mapping
 from contextlib import closing
@@ -27,6 +26,7 @@ from node.http.app import build_app
 from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
 from node.http.server import APIServer
+from node.interpreter import tune_interpreter
 from node.ipfs.daemon import IPFSDaemon
 from node.join import Joiner
 from node.member import Member
@@ -230,9 +230,7 @@ async def _run(
                 config.cluster.announce_multiaddrs, map(str, swarm.listen_addrs)
             )
             swarm.advertise(map(Multiaddr, addresses.own))
-            # The loaded modules live as long as the process. Exclude them from garbage collection.
-            gc.collect()
-            gc.freeze()
+            tune_interpreter()
             async with trio.open_nursery() as background:
                 async with trio.open_nursery() as serving:
                     api_stop = trio.Event()

@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, NewType
 
+from msgspec import Struct
+
 ServerID = NewType("ServerID", str)
 """A libp2p peer ID in text form (``12D3Koo...``). It is also the server's address."""
 Term = NewType("Term", int)
@@ -57,41 +59,32 @@ Protocol versions 0 and 1 wrote the deprecated types. Despite their names, each 
 addresses of all voters. This package only reads them."""
 
 
-class LogEntry:
+class LogEntry(Struct, eq=False, gc=False):
     """An entry of the replicated log. Do not modify it.
 
     ``appended_at`` is the leader's wall clock in Go's ``MarshalBinary`` form. ``encoded`` is the
     entry's canonical msgpack form. ``wire.log_entry`` creates it once, and it is then written to
     the log file and to every AppendEntries. Equality ignores it.
 
-    This is not a frozen dataclass, because those take three times as long to create.
+    This is not a dataclass: a ``Struct`` is created in C, and the garbage collector ignores it.
     """
 
-    __slots__ = ("appended_at", "data", "encoded", "extensions", "index", "term", "type")
-
-    def __init__(
-        self,
-        index: Index,
-        term: Term,
-        type: LogType = LogType.COMMAND,  # noqa: A002 - the field's name on the wire
-        data: bytes = b"",
-        extensions: bytes = b"",
-        appended_at: bytes = ZERO_GO_TIME,
-        encoded: bytes | None = None,
-    ) -> None:
-        self.index = index
-        self.term = term
-        self.type = type
-        self.data = data
-        self.extensions = extensions
-        self.appended_at = appended_at
-        self.encoded = encoded
+    index: Index
+    term: Term
+    type: LogType = LogType.COMMAND
+    data: bytes = b""
+    extensions: bytes = b""
+    appended_at: bytes = ZERO_GO_TIME
+    encoded: bytes | None = None
 
     def _key(self) -> tuple[int, int, int, bytes, bytes, bytes]:
         return (self.index, self.term, self.type, self.data, self.extensions, self.appended_at)
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, LogEntry) and self._key() == other._key()
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
 
     def __hash__(self) -> int:
         return hash((self.index, self.term))

@@ -18,7 +18,6 @@ from raft_over_libp2p.types import (
     Index,
     LogEntry,
     LogPosition,
-    LogType,
     ServerID,
     Term,
 )
@@ -175,9 +174,7 @@ def _append(state: State, call: CallID, peer: ServerID, new: tuple[LogEntry, ...
         return False
     try:
         placed = [
-            state.placed_configuration(entry)
-            for entry in new
-            if entry.type is not LogType.COMMAND and entry.type in CONFIGURATION_TYPES
+            state.placed_configuration(entry) for entry in new if entry.type in CONFIGURATION_TYPES
         ]
     except RaftError as error:
         state.reply(call, ErrorResponse(error=f"a configuration entry does not decode: {error}"))

@@ -532,7 +532,9 @@ class Driver:
             )
         size_bytes = 0
         if ready.write is not None:
-            size_bytes = sum([len(encode_entry(entry)) for entry in ready.write.append])
+            size_bytes = sum(
+                [len(entry.encoded or encode_entry(entry)) for entry in ready.write.append]
+            )
             self.requests.follow(ready.write)
             self.metrics.written(ready.write, size_bytes, now)
             self.disk_writer.submit(ready.write)
@@ -578,7 +580,8 @@ class Driver:
         """Apply at most ``MAX_APPLY_BATCH_ENTRIES`` committed entries; return the last index."""
         count = min(len(self._to_apply), limits.MAX_APPLY_BATCH_ENTRIES)
         batch = [self._to_apply.popleft() for _ in range(count)]
-        commands = [entry for entry in batch if entry.type is LogType.COMMAND]
+        command = LogType.COMMAND
+        commands = [entry for entry in batch if entry.type is command]
         results: Sequence[Any] = ()
         begun = ended = now
         if commands:

@@ -121,6 +121,8 @@ def encode_op(codec: OpCodec[Op], op: Op) -> bytes:
         LocalProtocolError: ``codec`` does not return bytes, or cannot decode them.
 
     """
+    if type(op) is bytes and type(codec) is BytesCodec:
+        return op
     data = codec.encode(op)
     check_bytes("an encoded operation", data)
     if len(data) > limits.MAX_ENTRY_DATA_BYTES:

@@ -7,7 +7,7 @@ from bisect import bisect_left
 from collections.abc import Iterable
 from typing import Final
 
-from raft_over_libp2p.types import CONFIGURATION_TYPES, Index, LogType, Term
+from raft_over_libp2p.types import Index, Term
 
 _OFFSET_BITS: Final = 32
 
@@ -102,9 +102,3 @@ class LogIndex:
         del self._lengths[:dropped]
         del self._configurations[: bisect_left(self._configurations, index)]
         self.first = index
-
-    @staticmethod
-    def is_configuration(entry_type: int) -> bool:
-        """Tell whether entries of this type are listed in ``configurations``."""
-        # The first comparison is a fast path: this is called for each entry, and most are commands.
-        return entry_type != LogType.COMMAND and entry_type in CONFIGURATION_TYPES

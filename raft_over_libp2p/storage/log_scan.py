@@ -39,6 +39,7 @@ from raft_over_libp2p.storage.segment import (
     open_segment,
     segment_number,
 )
+from raft_over_libp2p.types import CONFIGURATION_TYPES
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,7 +150,7 @@ def _take(
         offsets.append(offset)
         lengths.append(length)
         terms.append(term)
-        if index.is_configuration(entry_type):
+        if entry_type in CONFIGURATION_TYPES:
             configurations.append(entry_index)
     index.replace_from(batch.first_index, segment.number, offsets, terms, lengths, configurations)
     scan.last_batch = batch.number

@@ -45,7 +45,7 @@ from raft_over_libp2p.storage.batch import (
 from raft_over_libp2p.storage.filesystem import FileSystem, with_patience
 from raft_over_libp2p.storage.log_scan import TornBatch, scan_log
 from raft_over_libp2p.storage.segment import SEGMENT_HEADER_BYTES, Segment, create_segment
-from raft_over_libp2p.types import Index, LogEntry, Term
+from raft_over_libp2p.types import CONFIGURATION_TYPES, Index, LogEntry, Term
 from raft_over_libp2p.wire.log_entry import decode_entry
 
 _MAX_GAP_BYTES: Final = 64
@@ -210,7 +210,6 @@ class SegmentedLog:
             self._remains_bytes = size
             raise
         tail.file.fdatasync()
-        is_configuration = self._index.is_configuration
         with self._lock:
             if is_reset:
                 self._index.reset(first)
@@ -220,7 +219,7 @@ class SegmentedLog:
                 [tail.end + offset for offset in offsets],
                 [entry.term for entry in entries],
                 [len(entry.encoded or b"") for entry in entries],
-                [entry.index for entry in entries if is_configuration(entry.type)],
+                [entry.index for entry in entries if entry.type in CONFIGURATION_TYPES],
             )
         tail.end += size
         self.last_batch = number

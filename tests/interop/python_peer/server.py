@@ -14,6 +14,7 @@ from keys.peer_id import PeerID
 from node.addresses import Peerstore, SwarmAddresses
 from node.consensus import Consensus
 from node.consensus_config import ConsensusConfig
+from node.interpreter import tune_interpreter
 from node.join import joining_methods
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
@@ -73,6 +74,8 @@ async def open_server(options: Options) -> AsyncIterator[Server]:
             for peer, address in options.peers.items():
                 if address is not None and peer not in {str(swarm.peer_id), *gate.never_dial}:
                     nursery.start_soon(_greet, swarm, peer)
+            if not options.record:  # a benchmark, with the settings of the daemon
+                tune_interpreter()
             yield server
             nursery.cancel_scope.cancel()
 

@@ -1,0 +1,21 @@
+"""Settings of the Python interpreter for a process that is a server. The libraries change none."""
+
+from __future__ import annotations
+
+import gc
+import sys
+from typing import Final
+
+_GC_THRESHOLDS: Final = (50_000, 20, 100)
+"""With Python's 700 objects, the collector scans each waiting request several times."""
+_SWITCH_INTERVAL_S: Final = 0.0001
+"""While a thread encodes a snapshot, the trio thread waits this long after each system call. With
+Python's 5 ms, a commit would take more than 100 ms."""
+
+
+def tune_interpreter() -> None:
+    """Apply the settings. Call this after the start: the collector ignores what exists by then."""
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(*_GC_THRESHOLDS)
+    sys.setswitchinterval(_SWITCH_INTERVAL_S)
