@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import base64
 from dataclasses import dataclass, field
-from functools import total_ordering
+from functools import lru_cache, total_ordering
 from typing import Final
 
 import base58
@@ -52,6 +52,7 @@ class PeerID:
         object.__setattr__(self, "_text", base58.b58encode(self.multihash).decode("ascii"))
 
     @staticmethod
+    @lru_cache(maxsize=1024)  # Base58 is slow, and the IDs of the members are needed for each pin.
     def parse(text: str) -> PeerID:
         """Return the peer ID from its text.
 

@@ -201,6 +201,7 @@ class Consensus:
                     config=self._config.raft,
                     sync_inline=sync_inline,
                     applied=self._membership.apply,
+                    check=OpCodec().check,
                 ) as self._oplog:
                     task_status.started()
                     async with trio.open_nursery() as nursery:
@@ -536,7 +537,7 @@ def _remote_call(op: LogOp) -> RemoteCall:
         return RemoteCall(LOG_UNPIN, encode_pin(pin))
     # In the log of a Go leader, a pin without an expiry gets that of an earlier pin. IPFS Cluster
     # takes the year 1970 for no expiry.
-    return RemoteCall(LOG_PIN, encode_pin(replace(pin, expire_at=pin.expire_at or 0)))
+    return RemoteCall(LOG_PIN, encode_pin(pin.replace(expire_at=pin.expire_at or 0)))
 
 
 def is_in_sync(core: CoreStatus, last_index: Index) -> bool:

@@ -12,12 +12,14 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import re
 import string
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
 import base58
 
+from pinstate import base32
 from pinstate.limits import MAX_CID_TEXT_CHARS, MAX_DIAGNOSTIC_CHARS
 
 _V0_PREFIX: Final = b"\x12\x20"
@@ -25,6 +27,8 @@ _V0_BYTES: Final = 34
 _V0_TEXT_CHARS: Final = 46
 _RAW_SHA256_PREFIX: Final = b"\x01\x55\x12\x20"
 _RAW_IDENTITY_PREFIX: Final = b"\x01\x55\x00"
+_USUAL_V1: Final = re.compile(rb"\x01[\0-\x7f]\x12\x20.{32}", re.DOTALL)
+"""A codec of one byte, and sha2-256."""
 _MAX_VARINT_BYTES: Final = 9
 _DATASTORE_NAMESPACE: Final = "/r/"
 
@@ -124,10 +128,9 @@ def cid_of_datastore_key(key: str | bytes) -> bytes:
 
     """
     try:
-        text = key if isinstance(key, str) else key.decode("ascii")
-        digits = text.rsplit("/", 1)[-1]
+        digits = (key.encode() if isinstance(key, str) else key).rpartition(b"/")[2]
         # Go's decoder accepts both cases (multiformats/go-base32).
-        cid = base64.b32decode(digits + "=" * (-len(digits) % 8), casefold=True)
+        cid = base32.decode(digits)
         _check(cid)
     except ValueError as error:
         raise InvalidCid(f"{_shown(key)} is not the datastore key of a CID: {error}") from None
@@ -172,11 +175,13 @@ def _shown_bytes(value: bytes) -> str:
 
 
 def _base32_of(data: bytes) -> str:
-    return base64.b32encode(data).decode("ascii").rstrip("=")
+    return base32.encode(data).decode()
 
 
 def _check(cid: bytes) -> None:
     """Raise ValueError with the reason unless ``cid`` is one whole CID."""
+    if _USUAL_V1.fullmatch(cid):
+        return
     if cid.startswith(_V0_PREFIX):
         if len(cid) != _V0_BYTES:
             raise ValueError(f"a CIDv0 has {_V0_BYTES} bytes, this has {len(cid)}")
@@ -221,16 +226,12 @@ def _base16(digits: str) -> bytes:
 
 
 def _base32(digits: str) -> bytes:
-    return _decode_base32(digits, base64.b32decode)
+    return base32.decode(digits.encode())
 
 
 def _base32hex(digits: str) -> bytes:
-    return _decode_base32(digits, base64.b32hexdecode)
-
-
-def _decode_base32(digits: str, decode: Callable[[str], bytes]) -> bytes:
     try:
-        return decode(digits.upper() + "=" * (-len(digits) % 8))
+        return base64.b32hexdecode(digits.upper() + "=" * (-len(digits) % 8))
     except ValueError:
         raise ValueError(f"base32 text cannot have {len(digits)} digits") from None
 

@@ -10,7 +10,7 @@ Source: ugorji/go/codec v1.2.12 with a zero ``MsgpackHandle``, which also made t
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 import msgpack
@@ -21,6 +21,7 @@ NIL: Final = b"\xc0"
 _TIMESTAMP_64_SECONDS_BITS: Final = 34
 _INT64: Final = range(-(1 << 63), 1 << 63)
 _UINT64: Final = range(1 << 64)
+_FIXINTS: Final = {number: number.to_bytes(signed=True) for number in range(-32, 128)}
 
 
 def pack_bytes(data: bytes) -> bytes:
@@ -41,7 +42,7 @@ def pack_text(value: str) -> bytes:
 def pack_int(value: int) -> bytes:
     """Encode a Go ``int``. :mod:`msgpack` would use unsigned forms above 127."""
     if value <= 127:  # noqa: PLR2004 - fixint
-        return pack_uint(value)
+        return _FIXINTS.get(value) or pack_uint(value)
     if value < 1 << 15:
         return struct.pack(">Bh", 0xD1, value)
     if value < 1 << 31:
@@ -51,7 +52,7 @@ def pack_int(value: int) -> bytes:
 
 def pack_uint(value: int) -> bytes:
     """Encode a Go ``uint64``."""
-    return msgpack.packb(value)  # type: ignore[no-any-return]
+    return _FIXINTS.get(value) or bytes(msgpack.packb(value))
 
 
 def pack_time(nanoseconds: int) -> bytes:
@@ -61,13 +62,20 @@ def pack_time(nanoseconds: int) -> bytes:
 
 def pack_array(items: Sequence[bytes]) -> bytes:
     """Encode an array of items that are already encoded."""
-    header: bytes = msgpack.Packer().pack_array_header(len(items))
-    return header + b"".join(items)
+    return _header(len(items), 0x90, 0xDC) + b"".join(items)
 
 
 def pack_map_header(length: int) -> bytes:
     """Encode the header of a map with ``length`` pairs."""
-    return msgpack.Packer().pack_map_header(length)  # type: ignore[no-any-return]
+    return _header(length, 0x80, 0xDE)
+
+
+def _header(length: int, fix_type: int, long_type: int) -> bytes:
+    if length < 1 << 4:
+        return bytes((fix_type | length,))
+    if length < 1 << 16:
+        return struct.pack(">BH", long_type, length)
+    return struct.pack(">BI", long_type + 1, length)
 
 
 def unpack_first(data: bytes) -> object:
@@ -86,7 +94,7 @@ def unpack_first(data: bytes) -> object:
             data,
             raw=True,
             use_list=False,
-            object_pairs_hook=_pairs,
+            object_pairs_hook=list,
             strict_map_key=False,
             ext_hook=Extension,
         )
@@ -103,12 +111,8 @@ class Extension:
         pass
 
 
-def _pairs(pairs: list[tuple[object, object]]) -> list[tuple[object, object]]:
-    return pairs
-
-
 def read_struct(
-    value: object, fields: Sequence[bytes], *, skip_unknown: bool = False
+    value: object, fields: Collection[bytes], *, skip_unknown: bool = False
 ) -> list[tuple[bytes, object]]:
     """Return the names and values of a Go struct that was encoded as a map, an array or nil.
 
@@ -124,6 +128,8 @@ def read_struct(
 
     """
     if type(value) is list:
+        if all([type(key) is bytes and key in fields for key, _ in value]):  # noqa: C419 - faster
+            return value
         named = [(read_bytes(key), item) for key, item in value]
         pairs = [(name, item) for name, item in named if name]
     elif value is None:
@@ -167,7 +173,7 @@ def read_text(value: object) -> str:
 
 def read_int(value: object) -> int:
     """Return a Go ``int`` from an integer, a float without a fraction, or nil (0)."""
-    number = _integer(value)
+    number = value if type(value) is int else _integer(value)
     if number not in _INT64:
         raise ValueError(f"{number} does not fit 64 bits")
     return number

@@ -7,11 +7,11 @@ ignore an operation of unknown type, but reject an entry with an unknown field.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
 import base58
+from msgspec import Struct
 
 from pinstate import go_msgpack, pin_msgpack
 from pinstate.cid import identity_multiaddr_cid, multiaddr_of_identity_cid
@@ -38,8 +38,7 @@ _P2P_CODE: Final = b"\xa5\x03"
 """The multiaddr protocol p2p (421) as a varint."""
 
 
-@dataclass(frozen=True, slots=True)
-class LogOp:
+class LogOp(Struct, frozen=True, gc=False):
     """One operation: :meth:`pin`, :meth:`unpin`, :meth:`add_peer` or :meth:`rm_peer`."""
 
     type: int
@@ -134,13 +133,23 @@ class OpCodec:
 
         """
         pin_msgpack.check_decodable(op.subject)
-        if op.type == LogOpType.PIN:
-            encode_pin(op.subject)
+        _check_storable(op)
         return op.encode()
 
     def decode(self, data: bytes) -> LogOp:
         """Return the operation in a log entry. See :meth:`LogOp.decode`."""
         return LogOp.decode(data)
+
+    def check(self, data: bytes) -> None:
+        """Raise the errors of :meth:`encode` for a log entry that another peer has encoded."""
+        _check_storable(LogOp.decode(data))
+
+
+def _check_storable(op: LogOp) -> None:
+    pin = op.subject
+    # The other fields fit into protobuf with any value.
+    if op.type == LogOpType.PIN and (pin.metadata or pin.shard_size or not pin.name.isascii()):
+        encode_pin(pin)
 
 
 def _op_of(value: object) -> LogOp:
@@ -150,6 +159,8 @@ def _op_of(value: object) -> LogOp:
             pin = pin_msgpack.pin_of_unpacked(item)
         elif key == b"p":
             number = go_msgpack.read_int(item)
+        elif item is None:
+            continue
         elif key == b"s":
             go_msgpack.read_struct(item, _SPAN_FIELDS)
         else:

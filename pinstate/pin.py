@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
+from msgspec import Struct, structs
 from rpds import HashTrieMap
 
 from pinstate.cid import check_cid_bytes, cid_text
@@ -37,8 +37,7 @@ DEPTH_OF_MODE: Final = {PinMode.RECURSIVE: -1, PinMode.DIRECT: 0}
 """``Pin.max_depth`` of each mode."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Pin:
+class Pin(Struct, frozen=True, kw_only=True, gc=False):
     """A pin with all fields of IPFS Cluster 1.x. It is immutable and hashable.
 
     Times are nanoseconds since 1970 UTC, or None for Go's zero time. (A
@@ -46,7 +45,8 @@ class Pin:
     ``type`` and ``mode`` may also be unknown numbers from a peer. A list that is nil in Go is
     None here, and an empty one is ``()``.
 
-    ``Pin()`` is Go's zero pin. Use :meth:`of` to create a pin as Cluster's API does.
+    ``Pin()`` is Go's zero pin. Use :meth:`of` to create a pin as Cluster's API does, and
+    :meth:`replace` to change fields.
     """
 
     cid: bytes = b""
@@ -77,7 +77,7 @@ class Pin:
 
     def __post_init__(self) -> None:
         if self.metadata is not None and not isinstance(self.metadata, HashTrieMap):
-            object.__setattr__(self, "metadata", HashTrieMap(self.metadata))
+            structs.force_setattr(self, "metadata", HashTrieMap(self.metadata))
 
     @staticmethod
     def of(
@@ -114,6 +114,10 @@ class Pin:
             expire_at=expire_at,
             metadata=metadata,
         )
+
+    def replace(self, **changes: object) -> Pin:
+        """Return a copy in which the named fields have other values."""
+        return structs.replace(self, **changes)
 
     @property
     def is_everywhere(self) -> bool:

@@ -111,6 +111,7 @@ def _cid_text(cid: bytes | None) -> str | None:
     return cid_text(cid) if cid else None
 
 
+@lru_cache(maxsize=1024)
 def _peer_text(peer: bytes) -> str:
     return base58.b58encode(peer).decode("ascii")
 
@@ -129,13 +130,17 @@ def time_text(nanoseconds: int | None) -> str:
     if nanoseconds is None:
         return _ZERO_TIME
     seconds, nanos = divmod(nanoseconds, NANOSECONDS_PER_S)
+    return _second_text(seconds) + (f".{nanos:09d}".rstrip("0") if nanos else "") + "Z"
+
+
+@lru_cache(maxsize=4)
+def _second_text(seconds: int) -> str:
     try:
         moment = _EPOCH + timedelta(seconds=seconds)
     except OverflowError:
         raise ValueError(f"a time {seconds} s from 1970 does not fit RFC 3339") from None
-    fraction = f".{nanos:09d}".rstrip("0") if nanos else ""
     # strftime would not pad the year 1 to four digits.
-    return moment.replace(tzinfo=None).isoformat() + fraction + "Z"
+    return moment.replace(tzinfo=None).isoformat()
 
 
 def parse_time(value: object) -> int | None:

@@ -6,8 +6,9 @@ Go peers decode each entry over the previous one, so an omitted field would keep
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Final
+from collections.abc import Callable, Mapping, Sequence
+from operator import attrgetter
+from typing import Any, Final
 
 from pinstate import go_msgpack
 from pinstate.cid import check_cid_bytes, check_multihash
@@ -21,9 +22,12 @@ def encode_pin(pin: Pin) -> bytes:
 
     Metadata is in the order of its keys. Go's order is random.
     """
-    fields = [
-        key + value for key, value, is_empty in _encoded(pin) if not is_empty or key == _CID_KEY
-    ]
+    fields = []
+    for (key, pack), value in zip(_PACKERS, _values(pin), strict=True):
+        if value or (key in _KEYS_NULLABLE and value is not None):
+            fields.append(key + pack(value))
+        elif key == _CID_KEY:
+            fields.append(key + go_msgpack.NIL)
     return go_msgpack.pack_map_header(len(fields)) + b"".join(fields)
 
 
@@ -33,16 +37,16 @@ def encode_every_field(pin: Pin) -> bytes:
     A nil with the same key precedes each list, map and reference. Without it, Go would add the
     items of a map to those of the previous pin, and reuse the memory of its lists.
     """
-    count = 0
-    parts = [b""]
-    for key, value, is_empty in _encoded(pin):
-        if key in _KEYS_RESET_FIRST and value != go_msgpack.NIL:
-            parts.append(key + go_msgpack.NIL)
-            count += 1
-        parts.append(key + (go_msgpack.NIL if is_empty and key not in _KEYS_ALWAYS else value))
-        count += 1
-    parts[0] = go_msgpack.pack_map_header(count)
-    return b"".join(parts)
+    nil = go_msgpack.NIL
+    parts: list[bytes] = []
+    for (key, pack), value in zip(_PACKERS, _values(pin), strict=True):
+        if value is None:
+            parts.append(key + nil)
+        elif key in _KEYS_RESET_FIRST and (value or key in _KEYS_NULLABLE):
+            parts += (key + nil, key + pack(value))
+        else:
+            parts.append(key + (pack(value) if value or key in _KEYS_WITH_ZERO else nil))
+    return go_msgpack.pack_map_header(len(parts)) + b"".join(parts)
 
 
 def decode_pin(data: bytes) -> Pin:
@@ -87,56 +91,23 @@ def pin_of_unpacked(value: object) -> Pin:
 
     """
     found: dict[str, object] = {}
-    for key, item in go_msgpack.read_struct(value, _ORDER):
-        name, read = _FIELDS[key]
-        found[name] = read(item)
+    for key, item in go_msgpack.read_struct(value, _FIELDS):
+        name, read, _ = _FIELDS[key]
+        if item is not None or name in found:  # The defaults of a pin are Go's zero values.
+            found[name] = read(item)
     # Each reader returns the type of its field, which the table cannot express.
     return Pin(**found)  # type: ignore[arg-type]
 
 
-def _encoded(pin: Pin) -> Iterator[tuple[bytes, bytes, bool]]:
-    """Yield each field's key, value and whether Go omits it, in the order of Go's struct."""
-    yield b"\xa2rn", go_msgpack.pack_int(pin.replication_factor_min), not pin.replication_factor_min
-    yield b"\xa2rx", go_msgpack.pack_int(pin.replication_factor_max), not pin.replication_factor_max
-    yield b"\xa1n", go_msgpack.pack_text(pin.name), not pin.name
-    yield b"\xa1o", go_msgpack.pack_int(pin.mode), not pin.mode
-    yield b"\xa1s", go_msgpack.pack_uint(pin.shard_size), not pin.shard_size
-    yield b"\xa2ua", *_strings(pin.user_allocations)
-    yield b"\xa1e", *_time(pin.expire_at)
-    yield b"\xa1m", *_metadata(pin.metadata)
-    yield b"\xa2pu", *_cid(pin.pin_update)
-    yield b"\xa1g", *_strings(pin.origins)
-    yield _CID_KEY, *_cid(pin.cid)
-    yield b"\xa1t", go_msgpack.pack_uint(pin.type), not pin.type
-    yield b"\xa1a", *_strings(pin.allocations)
-    yield b"\xa1d", go_msgpack.pack_int(pin.max_depth), not pin.max_depth
-    yield b"\xa1r", *_cid(pin.reference)
-    yield b"\xa1i", *_time(pin.timestamp)
+def _pack_strings(items: Sequence[bytes]) -> bytes:
+    return go_msgpack.pack_array([go_msgpack.pack_bytes(item) for item in items])
 
 
-def _strings(items: Sequence[bytes] | None) -> tuple[bytes, bool]:
-    if items is None:
-        return go_msgpack.NIL, True
-    return go_msgpack.pack_array([go_msgpack.pack_bytes(item) for item in items]), False
-
-
-def _time(nanoseconds: int | None) -> tuple[bytes, bool]:
-    if nanoseconds is None:
-        return go_msgpack.NIL, True
-    return go_msgpack.pack_time(nanoseconds), False
-
-
-def _cid(cid: bytes | None) -> tuple[bytes, bool]:
-    return (go_msgpack.pack_bytes(cid), False) if cid else (go_msgpack.NIL, True)
-
-
-def _metadata(metadata: Mapping[str, str] | None) -> tuple[bytes, bool]:
-    if metadata is None:
-        return go_msgpack.NIL, True
+def _pack_metadata(metadata: Mapping[str, str]) -> bytes:
     pairs = [
         go_msgpack.pack_text(key) + go_msgpack.pack_text(metadata[key]) for key in sorted(metadata)
     ]
-    return go_msgpack.pack_map_header(len(pairs)) + b"".join(pairs), False
+    return go_msgpack.pack_map_header(len(pairs)) + b"".join(pairs)
 
 
 def _read_cid(value: object) -> bytes:
@@ -186,25 +157,29 @@ def _read_metadata(value: object) -> dict[str, str] | None:
 
 
 _CID_KEY: Final = b"\xa1c"
-_KEYS_ALWAYS: Final = frozenset({_CID_KEY, b"\xa1t", b"\xa1d"})
+_KEYS_NULLABLE: Final = frozenset({b"\xa2ua", b"\xa1m", b"\xa1g", b"\xa1a", b"\xa1e", b"\xa1i"})
+"""Fields that Go omits only if they are None, and not if they are empty or zero."""
+_KEYS_WITH_ZERO: Final = frozenset({b"\xa1t", b"\xa1d", b"\xa1e", b"\xa1i"})
 """Fields for which :func:`encode_every_field` writes zero instead of nil."""
 _KEYS_RESET_FIRST: Final = frozenset({b"\xa2ua", b"\xa1m", b"\xa1g", b"\xa1a", b"\xa1r"})
-_FIELDS: Final[dict[bytes, tuple[str, Callable[[object], object]]]] = {
-    b"rn": ("replication_factor_min", go_msgpack.read_int),
-    b"rx": ("replication_factor_max", go_msgpack.read_int),
-    b"n": ("name", go_msgpack.read_text),
-    b"o": ("mode", go_msgpack.read_int),
-    b"s": ("shard_size", go_msgpack.read_uint),
-    b"ua": ("user_allocations", _read_peers),
-    b"e": ("expire_at", go_msgpack.read_time),
-    b"m": ("metadata", _read_metadata),
-    b"pu": ("pin_update", _read_optional_cid),
-    b"g": ("origins", _read_origins),
-    b"c": ("cid", _read_cid),
-    b"t": ("type", go_msgpack.read_uint),
-    b"a": ("allocations", _read_peers),
-    b"d": ("max_depth", go_msgpack.read_int),
-    b"r": ("reference", _read_optional_cid),
-    b"i": ("timestamp", go_msgpack.read_time),
+_FIELDS: Final[dict[bytes, tuple[str, Callable[[object], object], Callable[[Any], bytes]]]] = {
+    b"rn": ("replication_factor_min", go_msgpack.read_int, go_msgpack.pack_int),
+    b"rx": ("replication_factor_max", go_msgpack.read_int, go_msgpack.pack_int),
+    b"n": ("name", go_msgpack.read_text, go_msgpack.pack_text),
+    b"o": ("mode", go_msgpack.read_int, go_msgpack.pack_int),
+    b"s": ("shard_size", go_msgpack.read_uint, go_msgpack.pack_uint),
+    b"ua": ("user_allocations", _read_peers, _pack_strings),
+    b"e": ("expire_at", go_msgpack.read_time, go_msgpack.pack_time),
+    b"m": ("metadata", _read_metadata, _pack_metadata),
+    b"pu": ("pin_update", _read_optional_cid, go_msgpack.pack_bytes),
+    b"g": ("origins", _read_origins, _pack_strings),
+    b"c": ("cid", _read_cid, go_msgpack.pack_bytes),
+    b"t": ("type", go_msgpack.read_uint, go_msgpack.pack_uint),
+    b"a": ("allocations", _read_peers, _pack_strings),
+    b"d": ("max_depth", go_msgpack.read_int, go_msgpack.pack_int),
+    b"r": ("reference", _read_optional_cid, go_msgpack.pack_bytes),
+    b"i": ("timestamp", go_msgpack.read_time, go_msgpack.pack_time),
 }
-_ORDER: Final = tuple(_FIELDS)
+"""The name, reader and writer of each field, in the order of Go's struct."""
+_PACKERS: Final = [(go_msgpack.pack_bytes(key), pack) for key, (_, _, pack) in _FIELDS.items()]
+_values: Final = attrgetter(*[name for name, _, _ in _FIELDS.values()])

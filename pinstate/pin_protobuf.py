@@ -35,7 +35,7 @@ def encode_pin(pin: Pin) -> bytes:
     try:
         message = pin_pb2.Pin(
             cid=pin.cid,
-            allocations=pin.allocations,
+            allocations=pin.allocations or None,
             max_depth=_int32(pin.max_depth),
             reference=pin.reference,
             timestamp=_unix_seconds(pin.timestamp),
@@ -46,9 +46,10 @@ def encode_pin(pin: Pin) -> bytes:
         options.SetInParent()
         options.replication_factor_min = _int32(pin.replication_factor_min)
         options.replication_factor_max = _int32(pin.replication_factor_max)
-        options.name = pin.name
-        options.shard_size = pin.shard_size
-        options.expire_at = _unix_seconds(pin.expire_at)
+        if pin.name or pin.shard_size or pin.expire_at:
+            options.name = pin.name
+            options.shard_size = pin.shard_size
+            options.expire_at = _unix_seconds(pin.expire_at)
         if pin.pin_update:
             options.pin_update = pin.pin_update
         if pin.origins:

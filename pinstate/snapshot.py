@@ -14,14 +14,13 @@ from typing import Final
 
 import msgpack
 
-from pinstate import go_msgpack
-from pinstate.cid import InvalidCid, cid_of_datastore_key, datastore_key
+from pinstate import base32, go_msgpack
+from pinstate.cid import InvalidCid, cid_of_datastore_key
 from pinstate.errors import MalformedPin, MalformedSnapshot
 from pinstate.limits import MAX_RECORD_BYTES, SNAPSHOT_CHUNK_BYTES, UNPACK_SLICE_BYTES
 from pinstate.pin_protobuf import canonical
 
 _FIELDS: Final = (b"k", b"v")
-_NAMESPACE_CHARS: Final = len("/r/")
 
 
 def write_records(
@@ -31,7 +30,7 @@ def write_records(
     parts: list[bytes] = []
     size = 0
     for cid, value in pins:
-        key = datastore_key(cid)[_NAMESPACE_CHARS:].encode("ascii")
+        key = base32.encode(cid)
         record = b"\x82\xa1k" + go_msgpack.pack_bytes(key) + b"\xa1v" + go_msgpack.pack_bytes(value)
         parts.append(record)
         size += len(record)
@@ -125,14 +124,12 @@ class _Reader:
 
 def _pin_of(record: object, end: int) -> tuple[bytes, bytes] | None:
     """Return the CID and the canonical value of a record, or None if its key is not a CID."""
-    key = value = b""
     try:
-        # Go decodes these records without ErrorIfNoField.
-        for name, item in go_msgpack.read_struct(record, _FIELDS, skip_unknown=True):
-            if name == b"k":
-                key = go_msgpack.read_bytes(item)
-            elif name == b"v":
-                value = go_msgpack.read_bytes(item)
+        match record:
+            case list([(b"k", bytes() as key), (b"v", bytes() as value)]):  # the usual form
+                pass
+            case _:
+                key, value = _key_and_value(record)
         cid = cid_of_datastore_key(key)
     except InvalidCid:
         return None
@@ -142,3 +139,10 @@ def _pin_of(record: object, end: int) -> tuple[bytes, bytes] | None:
         return cid, canonical(value, cid)
     except MalformedPin as error:
         raise MalformedSnapshot(f"the record that ends at byte {end}: {error}") from None
+
+
+def _key_and_value(record: object) -> tuple[bytes, bytes]:
+    # Go decodes these records without ErrorIfNoField.
+    pairs = go_msgpack.read_struct(record, _FIELDS, skip_unknown=True)
+    known = {name: go_msgpack.read_bytes(item) for name, item in pairs if name in _FIELDS}
+    return known.get(b"k", b""), known.get(b"v", b"")

@@ -164,12 +164,14 @@ class OpLog(Generic[StateT, OpT]):
         rng: Random | None = None,
         sync_inline: bool = False,
         applied: Callable[[Sequence[OpT]], None] = lambda _ops: None,
+        check: Callable[[bytes], object] | None = None,
     ) -> AsyncIterator[OpLog[StateT, OpT]]:
         """Run a server. Raises the errors of ``Raft.open_fsm``.
 
         ``state`` is the initial state, which must be the same on every server. ``applied`` is
         called with the operations of each batch before they are applied, also with those that are
-        replayed at a start. It must not block or raise exceptions.
+        replayed at a start. It must not block or raise exceptions. A leader refuses a forwarded
+        operation if ``check``, by default ``codec.decode``, raises an error for it.
         """
         fsm = OpFSM(state, codec, applied)
         async with Raft.open_fsm(
@@ -179,7 +181,7 @@ class OpLog(Generic[StateT, OpT]):
             config=config,
             rng=rng,
             sync_inline=sync_inline,
-            check=lambda data: codec.encode(codec.decode(data)),
+            check=check or codec.decode,
         ) as raft:
             yield cls(raft, fsm, codec)
 

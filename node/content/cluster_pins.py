@@ -118,8 +118,7 @@ class ClusterPins:
         """
         deadline = trio.current_time() + timeout_s
         stored = await self._find_latest(old, timeout_s)
-        updated = replace(
-            stored,
+        updated = stored.replace(
             cid=pin.cid,
             pin_update=old,
             name=pin.name or stored.name,
@@ -161,6 +160,8 @@ class ClusterPins:
     def _choose(
         self, pin: Pin, current: Sequence[bytes], excluded: Collection[bytes] = ()
     ) -> tuple[bytes, ...]:
+        if pin.is_everywhere and not pin.user_allocations:
+            return ()
         members = {peer.multihash for peer in self._consensus.peers()}
         if not members.issuperset(pin.user_allocations or ()):
             raise CannotAllocate("user-allocations names a peer that is not a member")
@@ -172,7 +173,7 @@ class ClusterPins:
         return choose_allocations(pin, remaining, metrics, excluded=excluded)
 
     async def _commit(self, pin: Pin, allocations: tuple[bytes, ...], timeout_s: float) -> Pin:
-        pin = replace(pin, allocations=allocations, timestamp=self._clock())
+        pin = pin.replace(allocations=allocations, timestamp=self._clock())
         await self._consensus.log_pin(pin, timeout_s=timeout_s)
         return pin
 

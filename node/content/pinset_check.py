@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -33,7 +33,9 @@ if TYPE_CHECKING:
 PINSET: Final = ServiceID("Consensus", "Pinset")
 """Return all pins. Only Python peers serve it."""
 _STATUS_ALL: Final = ServiceID("PinTracker", "StatusAll")
-_FIELDS: Final = tuple(f.name for f in fields(Pin) if f.name not in {"cid", "user_allocations"})
+_FIELDS: Final = tuple(
+    name for name in Pin.__struct_fields__ if name not in {"cid", "user_allocations"}
+)
 """The state does not hold ``user_allocations``."""
 _FIELDS_OF_GO: Final = ("name", "metadata", "origins", "allocations", "timestamp")
 _EVERY_STATUS: Final = go_msgpack.pack_int(0)
@@ -142,7 +144,7 @@ class PinsetCheck:
 
 def _pin_in_status(data: bytes) -> Pin:
     info = decode_pin_info(data)
-    return replace(info.pin, cid=info.cid)
+    return info.pin.replace(cid=info.cid)
 
 
 def _value(pin: Pin | None, name: str) -> object:

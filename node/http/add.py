@@ -11,7 +11,6 @@ from __future__ import annotations
 import time
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
-from dataclasses import replace
 from typing import Final
 
 import trio
@@ -59,7 +58,7 @@ class AddHandlers:
         _refuse_unsupported(query)
         options = pin_options(query, defaults=self._replication, now_ns=time.time_ns())
         if _flag(query, "local") and not (options.user_allocations or options.is_everywhere):
-            options = replace(options, user_allocations=(self._own_id,))
+            options = options.replace(user_allocations=(self._own_id,))
         lines = self._results(request, options)
         if _flag(query, "stream-channels", default=True):
             return StreamResponse(lines)
@@ -95,7 +94,7 @@ class AddHandlers:
             yield [root]
 
     async def _pin(self, root: JSONObject, options: Pin, timeout_s: float) -> None:
-        pin = replace(options, cid=cid_of(str(root["cid"])))
+        pin = options.replace(cid=cid_of(str(root["cid"])))
         pin = await self._pins.pin(pin, timeout_s=timeout_s)
         if pin.allocations:
             root["allocations"] = pin_to_json(pin)["allocations"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from starlette.applications import Starlette
+from starlette.middleware import Middleware
 
 from node.http.add import AddHandlers
 from node.http.application import build_application
@@ -21,12 +22,13 @@ from node.http.snapshot import SnapshotHandlers
 
 def build_app(backend: Backend) -> Starlette:
     """Return the ASGI application."""
+    pins = PinHandlers(backend)
     handlers = (
         PeerHandlers(backend),
         AddHandlers(backend),
         BulkHandlers(backend),
         PinStatusHandlers(backend),
-        PinHandlers(backend),  # After the others, because it has a route for all paths of pins.
+        pins,  # After the others, because it has a route for all paths of pins.
         HealthHandlers(backend),
         MetricsHandlers(backend),
         RaftHandlers(backend),
@@ -34,4 +36,6 @@ def build_app(backend: Backend) -> Starlette:
         CheckHandlers(backend),
         PageHandlers(),
     )
-    return build_application([r for each in handlers for r in each.routes()], backend.config)
+    app = build_application([r for each in handlers for r in each.routes()], backend.config)
+    app.user_middleware.append(Middleware(pins.shortcut))  # Last, so behind the access control.
+    return app

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from typing import Final, Literal, NoReturn, TypeAlias
 
 import trio
@@ -15,6 +16,7 @@ from node.config.settings import APIConfig
 from node.http.errors import APIError
 from node.http.request import IncomingRequest
 from node.http.response import ResponseWriter
+from node.swarm import sockets
 
 Scheme: TypeAlias = Literal["http", "https", "libp2p"]
 """The scheme of the request's URL, as ASGI's scope names it. go-libp2p-http uses ``libp2p``."""
@@ -121,7 +123,7 @@ class _Exchange:
     async def send(self, message: Message) -> None:
         data = self.response.encode(message)
         if data:
-            await self._client.send(data, self.write_until)
+            await self._client.send(data, self.write_until, is_last=self.response.is_complete)
 
     async def answer_error(self, error: APIError) -> None:
         """Send an error response, unless a response has started."""
@@ -155,6 +157,7 @@ class ClientStream:
         self.ended = trio.Event()
         """Set after the client's last byte."""
         self._stream = stream
+        self._socket = stream if isinstance(stream, trio.SocketStream) else None
         self._waiting = waiting
         self._scope = trio.CancelScope()
         self._arrived = trio.Event()
@@ -187,11 +190,18 @@ class ClientStream:
         await self._arrived.wait()
         self._waiting.pop(self, None)
 
-    async def send(self, data: bytes, until: float = math.inf) -> None:
-        """Send ``data``. Drop the client at the time ``until``, or if it stops reading."""
+    async def send(self, data: bytes, until: float = math.inf, *, is_last: bool = False) -> None:
+        """Send ``data``. Drop the client at the time ``until``, or if it stops reading.
+
+        This lets other tasks run, unless ``data`` ends a response and the next request must be awaited.
+        """
         now = trio.current_time()
         if until < now:
             self.drop()
+        elif is_last and not self.ahead and self._socket is not None:
+            data = sockets.send_nowait(self._socket, data)
+            if not data:
+                return
         self._waiting[self] = min(until, now + limits.STALLED_CLIENT_S)
         try:
             await self._stream.send_all(data)
@@ -217,8 +227,13 @@ class ClientStream:
             await self._stream.aclose()
 
     async def _read_ahead(self) -> None:
+        receive = (
+            partial(sockets.receive_some, self._socket)
+            if self._socket
+            else self._stream.receive_some
+        )
         with suppress(*_GONE):
-            while data := await self._stream.receive_some(_READ_BYTES):
+            while data := await receive(_READ_BYTES):
                 self.ahead += data
                 self._arrived.set()
                 if len(self.ahead) >= _READ_BYTES:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import Final
 
 from starlette.datastructures import QueryParams
@@ -119,7 +118,7 @@ def pin_of_json(fields: object, options: Pin, *, now_ns: int) -> Pin:
         )
     changes = {name: value for name in _JSON_FIELDS if (value := getattr(given, name))}
     mode = PinMode(given.mode or options.mode)
-    pin = replace(options, **changes, mode=mode, max_depth=DEPTH_OF_MODE[mode])
+    pin = options.replace(**changes, mode=mode, max_depth=DEPTH_OF_MODE[mode])
     _check(pin, now_ns)
     return pin
 

@@ -7,23 +7,25 @@ acknowledged before it, and fails if no leader answers.
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import AsyncGenerator
-from dataclasses import replace
 from typing import Final
 
+import msgspec
 import trio
 from starlette.datastructures import QueryParams
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
+from starlette.types import ASGIApp, Receive, Scope, Send
 
 from node.http.backend import Backend
-from node.http.errors import APIError
+from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import StreamResponse, in_batches, json_response
 from node.http.pin_options import cid_of, pin_options, timeout_of
-from pinstate.pin import PinType
+from pinstate.pin import Pin, PinType
 from pinstate.pin_json import pin_to_json
 from pinstate.state import PinState
 from raft_over_libp2p.core.ready import Role
@@ -31,6 +33,7 @@ from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import NoState
 
 _NOT_PINNED: Final = "pin is not part of the pinset"
+_PIN_PATH: Final = re.compile(r"/pins/((?:Qm|b)\w+)")
 _NAMESPACES: Final = frozenset({"ipfs", "ipns", "ipld"})
 _FILTERS: Final = {
     "all": frozenset(PinType),
@@ -51,6 +54,7 @@ class PinHandlers:
         self._ipfs = backend.ipfs
         self._timeout_s = backend.config.operation_timeout_s
         self._replication = backend.config.replication
+        self._last_query: dict[bytes, tuple[Pin, float]] = {}
 
     def routes(self) -> list[Route]:
         return [
@@ -60,13 +64,41 @@ class PinHandlers:
             Route("/allocations/{cid}", self._get, methods=["GET"]),
         ]
 
+    def shortcut(self, app: ASGIApp) -> ASGIApp:
+        """Return middleware that answers ``POST /pins/<CID>`` itself.
+
+        Starlette's routing would take a fifth of the time of this most frequent request.
+        """
+
+        async def serve(scope: Scope, receive: Receive, send: Send) -> None:
+            handler = app
+            if scope["method"] == "POST" and (cid := _PIN_PATH.fullmatch(scope["path"])):
+                try:
+                    handler = await self._pin(cid[1], scope["query_string"])
+                except EXPECTED_ERRORS as error:
+                    handler = Failure.of(error).response()
+            await handler(scope, receive, send)
+
+        return serve
+
     async def _add(self, request: Request) -> Response:
-        query = request.query_params
-        options = pin_options(query, defaults=self._replication, now_ns=time.time_ns())
-        timeout_s = timeout_of(query, self._timeout_s)
-        cid = await self._resolve(request.path_params["path"])
-        pin = await self._pins.pin(replace(options, cid=cid), timeout_s=timeout_s)
-        return json_response(pin_to_json(pin))
+        return await self._pin(request.path_params["path"], request.scope["query_string"])
+
+    async def _pin(self, path: str, query: bytes) -> Response:
+        options, timeout_s = self._parse_query(query)
+        pin = options.replace(cid=await self._resolve(path))
+        body = pin_to_json(await self._pins.pin(pin, timeout_s=timeout_s))
+        return Response(msgspec.json.encode(body) + b"\n", media_type="application/json")
+
+    def _parse_query(self, text: bytes) -> tuple[Pin, float]:
+        """Return the options and the timeout. A client usually sends the same ones with each pin."""
+        if (parsed := self._last_query.get(text)) is None:
+            query = QueryParams(text)
+            options = pin_options(query, defaults=self._replication, now_ns=time.time_ns())
+            parsed = options, timeout_of(query, self._timeout_s)
+            if options.expire_at is None:  # An expiry depends on the time of the request.
+                self._last_query = {text: parsed}
+        return parsed
 
     async def _remove(self, request: Request) -> Response:
         timeout_s = timeout_of(request.query_params, self._timeout_s)

@@ -29,6 +29,7 @@ from libp2p.network.connection.raw_connection import RawConnection
 from libp2p.transport.exceptions import OpenConnectionError
 from multiaddr import Multiaddr
 
+from node.swarm import sockets
 from node.swarm.private_network import PrivateConnection
 
 _READ_BYTES: Final = 96 * 1024
@@ -49,18 +50,13 @@ class TCPConnection(ReadWriteCloser):
     def __init__(self, stream: trio.SocketStream, closed: Callable[[TCPConnection], None]) -> None:
         """Wrap a connected ``stream``; call ``closed`` when this side closes it."""
         self._stream = stream
-        self._socket = stream.socket
         self._unsent = b""
         self._closed = closed
         self._remote_address = _address_of(stream)
 
     def write_nowait(self, data: bytes) -> bool:
         """Send what the socket takes, and return whether that was all. ``write`` sends the rest."""
-        self._unsent += data
-        try:
-            self._unsent = self._unsent[os.write(self._socket.fileno(), self._unsent) :]
-        except OSError:
-            return False  # ``write`` waits for space, or reports the error.
+        self._unsent = sockets.send_nowait(self._stream, self._unsent + data)
         return not self._unsent
 
     async def write(self, data: bytes) -> None:
@@ -71,17 +67,14 @@ class TCPConnection(ReadWriteCloser):
             raise _connection_lost(error) from error
 
     async def read(self, n: int | None = None) -> bytes:
-        # trio's stream tries to receive before it waits. That usually fails, and costs as much again.
-        while n != 0 and (descriptor := self._socket.fileno()) >= 0:
-            try:
-                await trio.lowlevel.wait_readable(descriptor)
-                return os.read(self._socket.fileno(), min(n or _READ_BYTES, _READ_BYTES))
-            except (BlockingIOError, trio.ClosedResourceError):
-                continue
-            except OSError as error:
-                if self._socket.fileno() >= 0:
-                    raise _connection_lost(error) from error
-        return b""
+        if n == 0:
+            return b""
+        try:
+            return await sockets.receive_some(self._stream, min(n or _READ_BYTES, _READ_BYTES))
+        except trio.ClosedResourceError:
+            return b""
+        except trio.BrokenResourceError as error:
+            raise _connection_lost(error) from error
 
     async def close(self) -> None:
         self.abort()

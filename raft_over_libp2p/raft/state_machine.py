@@ -121,7 +121,7 @@ def encode_op(codec: OpCodec[Op], op: Op) -> bytes:
         LocalProtocolError: ``codec`` does not return bytes, or cannot decode them.
 
     """
-    if type(op) is bytes and type(codec) is BytesCodec:
+    if isinstance(op, bytes) and isinstance(codec, BytesCodec):
         return op
     data = codec.encode(op)
     check_bytes("an encoded operation", data)

@@ -55,7 +55,7 @@ async def until(tracker: IPFSTracker, pinned: Pin, status: TrackerStatus) -> Non
 def add(kubo: Kubo, text: str) -> Pin:
     """Add a file to ``kubo`` without pinning it, and return a pin for it."""
     added = parse_cid(kubo.run("add", "-Q", "--pin=false", "--chunker=size-4", stdin=text.encode()))
-    return replace(pin(text), cid=added)
+    return pin(text).replace(cid=added)
 
 
 def pins_of(kubo: Kubo) -> dict[bytes, str]:
@@ -78,11 +78,11 @@ async def test_pins_follow_the_pinset_on_kubo(kubo: Kubo, tmp_path: Path) -> Non
         await until(tracker, own, TrackerStatus.PINNED)
         await until(tracker, missing, TrackerStatus.PINNING)
 
-        consensus.pin(replace(new, pin_update=old.cid))
+        consensus.pin(new.replace(pin_update=old.cid))
         await until(tracker, new, TrackerStatus.PINNED)
         assert {"recursive"} == {pins_of(kubo)[p.cid] for p in (old, new, own)}
 
-        direct = replace(old, max_depth=0, mode=PinMode.DIRECT)
+        direct = old.replace(max_depth=0, mode=PinMode.DIRECT)
         consensus.pin(direct)
         await until(tracker, old, TrackerStatus.PINNED)
         assert "direct" == pins_of(kubo)[old.cid]

@@ -288,13 +288,13 @@ class FakeClusterPins:
             chosen = dict.fromkeys([*(pin.user_allocations or ()), *members])
             if len(chosen) < pin.replication_factor_min:
                 raise NotEnoughPeers("not enough peers to allocate CID. Available candidates: 3")
-            pin = replace(pin, allocations=tuple(chosen)[: pin.replication_factor_max])
+            pin = pin.replace(allocations=tuple(chosen)[: pin.replication_factor_max])
         await self.consensus.log_pin(pin, timeout_s=timeout_s)
         return pin
 
     async def update(self, old: bytes, pin: Pin, *, timeout_s: float) -> Pin:
         existing = self._get(old)
-        pin = replace(existing, cid=pin.cid, name=pin.name or existing.name, pin_update=old)
+        pin = existing.replace(cid=pin.cid, name=pin.name or existing.name, pin_update=old)
         await self.consensus.log_pin(pin, timeout_s=timeout_s)
         return pin
 

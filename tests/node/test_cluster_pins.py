@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
 from node.content.allocation import CannotAllocate, NotEnoughPeers
@@ -35,7 +33,7 @@ def _pin(count: int, *holders: bytes, cid: bytes = CID, **options: object) -> Pi
     pin = Pin.of(
         cid, replication_factor_min=count, replication_factor_max=count, allocations=holders
     )
-    return replace(pin, **options)
+    return pin.replace(**options)
 
 
 def _member(*pins: Pin) -> Member:
@@ -94,11 +92,11 @@ async def test_updated_pin_keeps_the_options_of_the_old_one(autojump_clock) -> N
     member = _member(old)
 
     committed = await member.pins().pin(
-        replace(Pin.of(NEW_CID, name="new"), pin_update=CID), timeout_s=5
+        Pin.of(NEW_CID, name="new").replace(pin_update=CID), timeout_s=5
     )
 
-    assert committed == replace(
-        old, cid=NEW_CID, name="new", pin_update=CID, timestamp=committed.timestamp, origins=()
+    assert committed == old.replace(
+        cid=NEW_CID, name="new", pin_update=CID, timestamp=committed.timestamp, origins=()
     )
     assert 2 == len(member.consensus.pins)
 
@@ -142,7 +140,7 @@ async def test_repinning_replaces_lost_holders_and_removed_members(autojump_cloc
 
 async def test_repinning_changes_nothing_if_enough_holders_are_left(autojump_clock) -> None:
     member = _member()
-    pin = replace(_pin(1, OWN_ID, OTHER_ID), replication_factor_max=2)
+    pin = _pin(1, OWN_ID, OTHER_ID).replace(replication_factor_max=2)
 
     assert not await member.pins().reallocate(pin, excluded={OTHER_ID}, timeout_s=5)
     assert not member.consensus.committed
@@ -334,7 +332,7 @@ async def test_own_ipfs_daemon_that_is_down_is_reported_like_a_member(autojump_c
 
 
 async def test_survey_may_be_left_early() -> None:
-    member = _member(EVERYWHERE, replace(EVERYWHERE, cid=NEW_CID))
+    member = _member(EVERYWHERE, EVERYWHERE.replace(cid=NEW_CID))
     member.tracker.report(TrackerStatus.PINNED, CID, NEW_CID)
 
     async for info in member.pins().status_all(is_local=True):

@@ -476,7 +476,7 @@ async def test_calls_from_asyncio_are_refused_and_change_nothing(autojump_clock)
 
 
 async def test_leader_refuses_a_forwarded_pin_that_no_state_can_hold(autojump_clock) -> None:
-    unstorable = LogOp.pin(replace(pin("a"), name="\udcff")).encode()
+    unstorable = LogOp.pin(pin("a").replace(name="\udcff")).encode()
     async with three_peers() as three:
         with pytest.raises(ProposalRefused, match="cannot be stored"):
             await three.followers[0].raft.propose(unstorable)

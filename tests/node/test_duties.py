@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -41,7 +40,7 @@ def _nearest_to(*order: bytes) -> list[bytes]:
 
 def _held_by(holder: bytes, cid: bytes, **options: object) -> Pin:
     pin = Pin.of(cid, replication_factor_min=1, replication_factor_max=1, allocations=(holder,))
-    return replace(pin, **options)
+    return pin.replace(**options)
 
 
 def _duties_of(member: Member, *, disable_repinning: bool = False) -> Duties:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager
-from dataclasses import replace
 from pathlib import Path
 
 from keys.peer_id import PeerID
@@ -49,7 +48,7 @@ class OneReachablePeer:
 
 async def test_members_are_compared_one_after_another(tmp_path: Path) -> None:
     consensus = FakeConsensus(PinState([PIN, OTHER]))
-    rpc = OneReachablePeer([replace(PIN, name="x")])
+    rpc = OneReachablePeer([PIN.replace(name="x")])
     app = build_app(fake_backend(consensus, api_config(tmp_path), rpc=rpc))
 
     async with client_of(app) as client:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
-from dataclasses import replace
 
 import pytest
 
@@ -89,7 +88,7 @@ async def test_equal_pinsets_have_no_differences(compare) -> None:
 
 @pytest.mark.parametrize("compare", [compare_with_python_peer, compare_with_go_peer])
 async def test_fields_that_differ_are_named(compare) -> None:
-    (found,) = (await compare([PIN], [replace(PIN, name="x", metadata=None)])).differences
+    (found,) = (await compare([PIN], [PIN.replace(name="x", metadata=None)])).differences
 
     assert ("name", "metadata") == tuple(sorted(found.fields, reverse=True))
     assert ("n", "x") == (found.here.name, found.there.name)
@@ -105,7 +104,7 @@ async def test_pins_that_only_one_peer_has_are_differences(compare) -> None:
 
 
 async def test_expiry_is_compared_only_with_python_peers() -> None:
-    leaked = replace(PIN, expire_at=1_900_000_000_000_000_000)
+    leaked = PIN.replace(expire_at=1_900_000_000_000_000_000)
 
     python = await compare_with_python_peer([PIN], [leaked])
     go = await compare_with_go_peer([PIN], [leaked])

@@ -44,12 +44,11 @@ def cid(name: object) -> bytes:
 
 
 def pin(name: object, **changes: object) -> Pin:
-    return replace(Pin.of(cid(name), name=str(name), timestamp=time_ns()), **changes)
+    return Pin.of(cid(name), name=str(name), timestamp=time_ns()).replace(**changes)
 
 
 def on_other_peer(pin: Pin) -> Pin:
-    return replace(
-        pin,
+    return pin.replace(
         allocations=(OTHER.multihash,),
         replication_factor_min=1,
         replication_factor_max=1,
@@ -207,7 +206,7 @@ async def test_peer_without_an_ipfs_daemon_leaves_all_content_to_others(
 
 async def test_only_allocated_content_is_pinned(tmp_path: Path, autojump_clock) -> None:
     remote = on_other_peer(pin("remote"))
-    mine = replace(on_other_peer(pin("mine")), allocations=(OWN.multihash,))
+    mine = on_other_peer(pin("mine")).replace(allocations=(OWN.multihash,))
     meta = pin("meta", type=PinType.META)
     async with running(tmp_path, mine, remote, meta) as peer:
         await peer.until_pinned("mine")
@@ -277,7 +276,7 @@ async def test_running_pin_with_a_new_name_goes_on(tmp_path: Path, autojump_cloc
         peer.consensus.pin(pin("a"))
         await peer.until(lambda: peer.ipfs.pinning == [cid("a")])
 
-        peer.consensus.pin(replace(pin("a"), name="new"))
+        peer.consensus.pin(pin("a").replace(name="new"))
         await peer.until_idle()
 
         assert 1 == sum(command.startswith("pin/add") for command in peer.ipfs.commands)
@@ -343,7 +342,7 @@ async def test_daemon_holds_the_pinset_after_random_changes_and_faults(
                 case 5 | 6:
                     peer.consensus.unpin(changed)
                 case 7:
-                    peer.consensus.pin(replace(changed, max_depth=0, mode=PinMode.DIRECT))
+                    peer.consensus.pin(changed.replace(max_depth=0, mode=PinMode.DIRECT))
                 case _:
                     peer.consensus.pin(changed)
             await trio.sleep(random.choice([0, 0, 0.1, 0.5, 3]))

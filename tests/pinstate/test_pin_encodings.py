@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-from dataclasses import replace
 
 import msgpack
 import pytest
@@ -106,8 +105,7 @@ def test_stored_pin_does_not_change_when_stored_again(pin: Pin) -> None:
 @given(pins)
 def test_stored_pin_loses_only_the_documented_fields(pin: Pin) -> None:
     second = 10**9
-    expected = replace(
-        pin,
+    expected = pin.replace(
         type=1 << max(pin.type.bit_length() - 1, 0),
         allocations=pin.allocations or (),
         timestamp=None if pin.timestamp is None else pin.timestamp // second * second or None,
@@ -122,7 +120,7 @@ def test_stored_pin_loses_only_the_documented_fields(pin: Pin) -> None:
 
 @given(pins)
 def test_pin_of_known_type_survives_json_round_trip(pin: Pin) -> None:
-    known = replace(pin, type=PinType.DATA)
+    known = pin.replace(type=PinType.DATA)
     assert known == pin_from_json(json.loads(json.dumps(pin_to_json(known))))
 
 
@@ -189,7 +187,7 @@ def test_malformed_reference_of_stored_pin_becomes_none() -> None:
 
 
 def test_numbers_of_stored_pin_are_truncated_to_32_bits() -> None:
-    pin = replace(Pin.of(CID), replication_factor_min=(1 << 31) + 5)
+    pin = Pin.of(CID).replace(replication_factor_min=(1 << 31) + 5)
     assert -(1 << 31) + 5 == as_stored(pin).replication_factor_min
 
 
@@ -290,12 +288,12 @@ def test_json_allocation_may_be_the_cid_of_a_peer() -> None:
 
 def test_time_beyond_year_9999_has_no_json_form() -> None:
     with pytest.raises(ValueError, match="does not fit RFC 3339"):
-        pin_to_json(replace(Pin(), timestamp=10**30))
+        pin_to_json(Pin().replace(timestamp=10**30))
 
 
 def test_malformed_origin_has_no_json_form() -> None:
     with pytest.raises(ValueError, match="not a multiaddr"):
-        pin_to_json(replace(Pin(), origins=(b"\xff",)))
+        pin_to_json(Pin().replace(origins=(b"\xff",)))
 
 
 def test_name_that_is_not_utf8_has_replacement_characters_in_json() -> None:
@@ -306,7 +304,7 @@ def test_name_that_is_not_utf8_has_replacement_characters_in_json() -> None:
     "number", [127, 128, 1000, 40000, 1 << 31, -32, -33, -129, -40000, -(1 << 40)]
 )
 def test_signed_integers_have_the_msgpack_forms_of_go(number: int) -> None:
-    data = encode_pin(replace(Pin(), replication_factor_min=number))
+    data = encode_pin(Pin().replace(replication_factor_min=number))
     first = {1: None, 2: 0xD0, 3: 0xD1, 5: 0xD2, 9: 0xD3}[len(data) - len(b"\x82\xa2rn\xa1c\xc0")]
     assert first is None or first == data[4]
     assert number == decode_pin(data).replication_factor_min
@@ -314,16 +312,16 @@ def test_signed_integers_have_the_msgpack_forms_of_go(number: int) -> None:
 
 @pytest.mark.parametrize("number", [127, 128, 256, 65536, 1 << 32, (1 << 64) - 1])
 def test_unsigned_integers_survive_msgpack_round_trip(number: int) -> None:
-    assert number == decode_pin(encode_pin(replace(Pin(), shard_size=number))).shard_size
+    assert number == decode_pin(encode_pin(Pin().replace(shard_size=number))).shard_size
 
 
 @pytest.mark.parametrize("count", [15, 16, 70000])
 def test_long_allocations_survive_msgpack_round_trip(count: int) -> None:
-    pin = replace(Pin(), allocations=(b"\x00\x01a",) * count)
+    pin = Pin().replace(allocations=(b"\x00\x01a",) * count)
     assert pin == decode_pin(encode_pin(pin))
 
 
 def test_long_name_survives_msgpack_round_trip() -> None:
-    pin = replace(Pin(), name="n" * 70000)
+    pin = Pin().replace(name="n" * 70000)
     assert b"\xdb\x00\x01\x11\x70" in encode_pin(pin)
     assert pin == decode_pin(encode_pin(pin))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import subprocess
 import sys
-from dataclasses import replace
 
 import pytest
 from hypothesis import given
@@ -37,7 +36,7 @@ def test_state_has_a_pin_after_its_pin_operation() -> None:
     state = PinState().apply([LogOp.pin(A)])
     assert (True, A, 1) == (
         A.cid in state,
-        replace(state.get(A.cid) or B, origins=None),
+        (state.get(A.cid) or B).replace(origins=None),
         len(state),
     )
 
@@ -52,7 +51,7 @@ def test_unpin_of_unknown_cid_changes_nothing() -> None:
 
 
 def test_pin_operation_replaces_pin_with_same_cid() -> None:
-    state = PinState([A]).apply([LogOp.pin(replace(A, name="new"))])
+    state = PinState([A]).apply([LogOp.pin(A.replace(name="new"))])
     assert ["new"] == [pin.name for pin in state.list()]
 
 
@@ -74,12 +73,12 @@ def test_state_ignores_pin_of_undefined_cid() -> None:
 def test_state_is_unchanged_after_a_pin_that_it_cannot_hold() -> None:
     state = PinState([A])
     with pytest.raises(UnstorablePin):
-        state.apply([LogOp.pin(B), LogOp.pin(replace(B, name="\udcff"))])
+        state.apply([LogOp.pin(B), LogOp.pin(B.replace(name="\udcff"))])
     assert PinState([A]) == state
 
 
 def test_state_applies_unpin_of_pin_that_it_cannot_hold() -> None:
-    assert PinState() == PinState([A]).apply([LogOp.unpin(replace(A, name="\udcff"))])
+    assert PinState() == PinState([A]).apply([LogOp.unpin(A.replace(name="\udcff"))])
 
 
 def test_get_returns_none_for_unknown_cid() -> None:
@@ -119,11 +118,11 @@ def test_digest_covers_cids_and_values_with_their_lengths() -> None:
 
 def test_expiry_in_1970_is_no_expiry() -> None:
     """Peers write 1970, so that a Go leader does not log the expiry of an earlier pin."""
-    assert PinState([A]) == PinState().apply([LogOp.pin(replace(A, expire_at=0))])
+    assert PinState([A]) == PinState().apply([LogOp.pin(A.replace(expire_at=0))])
 
 
 def test_outlines_tell_expiry_and_allocations_of_all_pins() -> None:
-    held = replace(A, expire_at=5_000_000_000, allocations=(b"peer",))
+    held = A.replace(expire_at=5_000_000_000, allocations=(b"peer",))
 
     outlines = PinState([held, B]).outlines()
 
@@ -182,7 +181,7 @@ def test_restore_replaces_pins_and_merge_adds_pins() -> None:
 
 
 def test_merge_replaces_pin_with_same_cid() -> None:
-    data = snapshot_of(PinState([replace(A, name="new")]))
+    data = snapshot_of(PinState([A.replace(name="new")]))
     assert ["new"] == [pin.name for pin in PinState([A]).merge(data).list()]
 
 
