@@ -424,17 +424,26 @@ class Driver:
                     timer.deadline = wake_at = due
                 self._is_parked = True
                 await trio.lowlevel.wait_task_rescheduled(self._abort_parking)
-            self._turn_and_write()
-            if self._events and not self.end_reason:  # The write has finished already.
-                self._turn_and_write()
+            # Apply last: a fast disk has finished by then, and the leader waits for our response.
+            self._step(self._take_input)
+            if self._events and not self.end_reason:
+                self._step(self._take_input)
+            if self._to_apply:
+                self._step(self._apply)
 
-    def _turn_and_write(self) -> None:
-        self._has_work = False
-        if self._storage_error is None:
-            begun = trio.current_time()
-            self._turn(begun)
-            self.metrics.turned(begun, trio.current_time())
-            self.disk_writer.flush()
+    def _step(self, work: Callable[[float], bool]) -> None:
+        """Run a part of a turn, which returns whether it changed what callers wait for."""
+        if self._storage_error is not None:
+            return
+        begun = trio.current_time()
+        has_changed = work(begun)
+        self.snapshots.answer_waiters()
+        if has_changed and self._has_change_waiters:
+            self._has_change_waiters = False
+            self._changed.set()
+            self._changed = trio.Event()
+        self.metrics.turned(begun, trio.current_time())
+        self.disk_writer.flush()
 
     def _abort_parking(self, _raise_cancel: object) -> trio.lowlevel.Abort:
         self._is_parked = False
@@ -442,8 +451,10 @@ class Driver:
 
     # -- a turn
 
-    def _turn(self, now: float) -> None:
+    def _take_input(self, now: float) -> bool:
+        """Hand all events, timers, proposals and reads to the core, and do what it asks for."""
         core = self.core
+        self._has_work = False
         events, self._events = self._events, []
         for event in events:
             self._handle(event, now)
@@ -462,16 +473,12 @@ class Driver:
             self._proposals.submit(core, self.requests, now, go_time(self._clock_ns()))
         if self._reads.has_new:
             self._reads.submit(core, now)
-        has_changed = self._process(core.take_ready(), now) or has_changed
-        if self._to_apply:
-            has_changed = True
-            core.handle(Applied(self._apply_some(now)), now)
-            self._process(core.take_ready(), now)
-        self.snapshots.answer_waiters()
-        if has_changed and self._has_change_waiters:
-            self._has_change_waiters = False
-            self._changed.set()
-            self._changed = trio.Event()
+        return self._process(core.take_ready(), now) or has_changed
+
+    def _apply(self, now: float) -> bool:
+        self.core.handle(Applied(self._apply_some(now)), now)
+        self._process(self.core.take_ready(), now)
+        return True
 
     def _handle(self, event: Event, now: float) -> None:
         """Pass ``event`` to the core, unless it is about forwarded operations."""
