@@ -126,13 +126,17 @@ class RaftCluster:
 
 @asynccontextmanager
 async def open_cluster(
-    contender: Contender, plan: Plan, size: int = 3, namespaces: Sequence[Namespace] = ()
+    contender: Contender,
+    plan: Plan,
+    size: int = 3,
+    namespaces: Sequence[Namespace] = (),
+    **timeouts: str,
 ) -> AsyncIterator[RaftCluster]:
     """Run a new cluster on loopback, or in ``namespaces``. Check its states when the block ends."""
     command = contender.command()
     names = [f"{contender} {number + 1}" for number in range(size)]
     secret = _SECRET if plan.private_network else None
-    options = replace(_OPTIONS, voters=[id_of(name) for name in names], secret=secret)
+    options = replace(_OPTIONS, voters=[id_of(name) for name in names], secret=secret, **timeouts)
     hosts = [(_enter(each), each.address) for each in namespaces] or [([], "127.0.0.1")] * size
     start = _forks().spawn if contender is PYTHON and not namespaces else spawn
     with scratch_folder() as folder:

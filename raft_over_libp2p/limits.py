@@ -58,6 +58,8 @@ MAX_PENDING_REPLIES_PER_STREAM: Final = 64
 MAX_WRITER_QUEUE_BYTES: Final = 32 * MIB
 """Bytes queued for one peer. The in-flight window normally stays far below this; further calls
 fail."""
+ROUND_TRIP_SAMPLES: Final = 32
+"""Heartbeats whose shortest round trip counts as that of the network. They span several seconds."""
 READY_SOON_S: Final = 0.05
 """How long the first AppendEntries on a new stream waits for ``UntilReady``. A peer that has been
 running for some time is ready within a round trip."""

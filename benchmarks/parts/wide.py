@@ -15,6 +15,7 @@ from benchmarks.contenders import GO, PYTHON, Contender
 from benchmarks.plan import LeftOut, Part, Plan
 from benchmarks.raft_cluster import RaftCluster, open_cluster
 from benchmarks.results import Goal, Metric, Results
+from node.monitoring.timeout_advice import TIMEOUT_KEYS, fitting_timeout_s
 from tests.chaos.namespaces import missing_for_namespaces
 from tests.chaos.network import Network, open_network
 from tests.chaos.router import Condition
@@ -24,6 +25,8 @@ _ADDRESSES: Final = ("10.78.0.1", "10.78.0.2", "10.78.0.3")
 _EXPECTED: Final = "RTT + local"
 _LATENCY_GOALS: Final = (Goal("<=", 1.1, _EXPECTED),)
 _ELECTION_GOALS: Final = (Goal("<=", 0, in_every_round=True),)
+_ADVISED: Final = "advised timeouts"
+_ADVICE_FROM_MS: Final = 50
 _LOSS: Final = 0.01
 _PINGS: Final = 3
 
@@ -63,10 +66,18 @@ async def _run_round(contender: Contender, network: Network, plan: Plan, results
                 throughput = Metric(f"RTT {rtt_ms} ms, {in_flight} in flight", "commits/s")
                 results.add(throughput, contender.name, figures["commits_per_s"])
 
-        if contender is PYTHON:
-            name = f"RTT {max(plan.round_trips_ms)} ms, 1 % loss"
-            count = await _count_elections(cluster, network, 4 * plan.seconds)
-            results.add(Metric(name, "elections", _ELECTION_GOALS), contender.name, count)
+        if contender is not PYTHON:
+            return
+        name = f"RTT {max(plan.round_trips_ms)} ms, 1 % loss"
+        elections = Metric(name, "elections", _ELECTION_GOALS, _ADVISED)
+        with_defaults = await _count_elections(cluster, network, 4 * plan.seconds)
+    timeouts = dict.fromkeys(TIMEOUT_KEYS, f"{fitting_timeout_s(_ping_ms(network) / 1000)}s")
+    if max(plan.round_trips_ms) >= _ADVICE_FROM_MS:
+        async with open_cluster(PYTHON, plan, namespaces=network.namespaces, **timeouts) as cluster:
+            results.add(
+                elections, _ADVISED, await _count_elections(cluster, network, 10 * plan.seconds)
+            )
+    results.add(elections, "default timeouts", with_defaults)
 
 
 async def _count_elections(cluster: RaftCluster, network: Network, seconds: float) -> int:

@@ -30,10 +30,12 @@ from node.monitoring.peer_report import (
     PeerReport,
     decode_report,
     encode_report,
+    longest_round_trip_s,
     member_reports,
 )
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.recent_latency import RecentLatency
+from node.monitoring.timeout_advice import timeout_advice
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import PEER_REPORT
 from node.rpc.server import Method
@@ -107,6 +109,7 @@ class Overview:
                 reason=election.reason,
                 commit_p99_s=self._latency.commit_p99_s(self._consensus.metrics()),
                 members=member_reports(status),
+                round_trip_s=longest_round_trip_s(status),
             )
         return PeerReport(has_ipfs=self._has_ipfs, is_disk_full=status.is_disk_full, leader=leader)
 
@@ -165,6 +168,9 @@ class Overview:
         body["problems"] = problems_of(
             body, is_removed=self._raft_monitor.is_removed, is_excluded=is_excluded
         )
+        # Without a leader, use what this peer measured when it led.
+        round_trip_s = led.round_trip_s if led else longest_round_trip_s(status)
+        body["problems"] += timeout_advice(round_trip_s, status.config)
         return body
 
     async def _ask_members(self) -> tuple[_Answers, Sequence[PeerID]]:

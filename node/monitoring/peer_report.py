@@ -46,6 +46,8 @@ class LeaderReport:
     commit_p99_s: float | None
     members: Mapping[str, MemberReport]
     """The other members by their IDs."""
+    round_trip_s: float
+    """To the farthest voter; 0 until it was measured."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,6 +96,7 @@ def _leader(value: object) -> LeaderReport:
             "reason": str(reason),
             "commit_p99_s": None | float() | int() as commit_p99_s,
             "members": dict(members),
+            "round_trip_s": float() | int() as round_trip_s,
         }:
             datetime.fromisoformat(since)
             return LeaderReport(
@@ -101,6 +104,7 @@ def _leader(value: object) -> LeaderReport:
                 reason=reason,
                 commit_p99_s=None if commit_p99_s is None else _finite(commit_p99_s),
                 members={peer: _member(member) for peer, member in members.items()},
+                round_trip_s=min(_finite(round_trip_s), limits.MAX_OPERATION_TIMEOUT_S),
             )
         case _:
             raise ValueError(_MALFORMED)
@@ -144,6 +148,14 @@ def member_reports(status: RaftStatus) -> dict[str, MemberReport]:
         for server in servers
         if server.id in status.peers
     }
+
+
+def longest_round_trip_s(status: RaftStatus) -> float:
+    """Return the round trip to the farthest voter, or 0 if none was measured."""
+    voters = status.core.configuration.voters
+    return max(
+        (link.round_trip_s or 0 for link in status.links.values() if link.peer in voters), default=0
+    )
 
 
 def _report_on(peer: PeerStatus) -> MemberReport:

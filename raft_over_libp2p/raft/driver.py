@@ -319,6 +319,7 @@ class Driver:
         return RaftStatus(
             core=core,
             links=links,
+            config=self.config,
             is_disk_full=self.is_disk_full,
             peers=peer_statuses(core, links, self._growth, trio.current_time()),
         )

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.core.status import CoreStatus, PeerProgress, ProgressMode
 from raft_over_libp2p.transport.interface import Link
@@ -176,6 +177,8 @@ class RaftStatus:
     is_disk_full: bool
     peers: Mapping[ServerID, PeerStatus]
     """The status of each other member."""
+    config: RaftConfig = field(default_factory=RaftConfig)
+    """The settings in use."""
 
 
 def stats_of(core: CoreStatus, *, fsm_pending: int) -> dict[str, str]:

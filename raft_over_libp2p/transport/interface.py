@@ -50,6 +50,8 @@ class Link:
     """The latest failure to connect or of a connection, even if the peer is connected again."""
     last_failure_s: float | None = None
     """Seconds since that failure; None if there was none."""
+    round_trip_s: float | None = None
+    """The shortest of the latest heartbeats' round trips; None until several were measured."""
 
 
 class SnapshotSource(Protocol):

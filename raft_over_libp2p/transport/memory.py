@@ -218,6 +218,8 @@ class MemoryTransport:
                 peer=peer,
                 is_connected=not why,
                 last_error=why,
+                round_trip_s=self._network.delay_s(self.server_id, peer)
+                + self._network.delay_s(peer, self.server_id),
                 snapshot_bytes_sent=sending.bytes_sent if sending else 0,
                 snapshot_bytes_total=sending.bytes_total if sending else 0,
             )

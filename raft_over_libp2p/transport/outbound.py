@@ -21,7 +21,7 @@ from raft_over_libp2p.core.messages import (
     Request,
 )
 from raft_over_libp2p.errors import RemoteProtocolError
-from raft_over_libp2p.limits import MAX_WRITER_QUEUE_BYTES, READY_SOON_S
+from raft_over_libp2p.limits import MAX_WRITER_QUEUE_BYTES, READY_SOON_S, ROUND_TRIP_SAMPLES
 from raft_over_libp2p.transport.interface import Deliver, Link, SnapshotExchange, UntilReady
 from raft_over_libp2p.transport.lanes import Lane
 from raft_over_libp2p.transport.snapshot_sender import SnapshotSender
@@ -36,7 +36,7 @@ from raft_over_libp2p.transport.streams import (
 )
 from raft_over_libp2p.transport.timing import TransportTiming
 from raft_over_libp2p.types import NO_INDEX, CallID, ServerID
-from raft_over_libp2p.wire.framing import ResponseReader
+from raft_over_libp2p.wire.framing import DecodedResponse, ResponseReader
 from raft_over_libp2p.wire.protocols import (
     GO,
     WireProtocol,
@@ -85,6 +85,7 @@ class OutboundPeer:
         self._last_failure = ""
         self._failed_at: float | None = None
         self.last_data_at = trio.current_time()
+        self.round_trips_s: deque[float] = deque(maxlen=ROUND_TRIP_SAMPLES)
         self._host = host
         self.timing = timing
         self.scope = trio.CancelScope()
@@ -178,12 +179,14 @@ class OutboundPeer:
     def link(self) -> Link:
         """Return the state of the connection."""
         is_connected = self._host.is_connected(self.peer)
+        samples = self.round_trips_s
         return Link(
             peer=self.peer,
             is_connected=is_connected,
             last_error="" if is_connected else self.last_error or "not connected yet",
             snapshot_bytes_sent=self._snapshot.bytes_sent if self._snapshot else 0,
             snapshot_bytes_total=self._snapshot.bytes_total if self._snapshot else 0,
+            round_trip_s=min(samples) if len(samples) == samples.maxlen else None,
             last_failure=self._last_failure,
             last_failure_s=(
                 None if self._failed_at is None else trio.current_time() - self._failed_at
@@ -445,16 +448,21 @@ class _LaneStream:
                 responses = []
             if not data:
                 return _CLOSED_WITHOUT_RESPONSE
-            self._owner.last_data_at = trio.current_time()
-            for decoded in responses:
-                call = self._waiting.popleft()
-                self._owner.deliver(ResponseReceived(call.call, decoded.response))
-                if call.is_commit_withheld:
-                    # The core assumes that the peer knows the commit index. This event makes it
-                    # send the index again.
-                    self._owner.deliver(PeerConnected(self._owner.peer))
+            self._deliver_all(responses)
             if reader.failure is not None:
                 return f"the response of the peer is invalid: {reader.failure}"
+
+    def _deliver_all(self, responses: list[DecodedResponse]) -> None:
+        self._owner.last_data_at = now = trio.current_time()
+        for decoded in responses:
+            call = self._waiting.popleft()
+            if self._lane is Lane.HEARTBEATS:
+                self._owner.round_trips_s.append(now - (call.deadline - self._timeout_s))
+            self._owner.deliver(ResponseReceived(call.call, decoded.response))
+            if call.is_commit_withheld:
+                # The core assumes that the peer knows the commit index. This event makes it
+                # send the index again.
+                self._owner.deliver(PeerConnected(self._owner.peer))
 
     def _deadline(self) -> float:
         return self._waiting[0].deadline if self._waiting else float("inf")

@@ -185,7 +185,13 @@ async def test_peer_outside_the_cluster_gets_no_report(autojump_clock) -> None:
 GOOD = {
     "has_ipfs": True,
     "is_disk_full": False,
-    "leader": {"since": "2026-12-18T19:00:00Z", "reason": "", "commit_p99_s": None, "members": {}},
+    "leader": {
+        "since": "2026-12-18T19:00:00Z",
+        "reason": "",
+        "commit_p99_s": None,
+        "members": {},
+        "round_trip_s": 0,
+    },
 }
 
 
@@ -226,3 +232,32 @@ async def test_voter_with_a_full_disk_counts_as_failed(autojump_clock) -> None:
     assert ["node-c: does not respond", "node-b: the disk is full"] == [
         text.partition(" for ")[0].partition(";")[0] for text in body["problems"]
     ]
+
+
+@pytest.mark.parametrize(
+    ("round_trip_s", "advice"),
+    [
+        (0.04, []),
+        (0.08, ["80 ms: set leader_lease_timeout to 1s"]),
+        (
+            0.2,
+            [
+                f"200 ms: set {key}_timeout to 2s"
+                for key in ("heartbeat", "election", "leader_lease")
+            ],
+        ),
+    ],
+)
+async def test_any_member_recommends_timeouts_for_the_farthest_voter(
+    autojump_clock, round_trip_s: float, advice: list[str]
+) -> None:
+    async with gathering() as overviews:
+        leader, (far, asked) = overviews.world.leader, overviews.world.followers
+        for one, other in ((leader, far), (far, leader)):
+            overviews.world.network.set_delay(
+                str(one.peer_id), str(other.peer_id), round_trip_s / 2
+            )
+
+        body = await overviews.by_peer[asked.peer_id].gather()
+
+    assert [f"a round trip takes {each} on all members" for each in advice] == body["problems"]

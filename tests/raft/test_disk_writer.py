@@ -4,9 +4,11 @@ import threading
 from collections.abc import Sequence
 
 import pytest
+import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
+from raft_over_libp2p import limits
 from raft_over_libp2p.core.ready import HardState, Write
 from raft_over_libp2p.raft.disk_writer import DiskWriterThread, merge_writes
 from raft_over_libp2p.storage.memory import MemoryLog, MemoryStable
@@ -137,3 +139,31 @@ async def test_writes_of_a_dropped_core_end_before_the_next_core_reads_the_log(
     writer.close()
 
     assert (1, 1) == (found, log.last_index())
+
+
+@pytest.mark.parametrize("is_hung", [False, True])
+async def test_flush_waits_for_a_fast_disk_but_not_for_a_hung_one(
+    is_hung: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    resumed, persisted = threading.Event(), trio.Event()
+
+    class Stable(MemoryStable):
+        def save(self, state: HardState) -> None:
+            resumed.wait()
+
+    if not is_hung:
+        monkeypatch.setattr(limits, "MAX_DISK_WAIT_S", 30)
+        resumed.set()
+    writer = DiskWriterThread(
+        MemoryLog(), Stable(), persisted=lambda _: persisted.set(), failed=pytest.fail
+    )
+    writer.start()
+    writer.submit(Write(id=WriteID(1), hard_state=HardState(Term(1))))
+
+    writer.flush()
+
+    was_reported = persisted.is_set()
+    resumed.set()
+    await persisted.wait()
+    writer.close()
+    assert was_reported is not is_hung

@@ -6,9 +6,9 @@ import pytest
 import trio
 import trio.testing
 
-from raft_over_libp2p.errors import OutcomeUnknown
-from raft_over_libp2p.raft.pending import PendingProposals
-from raft_over_libp2p.types import Index, LogEntry, Term
+from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused
+from raft_over_libp2p.raft.pending import PendingProposals, Proposal
+from raft_over_libp2p.types import Index, LogEntry, LogType, Term
 
 
 async def test_what_became_of_an_entry_that_a_snapshot_covers_is_unknown(autojump_clock) -> None:
@@ -23,3 +23,24 @@ async def test_what_became_of_an_entry_that_a_snapshot_covers_is_unknown(autojum
         nursery.start_soon(await_it)
         await trio.testing.wait_all_tasks_blocked()
         proposals.resolve([LogEntry(Index(9), Term(2))], [None], None)
+
+
+async def test_each_proposal_times_out_at_its_own_deadline(autojump_clock) -> None:
+    proposals, ended = PendingProposals(), {}
+
+    async def propose(timeout_s: float) -> None:
+        with pytest.raises(ProposalRefused, match="not proposed within"):
+            await proposals.propose(
+                Proposal((b"",), LogType.COMMAND, b""), lambda: None, timeout_s=timeout_s
+            )
+        ended[timeout_s] = trio.current_time()
+
+    async with trio.open_nursery() as background:
+        background.start_soon(proposals.expire)
+        async with trio.open_nursery() as callers:
+            for timeout_s in (5, 1, 3):
+                callers.start_soon(propose, timeout_s)
+                await trio.testing.wait_all_tasks_blocked()
+        background.cancel_scope.cancel()
+
+    assert ({1: 1, 3: 3, 5: 5}, False) == (ended, proposals.has_new)

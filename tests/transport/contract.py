@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TypeVar
 
 import pytest
@@ -21,6 +21,8 @@ from raft_over_libp2p.core.messages import (
     AppendEntriesRequest,
     AppendEntriesResponse,
     ErrorResponse,
+    ForwardRequest,
+    ForwardResponse,
     InstallSnapshotRequest,
     InstallSnapshotResponse,
     ReadIndexRequest,
@@ -36,6 +38,7 @@ from raft_over_libp2p.core.messages import (
 )
 from raft_over_libp2p.core.ready import Call, Reply
 from raft_over_libp2p.errors import StorageError
+from raft_over_libp2p.limits import ROUND_TRIP_SAMPLES
 from raft_over_libp2p.transport.interface import Transport
 from raft_over_libp2p.transport.timing import TransportTiming
 from raft_over_libp2p.types import CallID, Configuration, Index, LogEntry, ServerID, Term
@@ -396,6 +399,39 @@ class TransportContract:
             assert PeerConnected(b.id) == connected
             link = a.transport.links()[b.id]
             assert (link.is_connected, link.last_error) == (True, "")
+
+    async def test_links_show_the_round_trip_of_heartbeats(self) -> None:
+        async with self.world(PATIENT) as (a, b):
+            a.transport.set_members([a.id, b.id])
+            began = trio.current_time()
+            for number in range(ROUND_TRIP_SAMPLES):
+                a.call(number, b, heartbeat(a))
+                b.reply((await b.inbox.next(RequestReceived)).call, accepted())
+                await a.inbox.outcome()
+
+            mean_s = (trio.current_time() - began) / ROUND_TRIP_SAMPLES
+            assert 0 <= a.transport.links()[b.id].round_trip_s <= mean_s + 1e-9
+
+    async def test_forwarded_operations_get_their_response(self) -> None:
+        request = ForwardRequest(term=Term(1), extensions=b"id", data=(b"a",))
+        async with self.world(PATIENT) as (a, b):
+            a.call(-1, b, request)
+            received = await b.inbox.next(RequestReceived)
+            b.reply(received.call, ForwardResponse())
+
+            assert request == received.request
+            assert ResponseReceived(CallID(-1), ForwardResponse()) == await a.inbox.outcome()
+
+    async def test_call_is_unsent_only_if_the_peer_cannot_have_received_it(self) -> None:
+        async with self.world(SHORT) as (a, b):
+            a.call(1, self.a_stranger(), vote(a))
+            assert (await a.inbox.outcome()).is_unsent
+        async with self.world(replace(PATIENT, network_timeout_s=1.5)) as (a, b):
+            a.transport.set_members([a.id, b.id])
+            await a.inbox.next(PeerConnected)
+            a.call(1, b, vote(a))
+            await b.inbox.next(RequestReceived)
+            assert not (await a.inbox.outcome()).is_unsent
 
     async def test_links_contain_every_other_member(self) -> None:
         async with self.world(PATIENT) as (a, b):
