@@ -171,7 +171,7 @@ class OpLog(Generic[StateT, OpT]):
         ``state`` is the initial state, which must be the same on every server. ``applied`` is
         called with the operations of each batch before they are applied, also with those that are
         replayed at a start. It must not block or raise exceptions. A leader refuses a forwarded
-        operation if ``check``, by default ``codec.decode``, raises an error for it.
+        operation if ``check`` raises an error for it. By default, ``codec`` decodes and encodes it.
         """
         fsm = OpFSM(state, codec, applied)
         async with Raft.open_fsm(
@@ -181,7 +181,7 @@ class OpLog(Generic[StateT, OpT]):
             config=config,
             rng=rng,
             sync_inline=sync_inline,
-            check=check or codec.decode,
+            check=check or (lambda data: codec.encode(codec.decode(data))),
         ) as raft:
             yield cls(raft, fsm, codec)
 

@@ -107,9 +107,13 @@ async def run_driver(
     with single_error():
         async with trio.open_nursery() as nursery:
             await nursery.start(_serve, driver, after)
+            # A shielded caller must time out even after the driver was cancelled.
+            timeouts = trio.CancelScope(shield=True)
+            nursery.start_soon(driver.enforce_timeouts, timeouts)
             try:
                 yield
             finally:
+                timeouts.cancel()
                 driver.end("its block was left")
 
 
@@ -130,7 +134,7 @@ async def _serve(
     driver.disk_writer.start()
     try:
         async with trio.open_nursery() as nursery:
-            driver.run_in(nursery)
+            driver.snapshots.run_in(nursery)
             if after is None:
                 await start()
             else:
@@ -330,10 +334,10 @@ class Driver:
 
     # -- running
 
-    def run_in(self, nursery: trio.Nursery) -> None:
-        """Run the background tasks in ``nursery``."""
-        self.snapshots.run_in(nursery)
-        nursery.start_soon(self._proposals.expire)
+    async def enforce_timeouts(self, scope: trio.CancelScope) -> None:
+        """Fail the proposals whose time is over, until ``scope`` is cancelled."""
+        with scope:
+            await self._proposals.expire()
 
     def deliver(self, event: Event) -> None:
         """Queue an event for the next turn (``transport.interface.Deliver``)."""

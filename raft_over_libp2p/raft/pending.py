@@ -110,7 +110,7 @@ class Proposal(Waiter[list[Any]]):
         *,
         is_for_any_leader: bool = False,
     ) -> None:
-        if extensions != b"" or request is not None:
+        if extensions or request is not None or type(extensions) is not bytes:
             extensions = _with_request(extensions, request)
         self.data = data
         self.type = kind
@@ -187,7 +187,7 @@ class PendingProposals:
         self, proposal: Proposal, wake: Callable[[], None], *, timeout_s: float
     ) -> list[Any]:
         """Queue ``proposal``, call ``wake``, and return the results; see ``Raft.apply``."""
-        if timeout_s <= 0:
+        if not timeout_s > 0:
             raise ProposalRefused("the operation was not proposed: its timeout has expired")
         count, size = len(proposal.data), proposal.size_bytes
         if self._count + count > limits.MAX_PROPOSALS_QUEUED:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from operator import length_hint
 from struct import Struct
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Generic, Protocol, TypeVar, final
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.errors import LocalProtocolError, RaftError
@@ -136,6 +136,7 @@ def encode_op(codec: OpCodec[Op], op: Op) -> bytes:
     return data
 
 
+@final
 class BytesCodec:
     """The codec for operations of type ``bytes``."""
 

@@ -310,3 +310,10 @@ async def test_the_status_tells_who_lags_and_why(tmp_path: Path) -> None:
     assert (C, False, 5) == (lagging["id"], lagging["is_connected"], lagging["lag_entries"])
     assert lagging["last_error"] == "connection refused"
     assert (0, 0.0) == (lagging["lag_bytes"], lagging["lag_s"])
+
+
+async def test_same_relative_expiry_counts_from_each_request(tmp_path: Path) -> None:
+    async with api_client(FakeConsensus(), tmp_path) as client:
+        answers = [await client.post(f"/pins/{CID_V0}?expire-in=1h") for _ in range(2)]
+
+    assert answers[0].json()["expire_at"] != answers[1].json()["expire_at"]

@@ -9,6 +9,7 @@ import trio.testing
 from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused
 from raft_over_libp2p.raft.pending import PendingProposals, Proposal
 from raft_over_libp2p.types import Index, LogEntry, LogType, Term
+from tests.raft.cluster import running
 
 
 async def test_what_became_of_an_entry_that_a_snapshot_covers_is_unknown(autojump_clock) -> None:
@@ -44,3 +45,13 @@ async def test_each_proposal_times_out_at_its_own_deadline(autojump_clock) -> No
         background.cancel_scope.cancel()
 
     assert ({1: 1, 3: 3, 5: 5}, False) == (ended, proposals.has_new)
+
+
+async def test_shielded_proposal_times_out_after_its_server_was_cancelled(autojump_clock) -> None:
+    with trio.CancelScope() as outer:
+        async with running(1) as cluster:
+            leader = await cluster.leader()
+            outer.cancel()
+
+            with trio.fail_after(5, shield=True), pytest.raises(ProposalRefused):
+                await leader.raft.apply(b"a", timeout_s=1)
