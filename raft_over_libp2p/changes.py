@@ -83,5 +83,6 @@ class Changes(Generic[StateT, OpT]):
             try:
                 await self._state_changed()
             except ProposalRefused:  # the server is shut down
-                raise StopAsyncIteration from None
+                if self._ops == []:
+                    raise StopAsyncIteration from None
         return change

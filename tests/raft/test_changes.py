@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raft_over_libp2p import Change, RaftConfig, limits
+from raft_over_libp2p import Change, Changes, ProposalRefused, RaftConfig, limits
 from raft_over_libp2p.replicated import Add, Counters
 from raft_over_libp2p.testing import memory_cluster
 
@@ -52,3 +52,16 @@ async def test_subscriber_beyond_a_limit_gets_only_the_current_state(
             await server.raft.propose(Add("a"))
 
         assert Change(4, None) == await anext(changes)
+
+
+async def test_subscriber_gets_an_operation_that_was_applied_just_before_the_shutdown() -> None:
+    last_ops = ["last"]
+
+    async def apply_and_shut_down() -> None:
+        if last_ops:
+            changes.add([last_ops.pop()])
+        raise ProposalRefused("this server is shut down")
+
+    changes = Changes(int, apply_and_shut_down)
+
+    assert [None, ("last",)] == [change.ops async for change in changes]
