@@ -642,9 +642,11 @@ async def test_new_pins_precede_old_ones(tmp_path: Path, autojump_clock) -> None
         assert 2 == len(peer.ipfs.pinned)
 
 
-async def test_ten_thousand_pins_at_once(tmp_path: Path, autojump_clock) -> None:
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+async def test_hundred_thousand_pins_at_once(tmp_path: Path, autojump_clock) -> None:
     """The daemon holds them already, so only the work of the tracker counts."""
-    pins = [pin(n) for n in range(10_000)]
+    pins = [pin(n) for n in range(100_000)]
     async with running(tmp_path, *pins) as peer:
         peer.ipfs.pinned = dict.fromkeys((p.cid for p in pins), PinMode.RECURSIVE)
         await peer.until_idle()
