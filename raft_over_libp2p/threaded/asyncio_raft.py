@@ -6,6 +6,7 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
 
 from raft_over_libp2p.changes import Change
@@ -15,6 +16,7 @@ from raft_over_libp2p.limits import CALL_TIMEOUT_S
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.state_machine import OpCodec, StateMachine
 from raft_over_libp2p.raft.status import RaftStatus
+from raft_over_libp2p.threaded.mailbox import Mailbox
 from raft_over_libp2p.threaded.server_thread import (
     ServerHandle,
     ServerThread,
@@ -51,6 +53,11 @@ class AsyncioRaft(ServerHandle, Generic[Op, Result]):
     functions that you pass to :meth:`read`, :meth:`changes` and :meth:`run`, and return copies.
     """
 
+    def __init__(self, thread: ServerThread) -> None:
+        super().__init__(thread)
+        self._loop = asyncio.get_running_loop()
+        self._mailbox = _mailbox_of(self._loop)
+
     @staticmethod
     @asynccontextmanager
     async def serve(
@@ -82,7 +89,15 @@ class AsyncioRaft(ServerHandle, Generic[Op, Result]):
     async def run(self, call: Callable[[Raft[Op, Result]], T]) -> T: ...
     async def run(self, call: Callable[[Raft[Op, Result]], object]) -> object:
         """Pass the :class:`Raft` to ``call`` in the server's thread. ``call`` may be async, in trio."""
-        return await asyncio.wrap_future(self._thread.submit(call))
+        loop = asyncio.get_running_loop()
+        mailbox = self._mailbox if loop is self._loop else _mailbox_of(loop)
+        future = loop.create_future()
+        cancel = self._thread.start(call, partial(mailbox.post, _set_outcome, future))
+        try:
+            return await future
+        except asyncio.CancelledError:
+            cancel()
+            raise
 
     async def propose(self, op: Op, *, timeout_s: float = CALL_TIMEOUT_S) -> Result:
         """Apply ``op`` at most once, and return its result; see :meth:`Raft.propose`."""
@@ -114,6 +129,23 @@ class AsyncioRaft(ServerHandle, Generic[Op, Result]):
     new_request_id = _in_thread(Raft.new_request_id)
     outcome = _in_thread(Raft.outcome)
     shutdown = _in_thread(Raft.shutdown)
+
+
+def _mailbox_of(loop: asyncio.AbstractEventLoop) -> Mailbox:
+    def schedule(run: Callable[[], object]) -> None:
+        with suppress(RuntimeError):  # The loop is closed, so no caller waits.
+            loop.call_soon_threadsafe(run)
+
+    return Mailbox(schedule)
+
+
+def _set_outcome(future: asyncio.Future[object], result: object, error: Exception | None) -> None:
+    if future.cancelled():
+        return
+    if error is None:
+        future.set_result(result)
+    else:
+        future.set_exception(error)
 
 
 class _AsyncioChanges(Subscription[T, Op]):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
 from raft_over_libp2p.changes import Change
@@ -81,7 +82,12 @@ class BlockingRaft(ServerHandle, Generic[Op, Result]):
     def run(self, call: Callable[[Raft[Op, Result]], T]) -> T: ...
     def run(self, call: Callable[[Raft[Op, Result]], object]) -> object:
         """Pass the :class:`Raft` to ``call`` in the server's thread. ``call`` may be async, in trio."""
-        return self._thread.submit(call).result()
+        outcome: SimpleQueue[tuple[object, Exception | None]] = SimpleQueue()
+        self._thread.start(call, lambda *reported: outcome.put(reported))
+        result, error = outcome.get()
+        if error is not None:
+            raise error
+        return result
 
     def propose(self, op: Op, *, timeout_s: float = CALL_TIMEOUT_S) -> Result:
         """Apply ``op`` at most once, and return its result; see :meth:`Raft.propose`."""

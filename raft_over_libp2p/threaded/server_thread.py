@@ -2,8 +2,8 @@
 
 Contract
 --------
-Only this thread touches the server and its state machine. Every future that :meth:`ServerThread.submit`
-returns is completed or cancelled, also if the server fails. Cancelling a future cancels its call.
+Only this thread touches the server and its state machine. Every call that is not cancelled reports its
+outcome once, also if the server fails.
 """
 
 from __future__ import annotations
@@ -24,12 +24,15 @@ from raft_over_libp2p import limits
 from raft_over_libp2p.changes import Change, Changes
 from raft_over_libp2p.errors import LocalProtocolError, OutcomeUnknown, ProposalRefused
 from raft_over_libp2p.raft.raft import Raft
+from raft_over_libp2p.threaded.mailbox import Mailbox
 from raft_over_libp2p.types import Configuration, ServerID
 
 T = TypeVar("T")
 Op = TypeVar("Op")
 
 AnyRaft: TypeAlias = Raft[Any, Any]
+Report: TypeAlias = Callable[[Any, Exception | None], object]
+"""Receives the result of a call, or its error. It must not block or raise."""
 
 _log = logging.getLogger(__name__)
 
@@ -43,6 +46,8 @@ class ServerThread:
         self._ended: Future[None] = Future()
         self._end_reason = ""
         self._stop = trio.Event()
+        # After the end of the thread, each caller runs the mailbox itself, and so gets its refusal.
+        self._mailbox = Mailbox(lambda run: self._soon(run) or run())
         token: Future[trio.lowlevel.TrioToken] = Future()
         self._thread = threading.Thread(
             target=self._run, args=(serving, token), name="raft", daemon=True
@@ -88,8 +93,10 @@ class ServerThread:
         self._soon(self._stop.set)
         return self._ended
 
-    def submit(self, call: Callable[[AnyRaft], object]) -> Future[Any]:
+    def start(self, call: Callable[[AnyRaft], object], report: Report) -> Callable[[], object]:
         """Run ``call`` in the server's thread, and await its result if that is awaitable.
+
+        Returns a function that cancels the call.
 
         Raises:
             LocalProtocolError: the caller is in the server's thread, and would wait for itself.
@@ -99,37 +106,39 @@ class ServerThread:
             raise LocalProtocolError(
                 "nothing was done: a state machine or a view must not call its own server"
             )
-        future: Future[Any] = Future()
-        if not self._soon(self._start_call, call, future):
-            future.set_exception(ProposalRefused(self._end_reason))
-        return future
+        scope = trio.CancelScope()
+        self._mailbox.post(self._start_call, call, report, scope)
+        return partial(self._soon, scope.cancel)
 
-    def _soon(self, function: Callable[..., object], *arguments: object) -> bool:
+    def _soon(self, function: Callable[[], object]) -> bool:
         """Schedule ``function`` in the server's thread. Return False if that has ended."""
         try:
-            self._token.run_sync_soon(function, *arguments)
+            self._token.run_sync_soon(function)
         except trio.RunFinishedError:
             return False
         return True
 
-    def _start_call(self, call: Callable[[AnyRaft], object], future: Future[Any]) -> None:
+    def _start_call(
+        self, call: Callable[[AnyRaft], object], report: Report, scope: trio.CancelScope
+    ) -> None:
         if self._end_reason:
-            _complete(future, error=ProposalRefused(self._end_reason))
-        elif not future.cancelled():
-            self._calls.start_soon(self._call, call, future)
+            report(None, ProposalRefused(self._end_reason))
+        else:
+            self._calls.start_soon(self._call, call, report, scope, name="call of another thread")
 
-    async def _call(self, call: Callable[[AnyRaft], object], future: Future[Any]) -> None:
+    async def _call(
+        self, call: Callable[[AnyRaft], object], report: Report, scope: trio.CancelScope
+    ) -> None:
         try:
-            with trio.CancelScope() as scope:
-                future.add_done_callback(lambda done: done.cancelled() and self._soon(scope.cancel))
+            with scope:
                 result = call(self.raft)
-                _complete(future, await result if inspect.isawaitable(result) else result)
+                report(await result if inspect.isawaitable(result) else result, None)
         except StopIteration:  # asyncio's futures do not accept it
-            _complete(future, error=RuntimeError("the function raised StopIteration"))
+            report(None, RuntimeError("the function raised StopIteration"))
         except Exception as error:  # noqa: BLE001 - raised in the thread that waits
-            _complete(future, error=error)
+            report(None, error)
         except BaseException:
-            _complete(future, error=OutcomeUnknown("the server stopped during the call"))
+            report(None, OutcomeUnknown("the server stopped during the call"))
             raise
 
 
@@ -190,14 +199,15 @@ class Subscription(Generic[T, Op]):
             changes = changes or raft.changes(view)
             return await anext(changes, None)
 
-        self._fetch = partial(thread.submit, fetch)
+        self._fetch = partial(thread.start, fetch)
         self._next: Future[Change[T, Op] | None] | None = None
 
     def peek(self) -> Future[Change[T, Op] | None]:
         """Return the next change. After the server's end it is None, or ``ProposalRefused``."""
         if self._next is None:
-            self._next = self._fetch()
-            self._cancel_when_dropped = weakref.finalize(self, self._next.cancel)
+            self._next = Future()
+            cancel = self._fetch(partial(_complete, self._next))
+            self._cancel_when_dropped = weakref.finalize(self, cancel)
         return self._next
 
     def consume(self) -> None:
