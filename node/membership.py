@@ -125,8 +125,7 @@ class ClusterMembership:
             return
 
     async def _log_if_missing(self, peer: PeerID) -> None:
-        known = self._addresses.known(peer)
-        if known is not None and peer not in self._logged:
+        if peer not in self._logged and (known := self._addresses.known(peer)) is not None:
             oplog = self._oplog()
             try:
                 await oplog.commit_op(LogOp.add_peer(known), timeout_s=_LOG_ADDRESS_S)
