@@ -24,6 +24,7 @@ from node.config.settings import APIConfig
 from node.errors import ConfigError, ExitCode, NodeError
 from node.http.connection import ClientStream, Connection, Scheme, drop_expired
 from node.http.errors import RETRY_SOON, APIError
+from node.http.listener import BatchListener
 
 _log = logging.getLogger(__name__)
 
@@ -107,9 +108,7 @@ class APIServer:
     ) -> None:
         """Serve ``app`` until ``stop`` is set. Current requests then have ``API_GRACE_S`` to finish."""
         self._app = app
-        listeners = [
-            trio.SocketListener(trio.socket.from_stdlib_socket(bound)) for bound in self.sockets
-        ]
+        listeners = [BatchListener(bound, self._accept_batch_size) for bound in self.sockets]
         async with trio.open_nursery() as connections:
             self._accept_stream = partial(connections.start_soon, partial(self._serve, "libp2p"))
             async with trio.open_nursery() as accepting:
@@ -141,6 +140,10 @@ class APIServer:
             await trio.aclose_forcefully(stream)
         else:
             self._accept_stream(stream)
+
+    def _accept_batch_size(self) -> int:
+        """Return a small part of the free connections, because new ones are counted with a delay."""
+        return (self.max_connections - len(self._connections)) // 16
 
     async def _serve_socket(self, stream: trio.SocketStream) -> None:
         if self.tls is None:
