@@ -18,7 +18,7 @@ test: $(VENV)/.dev
 	@$(BIN)/python -m pytest -n 2 --dist worksteal -m "not ($(NOT_QUICK))" $(ARGS)
 
 # All other tests but those of interop-cluster: Go peers, real daemons, faults, crash images, the model
-# checker. Up to ten minutes.
+# checker. Ten to fifteen minutes.
 test-all: $(VENV)/.dev
 	@$(if $(ARGS),:,$(BIN)/python -m pytest -m alone tests/hostile)
 	@$(BIN)/python -m pytest -n 3 --dist worksteal -m "($(NOT_QUICK)) and not (ipfs_cluster or alone)" $(ARGS)
