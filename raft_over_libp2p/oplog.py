@@ -256,7 +256,7 @@ class OpLog(Generic[StateT, OpT]):
                 await self.raft.changed()
 
     def changes(self) -> Changes[StateT, OpT]:
-        """Subscribe to the applied operations and to :attr:`local_state`; see :class:`Changes`."""
+        """Return an async iterator over the operations that this server applies; see :class:`Changes`."""
         changes: Changes[StateT, OpT] = Changes(lambda: self._fsm.state, self.raft.changed)
         self._fsm.subscriptions.add(changes)
         return changes

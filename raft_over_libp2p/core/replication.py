@@ -96,7 +96,7 @@ class Replication:
         self.commit_sent = self.commit_told = NO_INDEX
         """Newest commit index that was sent to the peer, and that the peer has acknowledged."""
         self.commit_awaited = NO_INDEX
-        """Callers on the peer wait until it knows that this index is committed."""
+        """Commits up to this index are sent to the peer at once, because it forwarded proposals."""
         self.commit_at = math.inf
         """When to send the commit index to an idle peer."""
         self.heartbeats_inflight = 0

@@ -108,7 +108,7 @@ class AppliedOnce(Generic[Result]):
 
 
 class RequestState(Enum):
-    """Whether the leader's log contains an operation."""
+    """The outcome of an operation with a request ID, according to the leader's log."""
 
     DONE = "done"
     """Applied, and durable on a majority."""
