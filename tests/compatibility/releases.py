@@ -1,0 +1,37 @@
+"""The source of earlier releases, and the data that they wrote.
+
+Both are archives among the fixtures, so the tests also run in a checkout without history.
+docs/releasing.md says how to add a release.
+"""
+
+from __future__ import annotations
+
+import sys
+import tarfile
+from pathlib import Path
+from typing import Final
+
+RELEASES: Final = ("1bc56ef", "0725d88")
+"""The released commits, oldest first."""
+
+FIXTURES: Final = Path(__file__).parents[1] / "vectors" / "fixtures" / "raft-node"
+
+
+def extract_release(release: str, target: Path) -> Path:
+    """Put the four packages and ``examples/`` of ``release`` into ``target``, and return it."""
+    return extract_fixture(f"source-of-{release}", target)
+
+
+def extract_fixture(name: str, target: Path) -> Path:
+    """Extract ``<name>.tar.xz`` into ``target``, and return it."""
+    with tarfile.open(FIXTURES / f"{name}.tar.xz") as archive:
+        archive.extractall(target, filter="data")
+        for member in archive:
+            if member.isdir():  # The filter ignores the modes of folders.
+                (target / member.name).chmod(member.mode)
+    return target
+
+
+def python_of(source: Path) -> tuple[str, ...]:
+    """Return the command of a Python that imports the packages in ``source``, not today's."""
+    return ("env", f"PYTHONPATH={source}", sys.executable, "-P")
