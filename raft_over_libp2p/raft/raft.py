@@ -37,6 +37,7 @@ from raft_over_libp2p.errors import (
 )
 from raft_over_libp2p.limits import CALL_TIMEOUT_S
 from raft_over_libp2p.raft import waiting
+from raft_over_libp2p.raft.deprecated_machines import current_fsm
 from raft_over_libp2p.raft.driver import Driver, run_driver
 from raft_over_libp2p.raft.metrics import RaftMetrics
 from raft_over_libp2p.raft.observers import Observed, Observer
@@ -187,7 +188,7 @@ class Raft(Generic[Op, Result]):
         driver = Driver(
             folder,
             transport,
-            fsm,
+            current_fsm(fsm),
             config,
             BytesCodec(),
             rng,

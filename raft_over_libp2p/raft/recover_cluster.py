@@ -7,14 +7,17 @@
 from __future__ import annotations
 
 import time
+import warnings
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
 from raft_over_libp2p import limits
+from raft_over_libp2p.core.interfaces import ConfigurationCodec
 from raft_over_libp2p.core.membership_change import check_configuration
 from raft_over_libp2p.core.ready import SnapshotMeta
 from raft_over_libp2p.errors import DiskFull, ProposalRefused, StorageError
+from raft_over_libp2p.raft.deprecated_machines import current_fsm
 from raft_over_libp2p.raft.snapshots import decode_snapshot, write_snapshot
 from raft_over_libp2p.raft.state_machine import FSM
 from raft_over_libp2p.storage.bootstrap import get_configuration, has_existing_state
@@ -46,6 +49,7 @@ def recover_cluster(
     configuration: Configuration,
     *,
     is_rehearsal: bool = False,
+    codec: ConfigurationCodec = _CODEC,
 ) -> RecoveredCluster:
     """Replace the configuration of a stopped server (hashicorp/raft ``RecoverCluster``).
 
@@ -61,6 +65,8 @@ def recover_cluster(
     durable, nothing has changed; afterwards the server is recovered. With ``is_rehearsal`` it does
     not write the snapshot, and changes only what every start of the server would change.
 
+    ``codec`` is deprecated. Servers always store configurations in Go's format.
+
     Raises:
         ProposalRefused: the configuration is invalid or does not contain this server; nothing was
             changed.
@@ -71,6 +77,11 @@ def recover_cluster(
         DurabilityLost: the disk failed.
 
     """
+    if codec is not _CODEC:
+        warnings.warn(
+            "recover_cluster(codec=...) is deprecated; omit it", DeprecationWarning, stacklevel=2
+        )
+    fsm = current_fsm(fsm)
     check_configuration(configuration)
     if not configuration.has(stores.server_id):
         raise ProposalRefused(f"the configuration does not contain this server, {stores.server_id}")
@@ -79,8 +90,8 @@ def recover_cluster(
             f"{stores.path} contains no Raft state to recover. Check whether this is the right "
             "folder. To create a new cluster, bootstrap it."
         )
-    initial = load_initial_state(stores, _CODEC)
-    previous = get_configuration(stores, _CODEC)
+    initial = load_initial_state(stores, codec)
+    previous = get_configuration(stores, codec)
     newest = stores.snapshots.newest_restorable()
     if newest is not None:
         fsm.adopt(decode_snapshot(fsm, stores.snapshots.open(newest)))

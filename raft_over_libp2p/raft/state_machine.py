@@ -12,6 +12,7 @@ from typing import Final, Generic, Protocol, TypeVar, final
 from raft_over_libp2p import limits
 from raft_over_libp2p.errors import LocalProtocolError, RaftError
 from raft_over_libp2p.json_state import JSONCodec
+from raft_over_libp2p.raft.deprecated_machines import BatchMachine, current_machine
 from raft_over_libp2p.raft.pending import check_bytes
 from raft_over_libp2p.types import LogEntry
 from raft_over_libp2p.wire.go_time import unix_ns
@@ -153,6 +154,7 @@ class DecodingFSM(Generic[Op, Result, Image]):
     def __init__(
         self, machine: StateMachine[Op, Result, Image], codec: OpCodec[Op] | None = None
     ) -> None:
+        machine = current_machine(machine)
         _check_interface(machine)
         self.codec: OpCodec[Op] = codec or JSONCodec(machine.apply)
         self._machine = machine
@@ -180,6 +182,8 @@ class DecodingFSM(Generic[Op, Result, Image]):
         return results
 
     def snapshot(self) -> Iterator[bytes]:
+        if isinstance(self._machine, BatchMachine):
+            return iter(self._machine.snapshot())  # Its program's older servers expect no header.
         return chain(
             [_SNAPSHOT_HEADER.pack(_SNAPSHOT_MAGIC, self._now_s)], self._machine.snapshot()
         )

@@ -18,6 +18,7 @@ from typing import Final, Generic, TypeVar
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.json_state import JSONCodec
+from raft_over_libp2p.raft.deprecated_machines import BatchMachine, current_machine
 from raft_over_libp2p.raft.state_machine import OpCodec, StateMachine
 from raft_over_libp2p.testing.contract import ContractBroken, check_equal
 from raft_over_libp2p.testing.external_input import no_external_input
@@ -67,13 +68,18 @@ def check_state_machine(
         ContractBroken: a check failed.
 
     """
-    codec = codec or JSONCodec(make().apply)
-    check_codec(codec, ops, seed=seed)
+    machine = current_machine(make())
+    is_deprecated = isinstance(machine, BatchMachine)
+    if is_deprecated and codec is None:
+        codec = _Positions()
+    else:
+        codec = codec or JSONCodec(machine.apply)
+        check_codec(codec, ops, seed=seed)
     timed = [(codec.encode(op), _START_S + n * interval_s) for n, op in enumerate(ops)]
     rng = random.Random(seed)  # noqa: S311 - must be reproducible
-    contract = _Contract(make, codec, timed, rng)
+    contract = _Contract(lambda: current_machine(make()), codec, timed, rng)
     contract.check_determinism()
-    if in_other_processes:
+    if in_other_processes and not is_deprecated:
         check_hash_seeds(make, codec, timed)
     for cut in rng.sample(range(len(ops) + 1), min(len(ops) + 1, _CUTS)):
         contract.check_restore(cut)
@@ -104,6 +110,20 @@ def check_codec(codec: OpCodec[Op], ops: Sequence[Op], *, seed: int = 0) -> None
             raise ContractBroken(f"{op!r} was encoded to different bytes the second time")
         for damaged in _damaged(data, rng):
             _only_value_errors(f"decode({damaged!r})", partial(codec.decode, damaged))
+
+
+class _Positions(Generic[Op]):
+    """Encodes operations as their positions, because ``apply(ops)`` has no default codec."""
+
+    def __init__(self) -> None:
+        self._ops: list[Op] = []
+
+    def encode(self, op: Op) -> bytes:
+        self._ops.append(op)
+        return b"%d" % (len(self._ops) - 1)
+
+    def decode(self, data: bytes) -> Op:
+        return self._ops[int(data)]
 
 
 class _Contract(Generic[Op, Result, Image]):
