@@ -223,7 +223,8 @@ async def _run(
             IPFSDaemon.open(config.ipfs) as ipfs,
         ):
             member = Member(swarm, addresses, consensus, ipfs, config, peer.identity, events)
-            member.serve_http(api)
+            if config.api.is_enabled:
+                member.serve_http(api)
             # Listen only now that every protocol is served: Go peers ask for the protocols once.
             await swarm.listen([Multiaddr(address) for address in config.cluster.listen_multiaddrs])
             addresses.own = own_addresses(

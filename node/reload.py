@@ -55,6 +55,7 @@ class Reloader:
         """Take over the changed settings, and report which ones need a restart."""
         try:
             config = await trio.to_thread.run_sync(self._read)
+            self._check_same_apis(config)
             prepared = [
                 (api.server.prepare(api.config_in(config)), api.build(api.config_in(config)))
                 for api in self._apis
@@ -70,6 +71,16 @@ class Reloader:
         self._report(config)
         self._current = config
 
+    def _check_same_apis(self, config: NodeConfig) -> None:
+        """Refuse to switch an API on or off. A removed section would leave it without its password."""
+        for api in self._apis:
+            latest = api.config_in(config)
+            if latest.is_enabled != api.config_in(self._at_start).is_enabled:
+                problem = (
+                    f"restart the daemon to switch this API {'on' if latest.is_enabled else 'off'}"
+                )
+                raise ConfigError(config.folder.service_json, latest.section, problem)
+
     def _is_changed(self, api: ReloadableAPI, config: NodeConfig) -> bool:
         """Tell whether the settings of ``api`` may have changed. A certificate may, in its file."""
         latest = api.config_in(config)
@@ -80,6 +91,8 @@ class Reloader:
         self._events.add(
             "info", "config", f"reloaded; changed settings: {', '.join(changed) or 'none'}"
         )
+        if warning := config.password_warning():
+            self._events.add("warning", "config", warning)
         waiting = [
             name
             for name in self._at_start.changed(config)

@@ -77,6 +77,11 @@ class Options:
         from node.config import load_config
 
         api = load_config(self.folder()).api
+        if not api.is_enabled:
+            raise click.UsageError(
+                'this peer\'s HTTP API is off: service.json has no api.restapi. Add "restapi": {} to '
+                '"api" and restart the daemon, or ask another peer with --host'
+            )
         if not api.listen_multiaddrs:
             raise click.UsageError("service.json has no address for the HTTP API; use --host")
         return api

@@ -75,6 +75,10 @@ class ServiceJSON:
         """Set a value without checking it; :meth:`values` does that."""
         self._object_at(component)[key] = value
 
+    def has_api(self, name: str) -> bool:
+        """Tell whether ``api.<name>`` is present and not null, which switches that API on as in Go."""
+        return self._get(("api",)).get(name) is not None
+
     def values(self, component: Component, environ: Mapping[str, str]) -> dict[str, Any]:
         """Return the checked values of one component.
 
@@ -106,6 +110,8 @@ class ServiceJSON:
         used: set[str] = set()
         found: list[str] = []
         for component in COMPONENTS:
+            if component.path[0] == "api" and not self.has_api(component.path[1]):
+                continue
             table = self._get(component.path)
             for setting in component.settings:
                 name = f"{component.name}.{setting.key}"

@@ -7,6 +7,7 @@ import os
 import socket
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
+from itertools import permutations
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -148,6 +149,8 @@ class APIConfig:
     """For pins whose request has no replication factors."""
     operation_timeout_s: float
     """Time limit of a write or a linearisable read without ``?timeout=``."""
+    is_enabled: bool = True
+    """False if the section is absent. The API then has no addresses, and is not served over libp2p."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -180,6 +183,16 @@ class NodeConfig:
         """Return the names of the settings that have another value in ``later``."""
         return tuple(name for name in self.values if self.values[name] != later.values[name])
 
+    def password_warning(self) -> str:
+        """Return a warning if one API has a password and the other listens without one, else ""."""
+        for guarded, other in permutations((self.api, self.pinning_service)):
+            if guarded.basic_auth and other.listen_multiaddrs and not other.basic_auth:
+                return (
+                    f"{guarded.section} has a password, but {other.section} changes pins without "
+                    f"one. Set {other.section}.basic_auth_credentials, or remove that section"
+                )
+        return ""
+
 
 def load_config(
     folder: Folder,
@@ -191,12 +204,16 @@ def load_config(
     """Read the configuration of the peer in ``folder``.
 
     Arguments override the environment, which overrides service.json, which overrides the defaults.
+    An API without a section is off. ``api_listen_multiaddrs`` switches the REST API on; as in Go, the
+    environment does not.
 
     Raises:
         ConfigError: a setting is malformed.
 
     """
     service = ServiceJSON.read(folder.service_json)
+    if api_listen_multiaddrs and not service.has_api("restapi"):
+        service.set(("api",), "restapi", {})
     tables = {component.path: service.values(component, environ) for component in COMPONENTS}
     cluster, raft = tables["cluster",], tables["consensus", "raft"]
     own = tables["consensus", "raft_node"]
@@ -206,10 +223,8 @@ def load_config(
     config = NodeConfig(
         folder=folder,
         cluster=_cluster_config(folder, cluster, own),
-        api=_api_config("api.restapi", folder, tables["api", "restapi"], own, cluster),
-        pinning_service=_api_config(
-            "api.pinsvcapi", folder, tables["api", "pinsvcapi"], own, cluster
-        ),
+        api=_api_config("restapi", folder, service, tables),
+        pinning_service=_api_config("pinsvcapi", folder, service, tables),
         ipfs=_ipfs_config(tables["ipfs_connector", "ipfshttp"]),
         tracker=TrackerConfig(**_same_names(TrackerConfig, tables["pin_tracker", "stateless"])),
         metrics=_metrics_config(tables),
@@ -354,12 +369,15 @@ def _metrics_config(tables: Mapping[tuple[str, ...], _Values]) -> MetricsConfig:
 
 
 def _api_config(
-    section: str, folder: Folder, table: _Values, own: _Values, cluster: _Values
+    name: str, folder: Folder, service: ServiceJSON, tables: Mapping[tuple[str, ...], _Values]
 ) -> APIConfig:
+    table, own, cluster = tables["api", name], tables["consensus", "raft_node"], tables["cluster",]
+    is_enabled = service.has_api(name)
     read_timeout_s = table["read_timeout"] or math.inf
     values = _same_names(APIConfig, table) | {
-        "section": section,
-        "listen_multiaddrs": table["http_listen_multiaddress"],
+        "section": f"api.{name}",
+        "is_enabled": is_enabled,
+        "listen_multiaddrs": table["http_listen_multiaddress"] if is_enabled else (),
         "ssl_cert_file": folder.path / table["ssl_cert_file"] if table["ssl_cert_file"] else None,
         "ssl_key_file": folder.path / table["ssl_key_file"] if table["ssl_key_file"] else None,
         "read_timeout_s": read_timeout_s,

@@ -5,16 +5,12 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final
 
 from node.config import Folder, ServiceJSON, load_config
 from node.config.folder import read_limited
 from node.config.schema import JSONValue
 from node.errors import FolderError
 from raft_over_libp2p.types import ServerID
-
-_GO_INFORMER: Final[JSONValue] = {"disk": {"metric_ttl": "30s", "metric_type": "freespace"}}
-"""Go's default. Go does not start without an informer, and earlier versions of this program wrote none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,12 +59,6 @@ def read_peer_folder(folder: Folder, environ: Mapping[str, str]) -> PeerFolder:
         files=files,
         content=config.ipfs.summary,
     )
-
-
-def with_informer(content: bytes) -> bytes:
-    """Return service.json with IPFS Cluster's default informer, if ``content`` has none."""
-    document = json.loads(content)
-    return content if document.get("informer") else text_of({**document, "informer": _GO_INFORMER})
 
 
 def text_of(document: Mapping[str, JSONValue]) -> bytes:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from typing import Final
 
 from node.errors import FolderError
-from node.migration.peer_folder import PeerFolder, with_informer
+from node.migration.go_settings import settings_for_go
+from node.migration.peer_folder import PeerFolder
 from node.migration.steps import (
     Migration,
     begin,
@@ -25,11 +25,6 @@ from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.filesystem import FileSystem
 from raft_over_libp2p.storage.go.convert import export_to_go
 from raft_over_libp2p.storage.go.folder import GoFolder
-
-_INFORMER_NOTE: Final = (
-    "service.json has no informer, and ipfs-cluster-service does not start without one. Its "
-    "default (disk, freespace) is added."
-)
 
 
 def migrate_to_go(
@@ -63,18 +58,17 @@ def migrate_to_go(
             "folder with -c."
         )
     migration = plan_migration(fs, peer, "to-go", target, stamp)
-    service = with_informer(peer.files["service.json"])
+    service, notes = settings_for_go(peer.files["service.json"])
     with _open(fs, peer, segment_bytes) as folder:
         with staging(fs, migration, {**peer.files, "service.json": service}) as path:
             export_to_go(fs, folder, path)
             with GoFolder(fs, path) as go:
                 summary = summarise(go, peer.peer_id)
-            if service != peer.files["service.json"]:
-                summary.notes.append(_INFORMER_NOTE)
+            summary.notes.extend(notes)
             if not is_rehearsal:
-                if target is None and service != peer.files["service.json"]:
+                if target is None and notes:
                     own_file = f"{peer.base}/service.json"
-                    replace_file(fs, own_file, with_informer(read_file(fs, own_file)))
+                    replace_file(fs, own_file, settings_for_go(read_file(fs, own_file))[0])
                 begin(fs, migration)
         if is_rehearsal:
             discard_staged(fs, migration)

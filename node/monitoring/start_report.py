@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import TypeAlias
 
 from node.addresses import SwarmAddresses, is_loopback
@@ -34,7 +34,7 @@ def report_start(
     report("folder", str(config.folder.path))
     for line in addresses.own_lines():
         report("listening", line)
-    for url in urls:
+    for url in urls if config.api.is_enabled else ["off: service.json has no api.restapi"]:
         report("API", url)
     for url in pinning_urls:
         report("pin API", url)
@@ -45,16 +45,24 @@ def report_start(
         found = [line for line in known if line.endswith(f"/p2p/{member}")]
         where = "this peer" if member == own else ", ".join(found) or "no known address"
         report("member", f"{member}  {where}")
-    if config.without_effect:
-        ignored = ", ".join(config.without_effect)
-        events.add("warning", "config", f"no effect on this peer: {ignored}")
-    if config.api.is_open and not config.api.basic_auth:
-        text = "the HTTP API has no password: whoever can connect to it may change the cluster"
-        events.add("warning", "config", text)
+    for warning in _warnings(config):
+        events.add("warning", "config", warning)
     if secret_location is None:
         events.add("warning", "config", "no cluster secret: any libp2p peer may connect")
     elif own in members:
         _report_how_to_join(addresses, report, secret_location)
+
+
+def _warnings(config: NodeConfig) -> Iterator[str]:
+    if config.without_effect:
+        yield f"no effect on this peer: {', '.join(config.without_effect)}"
+    api, pinning = config.api, config.pinning_service
+    if api.is_open and api.is_enabled and not api.basic_auth:
+        yield "the HTTP API has no password: whoever can connect to it may change the cluster"
+    if pinning.is_open and pinning.listen_multiaddrs and not pinning.basic_auth:
+        yield "the pinning service has no password: whoever can connect to it may change pins"
+    if warning := config.password_warning():
+        yield warning
 
 
 def _report_how_to_join(addresses: SwarmAddresses, report: Report, secret_location: str) -> None:

@@ -369,6 +369,18 @@ def test_commands_use_the_api_address_and_password_of_the_folder(
     assert with_it.out == "1.2.3\n"
 
 
+def test_commands_say_that_the_api_of_the_folder_is_off(run: Run, tmp_path: Path) -> None:
+    run("init")
+    service = ServiceJSON.read(tmp_path / "peer/service.json")
+    service.set(("api",), "restapi", None)
+    service.write()
+
+    refused = run("status")
+
+    assert 2 == refused.code
+    assert "HTTP API is off: service.json has no api.restapi" in refused.err
+
+
 def test_commands_trust_the_certificate_in_the_folder_for_its_own_api_only(
     run: Run, tmp_path: Path, consensus: FakeConsensus
 ) -> None:

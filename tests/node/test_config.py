@@ -76,9 +76,41 @@ def test_the_default_file_says_what_the_defaults_are(tmp_path: Path) -> None:
     service = ServiceJSON.default(tmp_path / "service.json")
     service.write()
     full = load_config(Folder(tmp_path), {})
-    (tmp_path / "service.json").write_text("{}")
+    (tmp_path / "service.json").write_text('{"api": {"restapi": {}, "pinsvcapi": {}}}')
 
     assert full == load_config(Folder(tmp_path), {})
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "{}",
+        '{"api": null}',
+        '{"api": {}}',
+        '{"api": {"restapi": null, "pinsvcapi": null}}',
+        '{"api": {"RestAPI": {}, "pinsvc": {}}}',
+    ],
+)
+def test_api_without_a_section_is_off_whatever_the_environment_says(
+    tmp_path: Path, text: str
+) -> None:
+    names = ("CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS", "CLUSTER_PINSVCAPI_HTTPLISTENMULTIADDRESS")
+
+    config = load_config(_folder(tmp_path, text), dict.fromkeys(names, "/ip4/127.0.0.1/tcp/1"))
+
+    assert ((), ()) == (config.api.listen_multiaddrs, config.pinning_service.listen_multiaddrs)
+    assert names == config.without_effect[-2:]
+
+
+def test_api_listen_option_switches_only_the_rest_api_on(tmp_path: Path) -> None:
+    environ = {"CLUSTER_RESTAPI_BASICAUTHCREDENTIALS": "ann:secret"}
+
+    config = load_config(
+        _folder(tmp_path, "{}"), environ, api_listen_multiaddrs=("/ip4/127.0.0.1/tcp/2",)
+    )
+
+    assert (True, False) == (config.api.is_enabled, config.pinning_service.is_enabled)
+    assert ({"ann": "secret"}, ()) == (config.api.basic_auth, config.without_effect)
 
 
 def test_the_written_file_is_private(tmp_path: Path) -> None:

@@ -467,6 +467,19 @@ class TestToGo:
         service = json.loads(data_of((back if is_moved else made) / "service.json"))
         assert "freespace" == service["informer"]["disk"]["metric_type"]
 
+    @pytest.mark.parametrize("is_moved", [False, True])
+    def test_migrate_to_go_removes_an_api_that_go_would_open(
+        self, run: Run, tmp_path: Path, is_moved: bool
+    ) -> None:
+        made, back = tmp_path / "made", tmp_path / "back"
+        run("init", "-c", str(made), "--pinning-listen", "none")
+        peer_id = Identity.load(made / "identity.json").peer_id
+        DataFolder.open(made / "raft", ServerID(str(peer_id))).close()
+        ran = run("migrate", "to-go", *([str(back)] if is_moved else []), "-c", str(made))
+        assert "api.pinsvcapi has no address" in ran.err
+        service = json.loads(data_of((back if is_moved else made) / "service.json"))
+        assert ["restapi"] == list(service["api"])
+
     def test_daemon_cannot_start_after_migration_to_go(
         self, run: Run, ours: Path, tmp_path: Path
     ) -> None:

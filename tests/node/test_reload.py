@@ -48,8 +48,10 @@ class Peer:
 
 @asynccontextmanager
 async def a_peer(folder: Path) -> AsyncIterator[Peer]:
-    ServiceJSON.default(folder / "service.json").write()
-    read = partial(load_config, Folder(folder), {}, api_listen_multiaddrs=("/ip4/127.0.0.1/tcp/0",))
+    service = ServiceJSON.default(folder / "service.json")
+    service.set(RESTAPI, "http_listen_multiaddress", "/ip4/127.0.0.1/tcp/0")
+    service.write()
+    read = partial(load_config, Folder(folder), {})
     config, consensus, events, levels = read(), FakeConsensus(), Events(), []
     server = APIServer.bind(config.api)
     reloader = Reloader(
@@ -83,7 +85,21 @@ async def test_a_new_password_is_asked_for_also_on_open_connections(tmp_path: Pa
 
     assert (200, 401, 200) == (before.status_code, without.status_code, granted.status_code)
     changed = "reloaded; changed settings: api.restapi.basic_auth_credentials"
-    assert [("info", changed)] == said
+    reloaded, (level, warning) = said
+    assert (("info", changed), "warning") == (reloaded, level)
+    assert "api.pinsvcapi changes pins without one" in warning
+
+
+async def test_api_keeps_its_password_when_its_section_is_removed(tmp_path: Path) -> None:
+    async with a_peer(tmp_path) as peer:
+        peer.set(RESTAPI, "basic_auth_credentials", {"ann": "secret"})
+        await peer.said_of_reload()
+        peer.set(("api",), "restapi", None)
+        level, text = (await peer.said_of_reload())[0]
+        answer = await peer.client.get("/id")
+
+    assert (401, "error") == (answer.status_code, level)
+    assert text.endswith("api.restapi: restart the daemon to switch this API off")
 
 
 async def test_the_log_level_changes(tmp_path: Path) -> None:

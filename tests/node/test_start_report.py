@@ -102,3 +102,31 @@ def test_an_api_that_is_open_to_everybody_is_named_in_a_warning(tmp_path: Path) 
     assert [
         "warning: the HTTP API has no password: whoever can connect to it may change the cluster"
     ] == [line for line in told if line.startswith("warning")]
+
+
+GUARDED = {"basic_auth_credentials": {"ann": "secret"}}
+
+
+@pytest.mark.parametrize(
+    ("apis", "is_open", "expected"),
+    [
+        ({"restapi": GUARDED, "pinsvcapi": {}}, False, ["Set api.pinsvcapi.basic_auth"]),
+        ({"restapi": {}, "pinsvcapi": GUARDED}, False, ["Set api.restapi.basic_auth"]),
+        ({"restapi": GUARDED, "pinsvcapi": GUARDED}, False, []),
+        ({"restapi": GUARDED, "pinsvcapi": {"http_listen_multiaddress": []}}, False, []),
+        ({"restapi": GUARDED}, False, []),
+        ({"pinsvcapi": {}}, True, ["the pinning service has no password"]),
+        ({}, True, []),
+    ],
+)
+def test_daemon_warns_about_each_served_api_that_lacks_a_password(
+    tmp_path: Path, apis: dict, is_open: bool, expected: list[str]
+) -> None:
+    own = {"raft_node": {"api_without_password": is_open}}
+    ServiceJSON(tmp_path / "service.json", {"api": apis, "consensus": own}).write()
+
+    told = _told(Peer(), load_config(Folder(tmp_path), {}))
+
+    warnings = [line for line in told if line.startswith("warning")]
+    assert len(expected) == len(warnings)
+    assert all(part in line for part, line in zip(expected, warnings, strict=True))
