@@ -83,6 +83,8 @@ MAX_DISK_WAIT_S: Final = 0.002
 """How long the trio thread may block while the log thread writes."""
 DISK_WAITS_SKIPPED: Final = 8
 """Writes for which it does not block after the disk was slower than that."""
+MAX_REQUEST_WAIT_S: Final = 1.0
+"""How long a peer's request is queued while the driver waits for the disk. Then it is refused."""
 MAX_PENDING_READS: Final = 8192
 MAX_APPLY_BATCH_ENTRIES: Final = 1024
 """Entries applied in one turn of the driver, which keeps a turn far below 50 ms."""

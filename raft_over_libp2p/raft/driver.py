@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from random import SystemRandom
 from typing import Any, Final
 from weakref import WeakSet
@@ -30,6 +31,8 @@ from raft_over_libp2p.core.events import (
     Persisted,
     RequestReceived,
     ResponseReceived,
+    SnapshotNotTaken,
+    SnapshotTaken,
     SpaceFreed,
 )
 from raft_over_libp2p.core.interfaces import InitialState, Random
@@ -59,6 +62,8 @@ from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import (
     ChangeConflict,
     DiskFull,
+    NotLeader,
+    OutcomeUnknown,
     ProposalRefused,
     RaftError,
     StorageError,
@@ -73,6 +78,7 @@ from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.snapshots import SnapshotManager
 from raft_over_libp2p.raft.state_machine import FSM, OpCodec, apply_batch
 from raft_over_libp2p.raft.status import LogGrowth, RaftStatus, peer_statuses, stats_of
+from raft_over_libp2p.raft.worker import Worker
 from raft_over_libp2p.storage.bootstrap import bootstrap_cluster
 from raft_over_libp2p.storage.interface import Stores
 from raft_over_libp2p.storage.recovery import load_initial_state
@@ -92,6 +98,7 @@ from raft_over_libp2p.wire.go_time import go_time
 from raft_over_libp2p.wire.log_entry import encode_entry
 
 _CODEC: Final = GoConfigurationCodec()
+_DISK_IS_FULL: Final = "the disk of this server is full"
 _DISK_PROBE_INTERVAL_S: Final = 1.0
 """How often to try whether a full disk takes writes again."""
 
@@ -106,9 +113,8 @@ async def run_driver(
     """
     with single_error():
         async with trio.open_nursery() as nursery:
-            await nursery.start(_serve, driver, after)
-            # A shielded caller must time out even after the driver was cancelled.
-            timeouts = trio.CancelScope(shield=True)
+            await nursery.start(_serve, driver, after, nursery.cancel_scope)
+            timeouts = trio.CancelScope()
             nursery.start_soon(driver.enforce_timeouts, timeouts)
             try:
                 yield
@@ -120,6 +126,7 @@ async def run_driver(
 async def _serve(
     driver: Driver,
     after: Callable[[], Awaitable[None]] | None,
+    block: trio.CancelScope,
     *,
     task_status: trio.TaskStatus[None],
 ) -> None:
@@ -140,10 +147,16 @@ async def _serve(
             else:
                 nursery.start_soon(start)
             task_status.started()
-            await driver.stop_requested.wait()
+            try:
+                await driver.stop_requested.wait()
+            except trio.Cancelled:
+                block.cancel()  # If a task failed, its error is raised only after the last write.
+                raise
             nursery.cancel_scope.cancel()
     finally:
-        driver.disk_writer.close()
+        # The folder must stay open and locked while a thread writes to it.
+        with trio.CancelScope(shield=True):
+            await driver.worker.run(driver.disk_writer.close)
         driver.stopped.set()
 
 
@@ -200,7 +213,12 @@ class Driver:
         self.disk_writer = writer(
             folder.log, folder.stable, persisted=self._on_persisted, failed=self._on_storage_error
         )
+        self.worker = Worker(is_inline=sync_inline)
         self._storage_error: StorageError | None = None
+        self._is_core_dropped = False
+        """Whether :attr:`core` is out of use: the disk was full, or the driver has ended."""
+        self._adopting: tuple[StoreSnapshot, Ready] | None = None
+        """A leader's snapshot, and the output of the core that waits for its adoption."""
         self._next_disk_probe = math.inf
         self._events: list[Event] = []
         self._unanswered: set[CallID] = set()
@@ -215,10 +233,7 @@ class Driver:
         """Waits for the end of the transfer of leadership."""
         self._growth = LogGrowth()
         self._changed = trio.Event()
-        self._has_change_waiters = False
-        self._task: trio.lowlevel.Task | None = None
-        self._is_parked = False
-        self._has_work = True
+        self._has_work = trio.Event()
         self.snapshots = SnapshotManager(
             folder.snapshots,
             fsm,
@@ -250,6 +265,7 @@ class Driver:
         self.role_changed = RoleChanged(Role.FOLLOWER, status.term)
         self.leader_changed = LeaderChanged(None, status.term)
         self._update_members()
+        self._announce_change()
         return core
 
     def bootstrap(self, configuration: Configuration) -> None:
@@ -271,6 +287,12 @@ class Driver:
         if self.end_reason:
             raise ProposalRefused(f"this server is shut down: {self.end_reason}")
 
+    def _check_core(self) -> None:
+        """Refuse a leader's call after the core was dropped. That core may still claim to lead."""
+        self.check_running()
+        if self._is_core_dropped:
+            raise NotLeader(None)
+
     async def read_index(self) -> Index:
         """Return an index that a linearisable read must wait for (``Raft.read_index``)."""
         return await self._reads.read_index(self.wake)
@@ -284,12 +306,14 @@ class Driver:
         now = trio.current_time()
         if now >= deadline:
             raise ProposalRefused("no time was left to change the members; nothing was changed")
+        self._check_core()
         index, term = self.core.change_membership(change, now, prev_index=prev_index)
         await self._proposals.await_entry(index, term, self.wake, timeout_s=deadline - now)
         return index
 
     async def transfer_leadership(self, target: ServerID | None) -> ServerID:
         """Hand over leadership and return the new leader (``Raft.leadership_transfer``)."""
+        self._check_core()
         self.core.transfer_leadership(target, trio.current_time())
         self._transfer = Waiter()
         self.wake()
@@ -297,10 +321,12 @@ class Driver:
 
     async def take_snapshot(self) -> Index:
         """Take a snapshot and return its index (``Raft.snapshot``)."""
+        if self._is_core_dropped:
+            raise ProposalRefused(f"no snapshot was taken: {self.end_reason or _DISK_IS_FULL}")
         if not self.core.snapshot_now(trio.current_time()):
             raise ProposalRefused("nothing new to snapshot")
         self.wake()
-        return await self.snapshots.taken()
+        return await self.snapshots.taken(self.applied_index)
 
     def reload_config(self, config: RaftConfig) -> None:
         """Use ``config`` from now on."""
@@ -313,9 +339,11 @@ class Driver:
         return self._next_disk_probe < math.inf
 
     def core_status(self) -> CoreStatus:
-        """Return a picture of the core; after the end, of a follower without a leader."""
+        """Return a picture of the core. A dropped core appears as a follower without a leader."""
         status = self.core.status(trio.current_time())
-        return replace(status, role=Role.FOLLOWER, leader=None) if self.end_reason else status
+        if self._adopting is not None or self._is_core_dropped:
+            status = replace(status, applied_index=self.applied_index)
+        return replace(status, role=Role.FOLLOWER, leader=None) if self._is_core_dropped else status
 
     def status(self) -> RaftStatus:
         """Return a picture of this server and of its connections."""
@@ -336,8 +364,11 @@ class Driver:
 
     async def enforce_timeouts(self, scope: trio.CancelScope) -> None:
         """Fail the proposals whose time is over, until ``scope`` is cancelled."""
-        with scope:
-            await self._proposals.expire()
+        try:
+            with scope:
+                await self._proposals.expire()
+        finally:
+            self.end("its block was left")  # Shielded callers must not wait for a cancelled driver.
 
     def deliver(self, event: Event) -> None:
         """Queue an event for the next turn (``transport.interface.Deliver``)."""
@@ -348,15 +379,16 @@ class Driver:
 
     def wake(self) -> None:
         """Make a turn soon."""
-        self._has_work = True
-        if self._is_parked and self._task is not None:
-            self._is_parked = False
-            trio.lowlevel.reschedule(self._task)
+        self._has_work.set()
 
     async def changed(self) -> None:
-        """Return after the next turn that changed what callers may wait for."""
-        self._has_change_waiters = True
+        """Return after the next change that callers may wait for; after the end, at once."""
         await self._changed.wait()
+
+    def _announce_change(self) -> None:
+        self._changed.set()
+        if not self.end_reason:
+            self._changed = trio.Event()
 
     async def stop(self, why: str) -> None:
         """Call :meth:`end`, and return when all tasks and threads have ended."""
@@ -377,16 +409,23 @@ class Driver:
             return
         self.end_reason = why = self.failure or why
         self.role, self.leader = Role.FOLLOWER, None
+        self.role_changed = replace(self.role_changed, role=Role.FOLLOWER)
+        self.leader_changed = replace(self.leader_changed, leader=None)
         self.stop_requested.set()
+        self._fail_callers(why)
+        for observer in self._observers:
+            observer.end()
+
+    def _fail_callers(self, why: str) -> None:
+        """Take the core out of use, and end every call that waits for it."""
+        self._is_core_dropped = True
         self._forwarder.fail_all(why)
         self._proposals.fail_all(why)
         self._reads.fail_all(why)
-        self.snapshots.close()
+        self.snapshots.fail_all(why)
         if self._transfer is not None:
-            self._transfer.set_error(ProposalRefused(f"leadership was not handed over: {why}"))
-        self._changed.set()
-        for observer in self._observers:
-            observer.end()
+            self._transfer.set_error(OutcomeUnknown(f"leadership may not be handed over: {why}"))
+        self._announce_change()
 
     async def run(self) -> None:
         """Make turns until the driver ends or is cancelled.
@@ -408,58 +447,56 @@ class Driver:
             raise
 
     async def _run(self) -> None:
-        self._task = trio.lowlevel.current_task()
         while not self.end_reason:
-            # One cancel scope serves many turns. It may end before a timer is due, but never after.
-            with trio.CancelScope() as timer:
-                await self._make_turns(timer)
-            self._has_work = True
+            self.wake()
             if self._storage_error is not None:
                 await self._handle_storage_error()
+            elif self._adopting is not None:
+                await self._adopt_snapshot(*self._adopting)
+            else:
+                # One cancel scope serves many turns. It may end before a timer is due, never after.
+                with trio.CancelScope() as timer:
+                    await self._make_turns(timer)
+        if self._storage_error is not None and not isinstance(self._storage_error, DiskFull):
+            raise self._storage_error
+
+    def _may_turn(self) -> bool:
+        return not self.end_reason and self._storage_error is None and self._adopting is None
 
     async def _make_turns(self, timer: trio.CancelScope) -> None:
-        """Make turns until the driver ends, the disk fails, or ``timer`` expires."""
+        """Make turns until the driver ends, has to wait for the disk, or ``timer`` expires."""
         wake_at = math.inf
-        while not self.end_reason and self._storage_error is None:
-            if self._has_work or self._to_apply:
+        while self._may_turn():
+            if self._has_work.is_set() or self._to_apply:
                 await trio.lowlevel.checkpoint()
             else:
                 due = min(self.core.next_timer(), self._next_disk_probe, self._forwarder.resend_at)
                 if due < wake_at:
                     timer.deadline = wake_at = due
-                self._is_parked = True
-                await trio.lowlevel.wait_task_rescheduled(self._abort_parking)
+                await self._has_work.wait()
             # Apply last: a fast disk has finished by then, and the leader waits for our response.
             self._step(self._take_input)
-            if self._events and not self.end_reason:
+            if self._events:
                 self._step(self._take_input)
             if self._to_apply:
                 self._step(self._apply)
 
     def _step(self, work: Callable[[float], bool]) -> None:
         """Run a part of a turn, which returns whether it changed what callers wait for."""
-        if self._storage_error is not None:
+        if not self._may_turn():
             return
         begun = trio.current_time()
-        has_changed = work(begun)
-        self.snapshots.answer_waiters()
-        if has_changed and self._has_change_waiters:
-            self._has_change_waiters = False
-            self._changed.set()
-            self._changed = trio.Event()
+        if work(begun):
+            self._announce_change()
         self.metrics.turned(begun, trio.current_time())
         self.disk_writer.flush()
-
-    def _abort_parking(self, _raise_cancel: object) -> trio.lowlevel.Abort:
-        self._is_parked = False
-        return trio.lowlevel.Abort.SUCCEEDED
 
     # -- a turn
 
     def _take_input(self, now: float) -> bool:
         """Hand all events, timers, proposals and reads to the core, and do what it asks for."""
         core = self.core
-        self._has_work = False
+        self._has_work = trio.Event()
         events, self._events = self._events, []
         for event in events:
             self._handle(event, now)
@@ -475,6 +512,8 @@ class Driver:
             if self._proposals.has_requests:
                 # The table of request IDs must know what the events of this turn did to the log.
                 has_changed = self._process(core.take_ready(), now)
+                if not self._may_turn():
+                    return has_changed
             self._proposals.submit(core, self.requests, now, go_time(self._clock_ns()))
         if self._reads.has_new:
             self._reads.submit(core, now)
@@ -498,6 +537,8 @@ class Driver:
         elif isinstance(event, (ResponseReceived, CallFailed)) and event.call < 0:
             self._forwarder.handle(event, now)
             return
+        elif isinstance(event, (SnapshotTaken, SnapshotNotTaken)):
+            self.snapshots.answer_waiters(event)
         self.core.handle(event, now)
 
     def _report_if_untrusted(self, peer: ServerID) -> None:
@@ -533,9 +574,9 @@ class Driver:
 
         After a storage error, nothing that this core asks for may be done (``core.machine``).
         """
-        if ready.adopt_snapshot is not None and self._storage_error is None:
-            self._adopt_snapshot(ready.adopt_snapshot)
-        if self._storage_error is not None:
+        if ready.adopt_snapshot is not None:
+            self._adopting = (ready.adopt_snapshot, replace(ready, adopt_snapshot=None))
+        if not self._may_turn():
             return False
         if ready.send:
             self.transport.send(list(map(self.snapshots.with_size, ready.send)))
@@ -558,7 +599,7 @@ class Driver:
             self._observe(observation)
         if self.role is Role.LEADER and ready.write is not None and ready.write.append:
             self._growth.grew(ready.write.append[-1].index, size_bytes, now)
-        return bool(ready.observations) or ready.adopt_snapshot is not None
+        return bool(ready.observations)
 
     def _process_snapshots(self, ready: Ready) -> None:
         if ready.take_snapshot is not None:
@@ -569,24 +610,32 @@ class Driver:
         for call in ready.drop_snapshot:
             self.snapshots.drop(call)
         if self.snapshots.holds_any:
-            # Last, because a reply may come together with the adoption of its snapshot.
             for output in ready.send:
                 if isinstance(output, Reply):
                     self.snapshots.drop(output.call)
 
-    def _adopt_snapshot(self, stored: StoreSnapshot) -> None:
-        try:
-            self.snapshots.adopt(stored)
-        except StorageError as error:
-            self._on_storage_error(error)
-            return
+    async def _adopt_snapshot(self, stored: StoreSnapshot, rest: Ready) -> None:
+        """Adopt a leader's snapshot, and then do the ``rest`` of what the core asked for."""
+        async with self._refusing_requests("this server waits for its disk"):
+            try:
+                await self.snapshots.adopt(stored)
+            except StorageError as error:
+                self._on_storage_error(error)
+            else:
+                self._on_adopted(stored)
+                self._step(partial(self._process, rest))
+
+    def _on_adopted(self, stored: StoreSnapshot) -> None:
+        self._adopting = None
         # Entries that are committed and not applied yet are older than the snapshot.
         self._to_apply.clear()
         self.applied_index = stored.meta.index
         self._forwarder.fail_all("this server lagged, and got a snapshot instead of the entries")
+        self._proposals.on_snapshot_adopted(stored.meta)
         for changes in self.subscriptions:
             changes.add(None)
         self.metrics.totals.snapshots_adopted += 1
+        self._announce_change()
 
     def _apply_some(self, now: float) -> Index:
         """Apply at most ``MAX_APPLY_BATCH_ENTRIES`` committed entries; return the last index."""
@@ -617,6 +666,8 @@ class Driver:
             changes.add(ops, results, size_bytes)
 
     def _observe(self, observation: Observation) -> None:
+        if self.end_reason:
+            return
         self.metrics.observed(observation)
         if isinstance(observation, RoleChanged):
             if self.role is Role.LEADER and observation.role is not Role.LEADER:
@@ -663,6 +714,8 @@ class Driver:
     def observed_by(self, observer: Observer) -> Iterator[Observer]:
         """Notify ``observer`` of observations until the block ends."""
         self._observers.append(observer)
+        if self.end_reason:
+            observer.end()
         try:
             yield observer
         finally:
@@ -670,8 +723,6 @@ class Driver:
             observer.end()
 
     def _notify_observers(self, observation: Observed) -> None:
-        if self.end_reason:
-            return  # their iterations have ended
         for observer in self._observers:
             observer.notify(observation)
 
@@ -680,7 +731,8 @@ class Driver:
         self.transport.set_members(self.members)
 
     def _is_worth_receiving(self, peer: ServerID, request: InstallSnapshotRequest) -> bool:
-        return self.core.is_worth_receiving(peer, request, trio.current_time())
+        now = trio.current_time()
+        return not self._is_core_dropped and self.core.is_worth_receiving(peer, request, now)
 
     # -- the disk
 
@@ -708,26 +760,49 @@ class Driver:
         start, and this server refuses all requests until there is space.
         """
         self.metrics.write_failed()
-        while True:
+        durable = None
+        while not self.end_reason:
             error, self._storage_error = self._storage_error, None
             if error is not None and not isinstance(error, DiskFull):
                 raise error
-            self._drop_core()
-            try:
-                durable = load_initial_state(self.folder, _CODEC)
-            except DiskFull:
-                await trio.sleep(_DISK_PROBE_INTERVAL_S)
-            else:
+            self._drop_core()  # Again after each wait, for the events that arrived meanwhile.
+            if durable is not None:
                 self._replace_core(durable)
                 return
+            async with self._refusing_requests(_DISK_IS_FULL):
+                await self.worker.run(self.disk_writer.next_generation)
+                with suppress(DiskFull):
+                    durable = await self.worker.run(lambda: load_initial_state(self.folder, _CODEC))
+            if durable is None:
+                await trio.sleep(_DISK_PROBE_INTERVAL_S)
+
+    @asynccontextmanager
+    async def _refusing_requests(self, why: str) -> AsyncIterator[None]:
+        """Keep the requests of peers from piling up while the block waits for the disk."""
+
+        async def refuse() -> None:
+            while True:
+                await trio.sleep(limits.MAX_REQUEST_WAIT_S)
+                events = self._events
+                self._events = [e for e in events if not isinstance(e, RequestReceived)]
+                self._refuse([e.call for e in events if isinstance(e, RequestReceived)], why)
+
+        with single_error():
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(refuse)
+                yield
+                nursery.cancel_scope.cancel()
+
+    def _refuse(self, calls: Sequence[CallID], why: str) -> None:
+        self.transport.send([Reply(call, ErrorResponse(error=why)) for call in calls])
+        for call in calls:
+            self.snapshots.drop(call)
+        self._unanswered.difference_update(calls)
 
     def _drop_core(self) -> None:
         """Ignore everything that this core still asks for, and fail all that wait for it."""
-        why = "the disk of this server is full"
-        self._forwarder.fail_all(why)
-        self._proposals.fail_all(why)
-        self._reads.fail_all(why)
-        self.disk_writer.next_generation()
+        self._fail_callers(_DISK_IS_FULL)
+        self._adopting = None
         self._to_apply.clear()
         self._next_disk_probe = trio.current_time() + _DISK_PROBE_INTERVAL_S
         if self.role is not Role.FOLLOWER:
@@ -736,11 +811,7 @@ class Driver:
             self._observe(LeaderChanged(None, self.leader_changed.term))
         # The next core must not get events that were meant for this one.
         self._events.clear()
-        refusal = ErrorResponse(error=why)
-        self.transport.send([Reply(call, refusal) for call in self._unanswered])
-        for call in self._unanswered:
-            self.snapshots.drop(call)
-        self._unanswered.clear()
+        self._refuse(list(self._unanswered), _DISK_IS_FULL)
 
     def _replace_core(self, durable: InitialState) -> None:
         """Continue with a new core, which continues the numbering of the old one."""
@@ -752,4 +823,4 @@ class Driver:
             is_disk_full=True,
         )
         self.core = self._new_core(restart, trio.current_time())
-        self.wake()
+        self._is_core_dropped = False

@@ -13,7 +13,7 @@ import trio
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.machine import Machine
-from raft_over_libp2p.core.ready import ReadRefused, ReadState, Role
+from raft_over_libp2p.core.ready import ReadRefused, ReadState, Role, SnapshotMeta
 from raft_over_libp2p.errors import (
     LocalProtocolError,
     NotLeader,
@@ -350,10 +350,7 @@ class PendingProposals:
         while self._in_log and (self._in_log[0].first <= last or self._in_log[0].term < term):
             proposal = self._in_log[0]
             low = proposal.first + len(proposal.results)
-            if low < start:
-                why = "a snapshot replaced it before this server applied it"
-                self._in_log.popleft().set_error(_unknown(proposal, why))
-            elif low > last or batch[low - start].term != proposal.term:
+            if low > last or batch[low - start].term != proposal.term:
                 # Another leader's entry was committed at or before this index, so this one never will be.
                 self._in_log.popleft().set_error(NotLeader(leader))
             else:
@@ -362,6 +359,16 @@ class PendingProposals:
                     proposal.results = known
                     return
                 self._in_log.popleft().set_value(known)
+
+    def on_snapshot_adopted(self, snapshot: SnapshotMeta) -> None:
+        """Fail the proposals whose entries a leader's snapshot covers or contradicts."""
+        in_log, self._in_log = self._in_log, deque()
+        for proposal in in_log:
+            if proposal.first <= snapshot.index or proposal.term < snapshot.term:
+                why = "a snapshot replaced it before this server applied it"
+                proposal.set_error(_unknown(proposal, why))
+            else:
+                self._in_log.append(proposal)
 
     def on_leadership_lost(self, commit_index: Index) -> None:
         """Raise ``OutcomeUnknown`` to the callers of uncommitted entries.

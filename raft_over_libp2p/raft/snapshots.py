@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -25,19 +25,25 @@ from raft_over_libp2p.core.events import (
 )
 from raft_over_libp2p.core.messages import InstallSnapshotRequest
 from raft_over_libp2p.core.ready import Call, Output, SnapshotMeta, StoreSnapshot
-from raft_over_libp2p.errors import CorruptSnapshot, DurabilityLost, ProposalRefused, StorageError
+from raft_over_libp2p.errors import (
+    CorruptSnapshot,
+    DurabilityLost,
+    OutcomeUnknown,
+    ProposalRefused,
+    StorageError,
+)
 from raft_over_libp2p.raft.pending import Waiter
+from raft_over_libp2p.raft.spool import SnapshotSpool
 from raft_over_libp2p.raft.state_machine import FSM
+from raft_over_libp2p.raft.worker import Worker
 from raft_over_libp2p.storage.interface import (
     SnapshotInfo,
     SnapshotReader,
-    SnapshotSink,
     SnapshotStore,
 )
 from raft_over_libp2p.transport.interface import Spool
 from raft_over_libp2p.types import CallID, Index, ServerID, Term
 
-T = TypeVar("T")
 Image = TypeVar("Image")
 
 _CHUNK_BYTES: Final = 256 * limits.KIB
@@ -88,36 +94,6 @@ def write_snapshot(
     sink.finish()
 
 
-class _Spooled:
-    """The contents of a snapshot that a leader sends, while they are received."""
-
-    def __init__(self, sink: SnapshotSink, size_bytes: int, on_cancel: Callable[[], None]) -> None:
-        self.sink = sink
-        self.size_bytes = size_bytes
-        self.error: StorageError | None = None
-        self._on_cancel = on_cancel
-
-    def write(self, chunk: bytes) -> None:
-        if self.error is None:
-            try:
-                self.sink.write(chunk)
-            except StorageError as error:
-                self.error = error
-
-    def cancel(self) -> None:
-        self._on_cancel()
-        if self.error is None:
-            self.sink.cancel()
-
-
-@dataclass(frozen=True, slots=True)
-class _Prepared:
-    """A leader's snapshot that is stored under a temporary name, and the state decoded from it."""
-
-    sink: SnapshotSink
-    state: object
-
-
 class SnapshotManager:
     """Takes, installs and opens snapshots. Implements the transport's ``SnapshotExchange``.
 
@@ -140,19 +116,20 @@ class SnapshotManager:
         self._deliver = deliver
         self._fail = fail
         self._is_worth_receiving = is_worth_receiving
-        self._is_inline = is_inline
-        self._one_at_a_time = trio.CapacityLimiter(1)
+        self._worker = Worker(is_inline=is_inline)
+        self._spool_writer = Worker(is_inline=is_inline)
+        """A second thread, so that received data does not wait for a snapshot of this server."""
         self._nursery: trio.Nursery | None = None
-        self._spooled: dict[CallID, _Spooled] = {}
-        self._prepared: dict[CallID, _Prepared] = {}
-        self._taking: Waiter[Index] | None = None
-        self._taken: tuple[Index, str] | None = None
-        """Index and error of the last snapshot taken, until :meth:`answer_waiters`."""
+        self._spools: dict[CallID, SnapshotSpool] = {}
+        self._adoption: trio.Event | None = None
+        """Set when the latest call of :meth:`adopt` has ended."""
+        self._waiters: dict[Waiter[Index], Index] = {}
+        """The callers of :meth:`taken`, with the index that each one needs."""
 
     @property
     def holds_any(self) -> bool:
         """Whether a received snapshot waits for the core's decision."""
-        return bool(self._spooled or self._prepared)
+        return bool(self._spools)
 
     def run_in(self, nursery: trio.Nursery) -> None:
         """Start background tasks in ``nursery`` from now on."""
@@ -169,139 +146,127 @@ class SnapshotManager:
             info = self._info(meta.index, meta.term)
             self._fsm.adopt(decode_snapshot(self._fsm, self._store.open(info)))
 
-    async def taken(self) -> Index:
-        """Wait until the next snapshot of this server is taken, and return its index.
+    async def taken(self, index: Index) -> Index:
+        """Wait for a snapshot that covers ``index``, and return the index of that snapshot.
 
         Raises:
             ProposalRefused: the snapshot could not be taken.
+            OutcomeUnknown: the core was dropped, or the server stopped.
 
         """
-        if self._taking is None:
-            self._taking = Waiter()
-        return await self._taking.wait()
+        waiter: Waiter[Index] = Waiter()
+        self._waiters[waiter] = index
+        try:
+            return await waiter.wait()
+        finally:
+            del self._waiters[waiter]
 
     def take(self, meta: SnapshotMeta) -> None:
         """Take a snapshot of the current state, and report to the core when it is durable."""
         try:
             chunks = self._fsm.snapshot()
         except ValueError as error:
-            self._report_taken(meta.index, str(error))
+            self._deliver(SnapshotNotTaken(meta.index, str(error)))
             return
         self._start(self._take, meta, chunks)
 
     async def _take(self, meta: SnapshotMeta, chunks: Iterator[bytes]) -> None:
         try:
-            await self._in_thread(
+            await self._worker.run(
                 lambda: write_snapshot(self._store, meta, chunks, time.time_ns() // 1_000_000)
             )
         except DurabilityLost as error:
             self._fail(error)
         except (StorageError, ValueError) as error:
-            self._report_taken(meta.index, str(error))
+            self._deliver(SnapshotNotTaken(meta.index, str(error)))
         else:
-            self._report_taken(meta.index, "")
+            self._deliver(SnapshotTaken(meta.index))
 
-    def _report_taken(self, index: Index, reason: str) -> None:
-        self._deliver(SnapshotNotTaken(index, reason) if reason else SnapshotTaken(index))
-        self._taken = (index, reason)
+    def answer_waiters(self, event: SnapshotTaken | SnapshotNotTaken) -> None:
+        """Wake the callers of :meth:`taken`. Call this in the turn in which the core gets ``event``."""
+        for waiter, index in self._waiters.items():
+            if index > event.index:
+                continue  # The core asks for another snapshot.
+            if isinstance(event, SnapshotTaken):
+                waiter.set_value(event.index)
+            else:
+                waiter.set_error(ProposalRefused(f"no snapshot was taken: {event.reason}"))
 
-    def answer_waiters(self) -> None:
-        """Wake the callers of :meth:`taken`. Call this after the core processed the event."""
-        if self._taken is None:
-            return
-        (index, reason), self._taken = self._taken, None
-        waiter, self._taking = self._taking, None
-        if waiter is None:
-            return
-        if reason:
-            waiter.set_error(ProposalRefused(f"no snapshot was taken: {reason}"))
-        else:
-            waiter.set_value(index)
+    def fail_all(self, why: str) -> None:
+        """Fail the callers of :meth:`taken`."""
+        for waiter in self._waiters:
+            waiter.set_error(OutcomeUnknown(f"the snapshot may not be written: {why}"))
 
     def spool(self, call: CallID, peer: ServerID, request: InstallSnapshotRequest) -> Spool | None:
         """Return where to write the contents of a leader's snapshot.
 
-        Returns None, which discards the contents, if the snapshot is stale or there is no space.
+        Returns None, which discards the contents, if the snapshot is stale or too many arrive.
         """
-        if (
-            not self._is_worth_receiving(peer, request)
-            or len(self._spooled) >= limits.MAX_SNAPSHOTS_SPOOLED
-        ):
+        arriving = sum(spool.is_arriving for spool in self._spools.values())
+        if not self._is_worth_receiving(peer, request) or arriving >= limits.MAX_SNAPSHOTS_SPOOLED:
             return None
+        spool = self._spools[call] = SnapshotSpool(request.size_bytes, self._spool_writer)
+        self._start(self._receive, call, SnapshotMeta.of_request(request), spool)
+        return spool
+
+    async def _receive(self, call: CallID, meta: SnapshotMeta, spool: SnapshotSpool) -> None:
+        """Store a leader's snapshot, and keep it until it is adopted or dropped."""
         try:
-            sink = self._store.create(SnapshotMeta.of_request(request), time.time_ns() // 1_000_000)
+            with spool.scope:
+                self._deliver(await self._prepare(call, meta, spool))
+                await trio.sleep_forever()
         except DurabilityLost as error:
             self._fail(error)
-            return None
-        except StorageError:
-            return None  # ``store`` reports this to the core.
-        spooled = _Spooled(sink, request.size_bytes, partial(self._forget, call))
-        self._spooled[call] = spooled
-        return spooled
+        finally:
+            self.drop(call)
+            await spool.remove()
 
-    def _forget(self, call: CallID) -> None:
-        self._spooled.pop(call, None)
+    async def _prepare(self, call: CallID, meta: SnapshotMeta, spool: SnapshotSpool) -> Event:
+        create = partial(self._store.create, meta, time.time_ns() // 1_000_000)
+        try:
+            await spool.copy_to(await self._spool_writer.run(create))
+            spool.state = await self._worker.run(lambda: decode_snapshot(self._fsm, spool.seal()))
+        except DurabilityLost:
+            raise
+        except (StorageError, ValueError) as error:
+            spool.discard()
+            await spool.accepted.wait()
+            return SnapshotNotStored(call, str(error))
+        return SnapshotStored(call)
 
     def store(self, stored: StoreSnapshot) -> None:
         """Make the snapshot received with a call durable, decode it, and report to the core."""
-        spooled = self._spooled.pop(stored.call, None)
-        if spooled is None:
-            reason = "its contents were discarded, or there was no space for them"
-            self._deliver(SnapshotNotStored(stored.call, reason))
+        if (spool := self._spools.get(stored.call)) is None:
+            self._deliver(SnapshotNotStored(stored.call, "its contents were discarded"))
         else:
-            self._start(self._prepare, stored, spooled)
+            spool.accept()
 
-    async def _prepare(self, stored: StoreSnapshot, spooled: _Spooled) -> None:
-        try:
-            prepared = await self._in_thread(lambda: self._prepare_in_thread(stored, spooled))
-        except DurabilityLost as error:
-            self._fail(error)
-        except (StorageError, ValueError) as error:
-            self._deliver(SnapshotNotStored(stored.call, str(error)))
-        else:
-            self._prepared[stored.call] = prepared
-            self._deliver(SnapshotStored(stored.call))
-
-    def _prepare_in_thread(self, stored: StoreSnapshot, spooled: _Spooled) -> _Prepared:
-        if spooled.error is not None:
-            raise spooled.error
-        if spooled.sink.size_bytes != spooled.size_bytes:
-            spooled.sink.cancel()
-            raise CorruptSnapshot(
-                f"the snapshot at {stored.meta.index} has {spooled.sink.size_bytes} bytes, and "
-                f"its request announced {spooled.size_bytes}"
-            )
-        reader = spooled.sink.seal()
-        try:
-            return _Prepared(spooled.sink, decode_snapshot(self._fsm, reader))
-        except BaseException:
-            spooled.sink.cancel()
-            raise
-
-    def adopt(self, stored: StoreSnapshot) -> None:
-        """Replace the state with that of a stored snapshot, and give the snapshot its final name.
+    async def adopt(self, stored: StoreSnapshot) -> None:
+        """Give a stored snapshot its final name, and replace the state with that of the snapshot.
 
         The snapshot gets its final name only after the core accepted it, because a restart replaces
-        the log with it. This blocks while directories are synced: the core's next write relies on
-        it.
+        the log with it. The core's next write must wait until this returns.
 
         Raises:
             DiskFull: the snapshot was removed; the state did not change.
             DurabilityLost: stop this server.
 
         """
-        prepared = self._prepared.pop(stored.call)
-        prepared.sink.finish()
-        self._fsm.adopt(prepared.state)
+        spool = self._spools[stored.call]
+        self._adoption = trio.Event()
+        try:
+            await spool.finish()
+        finally:
+            self._adoption.set()
+            self.drop(stored.call)
+        self._fsm.adopt(spool.state)
+        for waiter in self._waiters:
+            waiter.set_value(stored.meta.index)
 
     def drop(self, call: CallID) -> None:
-        """Remove the snapshot that was received with ``call``, if any."""
-        prepared = self._prepared.pop(call, None)
-        if prepared is not None:
-            prepared.sink.cancel()
-        spooled = self._spooled.pop(call, None)
-        if spooled is not None:
-            spooled.cancel()
+        """Remove the snapshot that was received with ``call``, if any, in the background."""
+        if (spool := self._spools.pop(call, None)) is not None:
+            spool.cancel()
 
     def with_size(self, output: Output) -> Output:
         """Add the size of the snapshot to ``output``, because the core does not know it.
@@ -324,7 +289,9 @@ class SnapshotManager:
             StorageError: the snapshot does not exist or is damaged.
 
         """
-        return await self._in_thread(lambda: self._store.open(self._info(index, term)))
+        if self._adoption is not None:
+            await self._adoption.wait()  # The core names a snapshot before the store lists it.
+        return await self._worker.open(lambda: self._store.open(self._info(index, term)))
 
     def _info(self, index: Index, term: Term) -> SnapshotInfo:
         for info in self._store.list():
@@ -335,17 +302,3 @@ class SnapshotManager:
     def _start(self, job: Callable[..., object], *args: object) -> None:
         if self._nursery is not None:
             self._nursery.start_soon(job, *args)  # type: ignore[arg-type]
-
-    async def _in_thread(self, work: Callable[[], T]) -> T:
-        if self._is_inline:
-            await trio.lowlevel.checkpoint()
-            return work()
-        return await trio.to_thread.run_sync(work, limiter=self._one_at_a_time)
-
-    def close(self) -> None:
-        """Remove unfinished snapshots, and fail the callers of :meth:`taken`."""
-        for call in [*self._spooled, *self._prepared]:
-            self.drop(call)
-        if self._taking is not None:
-            self._taking.set_error(ProposalRefused("this server is shutting down"))
-            self._taking = None

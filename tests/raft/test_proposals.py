@@ -6,9 +6,10 @@ import pytest
 import trio
 import trio.testing
 
+from raft_over_libp2p.core.ready import SnapshotMeta
 from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused
 from raft_over_libp2p.raft.pending import PendingProposals, Proposal
-from raft_over_libp2p.types import Index, LogEntry, LogType, Term
+from raft_over_libp2p.types import Configuration, Index, LogType, Term
 from tests.raft.cluster import running
 
 
@@ -23,7 +24,14 @@ async def test_what_became_of_an_entry_that_a_snapshot_covers_is_unknown(autojum
 
         nursery.start_soon(await_it)
         await trio.testing.wait_all_tasks_blocked()
-        proposals.resolve([LogEntry(Index(9), Term(2))], [None], None)
+        proposals.on_snapshot_adopted(
+            SnapshotMeta(
+                index=Index(8),
+                term=Term(2),
+                configuration=Configuration(),
+                configuration_index=Index(1),
+            )
+        )
 
 
 async def test_each_proposal_times_out_at_its_own_deadline(autojump_clock) -> None:
