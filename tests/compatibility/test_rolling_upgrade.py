@@ -1,0 +1,120 @@
+"""A running cluster of the last release is upgraded peer by peer."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from threading import Event
+
+import httpx
+import pytest
+
+from node.config import Folder, load_config
+from pinstate import cid_text, raw_sha256_cid
+from tests.compatibility.releases import RELEASES, extract_release, python_of
+from tests.compatibility.write_data import pinset_of
+from tests.system.daemons import PATIENCE_S, Daemon, made_peers
+
+pytestmark = pytest.mark.slow
+
+
+def _init_again(daemon: Daemon, *membership: str) -> None:
+    """Let the daemon's own program create its folder, with the same key, secret and addresses."""
+    config = load_config(Folder(daemon.folder), {})
+    for file in set(daemon.folder.iterdir()) - {config.folder.identity_json}:
+        file.unlink()
+    options = (
+        "--force", "--custom-secret", "--ipfs", "none", *membership,
+        "--listen", *config.cluster.listen_multiaddrs, "--api-listen", *config.api.listen_multiaddrs,
+    )  # fmt: skip
+    subprocess.run(
+        [*daemon.program, "-c", str(daemon.folder), "init", *options],
+        env=os.environ | {"CLUSTER_SECRET": config.cluster.secret_hex},
+        check=True,
+    )
+
+
+@contextmanager
+def _writing_through_restarts(daemons: Sequence[Daemon]) -> Iterator[list[set[str]]]:
+    """Pin through each daemon until the block ends. Yields what each has acknowledged."""
+    acknowledged: list[set[str]] = [set() for _ in daemons]
+    is_over = Event()
+
+    def write(daemon: Daemon, cids: set[str]) -> None:
+        with daemon.http() as http:
+            while not is_over.wait(0.03):
+                cid = cid_text(raw_sha256_cid(os.urandom(16)))
+                with suppress(httpx.TransportError):
+                    if http.post(f"/pins/{cid}", params={"name": cid[-8:]}).status_code == 200:
+                        cids.add(cid)
+
+    with ThreadPoolExecutor(len(daemons)) as pool:
+        writers = pool.map(write, daemons, acknowledged)
+        try:
+            yield acknowledged
+        finally:
+            is_over.set()
+        list(writers)  # Raises their exceptions.
+
+
+def _wait_for_more_writes(daemons: Sequence[Daemon], acknowledged: list[set[str]]) -> None:
+    deadline = time.monotonic() + PATIENCE_S
+    targets = [len(cids) + 10 for cids in acknowledged]
+    for daemon, cids, target in zip(daemons, acknowledged, targets, strict=True):
+        while len(cids) < target:
+            assert time.monotonic() < deadline, daemon.said()
+            time.sleep(0.05)
+
+
+def _make_leader(daemon: Daemon) -> None:
+    if daemon.wait_until(lambda status: status["leader"])["leader"] != daemon.peer_id:
+        with daemon.http() as http:
+            answer = http.post("/raft/leader/transfer", params={"to": daemon.peer_id})
+        assert {"leader": daemon.peer_id} == answer.json()
+
+
+@pytest.mark.timeout(240)
+def test_upgrade_peer_by_peer_loses_no_acknowledged_write(tmp_path: Path) -> None:
+    source = extract_release(RELEASES[-1], tmp_path / "release")
+    with made_peers(tmp_path, 3) as daemons:
+        first, joined, last = daemons
+        today = first.program
+        for daemon, membership in (
+            (first, ("--peers", last.multiaddr)),
+            (last, ("--peers", first.multiaddr)),
+            (joined, ("--join", first.multiaddr)),
+        ):
+            daemon.program = (*python_of(source), "-m", "node.cli.main")
+            _init_again(daemon, *membership)
+            daemon.start()
+
+        with _writing_through_restarts(daemons) as acknowledged:
+            _wait_for_more_writes(daemons, acknowledged)
+            for daemon in daemons:
+                assert 0 == daemon.stop(), daemon.said()
+                daemon.program = today
+                daemon.start()
+                _wait_for_more_writes(daemons, acknowledged)
+                for leader in (daemon, last):  # Each version leads the other.
+                    _make_leader(leader)
+                    _wait_for_more_writes(daemons, acknowledged)
+
+        pinsets = [pinset_of(daemon) for daemon in daemons]
+    assert set() == set().union(*acknowledged) - set(pinsets[0])
+    assert pinsets[0] == pinsets[1] == pinsets[2]
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_python_of_a_release_imports_its_code_and_not_todays(tmp_path: Path, release: str) -> None:
+    program = "import keys, node, pinstate, raft_over_libp2p as r; print(keys, node, pinstate, r)"
+
+    said = subprocess.check_output(
+        [*python_of(extract_release(release, tmp_path)), "-c", program], text=True
+    )
+
+    assert 4 == said.count(str(tmp_path))
