@@ -15,6 +15,7 @@ import hmac
 import json
 import os
 import secrets
+import warnings
 from pathlib import Path
 from typing import Final, NoReturn
 
@@ -63,6 +64,16 @@ class Identity:
     def generate() -> Identity:
         """Return a new random identity."""
         return Identity(secrets.token_bytes(_SEED_BYTES))
+
+    @staticmethod
+    def from_seed(seed: bytes) -> Identity:
+        """Deprecated: use ``Identity(seed)``."""
+        try:
+            message = "Identity.from_seed is deprecated; use Identity(seed)"
+            warnings.warn(message, DeprecationWarning, stacklevel=2)
+            return Identity(seed)
+        finally:
+            del seed
 
     @staticmethod
     def from_json(text: str) -> Identity:

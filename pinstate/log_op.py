@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from pinstate import go_msgpack, pin_msgpack
 from pinstate.cid import identity_multiaddr_cid, multiaddr_of_identity_cid
+from pinstate.deprecation import DataclassFields, warn_deprecated
 from pinstate.errors import MalformedOperation
 from pinstate.multiaddr_check import parse_multiaddr
 from pinstate.pin import Pin
@@ -115,6 +116,25 @@ class LogOp(Struct, frozen=True, gc=False):
             return _op_of(go_msgpack.unpack_first(data))
         except ValueError as error:
             raise MalformedOperation(f"not an operation on the pinset: {error}") from None
+
+    # -- deprecated forms
+
+    __dataclass_fields__ = DataclassFields()
+
+    def explicit_form(self) -> bytes:
+        """Deprecated: use :meth:`encode`."""
+        warn_deprecated("LogOp.explicit_form", "LogOp.encode")
+        return self.encode()
+
+    def go_form(self) -> bytes:
+        """Deprecated: use :meth:`encode`. Returns the entry as Go writes it, without empty fields."""
+        warn_deprecated("LogOp.go_form", "LogOp.encode")
+        fields = []
+        if self.subject != _ZERO_PIN:
+            fields.append(b"\xa1c" + pin_msgpack.encode_pin(self.subject))
+        if self.type:
+            fields.append(b"\xa1p" + go_msgpack.pack_int(self.type))
+        return go_msgpack.pack_map_header(len(fields)) + b"".join(fields)
 
 
 class OpCodec:

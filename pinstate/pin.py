@@ -10,6 +10,7 @@ from msgspec import Struct, structs
 from rpds import HashTrieMap
 
 from pinstate.cid import check_cid_bytes, cid_text
+from pinstate.deprecation import DataclassFields, warn_deprecated
 
 NANOSECONDS_PER_S: Final = 1_000_000_000
 ZERO_TIME_UNIX_S: Final = -62_135_596_800
@@ -128,3 +129,12 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
     def cid_text(self) -> str:
         """The CID as text."""
         return cid_text(self.cid)
+
+    # -- deprecated forms
+
+    __dataclass_fields__ = DataclassFields()
+
+    def with_timestamp(self, timestamp: int | None) -> Pin:
+        """Deprecated: use :meth:`replace`."""
+        warn_deprecated("Pin.with_timestamp", "pin.replace(timestamp=...)")
+        return self.replace(timestamp=timestamp)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass, fields, replace
 
 from raft_over_libp2p import limits
+from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.errors import LocalProtocolError
 
 _MIN_TIMEOUT_S = 0.005
@@ -60,8 +61,12 @@ class RaftConfig:
     """
     shutdown_on_remove: bool = False
     """Shut down when the server is removed from the cluster, after the event ``Removed``."""
+    lease_reads: bool = False
+    """Deprecated, and without effect: a round of heartbeats confirms every read (ReadIndex)."""
 
     def __post_init__(self) -> None:
+        if self.lease_reads:
+            warn_deprecated("RaftConfig.lease_reads", "Raft.read or Raft.read_index without it")
         for field in fields(self):
             value = getattr(self, field.name)
             if field.name.endswith("_s") and value < _MIN_TIMEOUT_S:

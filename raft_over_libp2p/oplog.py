@@ -14,6 +14,7 @@ from weakref import WeakSet
 from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.interfaces import Random
+from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.errors import InconsistentState, NoState
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.state_machine import OpCodec
@@ -260,3 +261,13 @@ class OpLog(Generic[StateT, OpT]):
         changes: Changes[StateT, OpT] = Changes(lambda: self._fsm.state, self.raft.changed)
         self._fsm.subscriptions.add(changes)
         return changes
+
+
+def new_fsm(
+    state: StateT,
+    codec: OpCodec[OpT],
+    applied: Callable[[Sequence[OpT]], None] = lambda _ops: None,
+) -> OpFSM[StateT, OpT]:
+    """Deprecated: use :class:`OpFSM`."""
+    warn_deprecated("new_fsm", "OpFSM")
+    return OpFSM(state, codec, applied)

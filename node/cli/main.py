@@ -33,6 +33,7 @@ _COMMANDS: Final = {
     "version": ("node.cli.peers", "Show a running peer's version."),
     "completion": ("node.cli.completion", "Print a script for completion with the Tab key."),
 }
+_HIDDEN_COMMANDS: Final = {"recover": ("node.cli.deprecated", "")}
 
 
 class LazyGroup(click.Group):
@@ -42,9 +43,10 @@ class LazyGroup(click.Group):
         return list(_COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002
-        if cmd_name not in _COMMANDS:
+        commands = _COMMANDS | _HIDDEN_COMMANDS
+        if cmd_name not in commands:
             return None
-        module, _ = _COMMANDS[cmd_name]
+        module, _ = commands[cmd_name]
         name = f"{cmd_name.replace('-', '_')}_command"
         command: click.Command = getattr(importlib.import_module(module), name)
         return command

@@ -34,6 +34,7 @@ from node.swarm.errors import DialFailed, ListenFailed
 from node.swarm.record_layer import NoiseSecurity, TLSSecurity
 from node.swarm.tcp import TCPTransport
 from node.swarm.yamux import BareHandler, BareProtocols, YamuxMuxer
+from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.transport.streams import PeerUnreachable
 from raft_over_libp2p.types import ServerID
 
@@ -51,6 +52,8 @@ class AnnouncingHost(BasicHost):
         """Use ``network``, whose muxer serves the protocols in ``bare``."""
         self.advertised: tuple[Multiaddr, ...] = ()
         """The addresses in identify's answer, if not those that the host listens on."""
+        self.hides_listen_addrs = False
+        """Whether identify's answer has no address while ``advertised`` is empty."""
         self.is_private = False
         """Whether only peers with the cluster's secret can connect."""
         self.book = AddressBook()
@@ -58,9 +61,10 @@ class AnnouncingHost(BasicHost):
         self._bare = bare
         self._changed: trio.Event | None = None
         self._is_announced = True
-        super().__init__(
-            network, addrs_factory=lambda listening: list(self.advertised or listening), **options
-        )
+        super().__init__(network, addrs_factory=self._announced, **options)
+
+    def _announced(self, listening: Sequence[Multiaddr]) -> list[Multiaddr]:
+        return list(self.advertised if self.advertised or self.hides_listen_addrs else listening)
 
     async def dial(
         self, peer: ServerID, timeout_s: float, addresses: Sequence[Multiaddr] = ()
@@ -202,6 +206,18 @@ class PeerSwarm:
         """Connect for the Raft transport (``raft_over_libp2p.transport.streams.Dial``)."""
         await self.host.dial(peer, timeout_s)
 
+    def forget(self, peer: PeerID | ServerID) -> None:
+        """Deprecated: use :meth:`set_addresses`."""
+        warn_deprecated("PeerSwarm.forget", "set_addresses(peer, ())")
+        self.set_addresses(PeerID.parse(str(peer)), ())
+
+    async def probe(
+        self, peer: PeerID | ServerID, address: Multiaddr, *, timeout_s: float = 3.0
+    ) -> None:
+        """Deprecated: use :meth:`check_address`."""
+        warn_deprecated("PeerSwarm.probe", "check_address")
+        await self.check_address(peer, address, timeout_s=timeout_s)
+
 
 @asynccontextmanager
 async def open_host(
@@ -248,12 +264,14 @@ async def open_swarm(
     *,
     previous_secret: ClusterSecret | None = None,
     max_connections: int = limits.MAX_CONNECTIONS,
+    announce_multiaddrs: Sequence[Multiaddr] | None = None,
 ) -> AsyncIterator[PeerSwarm]:
     """Run a host with ``identity`` in the private network of ``secret`` until the block ends.
 
     Peers that still have only the ``previous_secret`` are in the same network.
 
     Without ``listen_multiaddrs`` the host only dials, until :meth:`PeerSwarm.listen` is called.
+    ``announce_multiaddrs`` is deprecated: use :meth:`PeerSwarm.advertise`.
 
     Raises:
         ListenFailed: the host cannot listen on one of ``listen_multiaddrs``.
@@ -266,6 +284,10 @@ async def open_swarm(
     )
     host, swarm = _new_host(identity, transport, max_connections)
     host.is_private = secret is not None
+    if announce_multiaddrs is not None:
+        warn_deprecated("open_swarm(announce_multiaddrs)", "PeerSwarm.advertise")
+        host.advertised = tuple(announce_multiaddrs)
+        host.hides_listen_addrs = True
     failure: Exception | None = None
     async with aclosing(transport), host.run(listen_addrs=[]), trio.open_nursery() as nursery:
         nursery.start_soon(host.announce_changes)

@@ -27,6 +27,7 @@ from raft_over_libp2p.core.interfaces import Random
 from raft_over_libp2p.core.membership import PlacedConfiguration
 from raft_over_libp2p.core.membership_change import ChangeKind, MembershipChange
 from raft_over_libp2p.core.ready import LeaderChanged, Role, RoleChanged
+from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.errors import (
     ChangeConflict,
     LocalProtocolError,
@@ -36,7 +37,7 @@ from raft_over_libp2p.errors import (
     ProposalRefused,
 )
 from raft_over_libp2p.limits import CALL_TIMEOUT_S
-from raft_over_libp2p.raft import waiting
+from raft_over_libp2p.raft import deprecated_calls, waiting
 from raft_over_libp2p.raft.deprecated_machines import current_fsm
 from raft_over_libp2p.raft.driver import Driver, run_driver
 from raft_over_libp2p.raft.metrics import RaftMetrics
@@ -67,7 +68,7 @@ Op = TypeVar("Op")
 Result = TypeVar("Result")
 
 
-class Raft(Generic[Op, Result]):
+class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
     """A running server of a cluster. Create one with :meth:`serve`.
 
     ``Op`` is the type of operations, and ``Result`` the type of their results.
@@ -198,9 +199,11 @@ class Raft(Generic[Op, Result]):
         async with run_driver(driver):
             yield Raft(driver)
 
-    def __init__(self, driver: Driver) -> None:
+    def __init__(self, driver: Driver, codec: OpCodec[Op] | None = None) -> None:
+        if codec is not None:
+            warn_deprecated("Raft(driver, codec)", "Raft.open(codec=...)")
         self._driver = driver
-        self._codec: OpCodec[Op] = driver.codec
+        self._codec: OpCodec[Op] = driver.codec if codec is None else codec
         self._trio_token = trio.lowlevel.current_trio_token()
 
     def check_caller(self) -> None:
@@ -348,6 +351,7 @@ class Raft(Generic[Op, Result]):
 
         """
         self.check_caller()
+        deprecated_calls.check_request_id(request)
         deadline = trio.current_time() + timeout_s
         data = encode_op(self._codec, op)
         proposal = Proposal((data,), LogType.COMMAND, extensions, request)
@@ -379,6 +383,7 @@ class Raft(Generic[Op, Result]):
 
         """
         self.check_caller()
+        deprecated_calls.check_request_id(request)
         deadline = trio.current_time() + timeout_s
         # A leader is verified only after it committed an entry of its term. An older entry that is
         # not in its log then can never be committed.
@@ -469,13 +474,18 @@ class Raft(Generic[Op, Result]):
     # -- members
 
     async def add_voter(
-        self, server_id: str, *, timeout_s: float = CALL_TIMEOUT_S, prev_index: Index = NO_INDEX
+        self,
+        server_id: str,
+        *,
+        timeout_s: float = CALL_TIMEOUT_S,
+        prev_index: Index = NO_INDEX,
+        address: str = "",
     ) -> Index:
         """Add a voter at once (hashicorp/raft ``AddVoter``); :meth:`join` is safer.
 
         Returns the index of the new configuration, which is then committed, and durable on a
         majority of its voters. With ``prev_index``, the change is refused unless the latest
-        configuration has that index.
+        configuration has that index. ``address`` is deprecated.
 
         Raises:
             NotLeader: definitely not changed.
@@ -485,13 +495,22 @@ class Raft(Generic[Op, Result]):
                 appended.
 
         """
-        return await self._change(ChangeKind.ADD_VOTER, server_id, timeout_s, prev_index)
+        deprecated_calls.check_address_argument(address)
+        return await self._change(ChangeKind.ADD_VOTER, server_id, timeout_s, prev_index, address)
 
     async def add_nonvoter(
-        self, server_id: str, *, timeout_s: float = CALL_TIMEOUT_S, prev_index: Index = NO_INDEX
+        self,
+        server_id: str,
+        *,
+        timeout_s: float = CALL_TIMEOUT_S,
+        prev_index: Index = NO_INDEX,
+        address: str = "",
     ) -> Index:
         """Add a member that gets the log and has no vote (``AddNonvoter``), as :meth:`add_voter`."""
-        return await self._change(ChangeKind.ADD_NONVOTER, server_id, timeout_s, prev_index)
+        deprecated_calls.check_address_argument(address)
+        return await self._change(
+            ChangeKind.ADD_NONVOTER, server_id, timeout_s, prev_index, address
+        )
 
     async def demote_voter(
         self, server_id: str, *, timeout_s: float = CALL_TIMEOUT_S, prev_index: Index = NO_INDEX

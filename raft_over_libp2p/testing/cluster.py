@@ -29,14 +29,16 @@ from typing import Any, Final, Generic, TypeVar
 import trio
 
 from raft_over_libp2p.config import RaftConfig
+from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.errors import LocalProtocolError, NotLeader, ProposalRefused
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.state_machine import OpCodec, StateMachine
 from raft_over_libp2p.storage.bootstrap import bootstrap_cluster, has_existing_state
 from raft_over_libp2p.storage.memory import MemoryStores
+from raft_over_libp2p.testing.deprecated import accept_codec_and_config
 from raft_over_libp2p.transport.memory import MemoryNetwork
-from raft_over_libp2p.types import Configuration, ServerID
+from raft_over_libp2p.types import NO_INDEX, Configuration, Index, ServerID
 
 Op = TypeVar("Op")
 Machine = TypeVar("Machine", bound=StateMachine[Any, Any, Any])
@@ -56,9 +58,17 @@ class _Run(Generic[Op, Machine]):
 class ClusterServer(Generic[Op, Machine]):
     """A server of a :class:`MemoryCluster`, running or stopped, with its stores."""
 
-    def __init__(self, server_id: ServerID, initial_configuration: Configuration) -> None:
+    def __init__(
+        self,
+        server_id: ServerID,
+        initial_configuration: Configuration | None = None,
+        *,
+        founders: Configuration | None = None,
+    ) -> None:
+        if founders is not None:
+            warn_deprecated("ClusterServer(founders)", "initial_configuration")
         self.server_id = server_id
-        self.initial_configuration = initial_configuration
+        self.initial_configuration = initial_configuration or founders or Configuration()
         """The initial configuration. It is empty for a server that is added later."""
         self.stores = MemoryStores(server_id)
         """Set ``stores.log.failure`` to simulate a full or failed disk."""
@@ -90,6 +100,17 @@ class ClusterServer(Generic[Op, Machine]):
         """
         return self._running().machine
 
+    @property
+    def founders(self) -> Configuration:
+        """Deprecated: use ``initial_configuration``."""
+        warn_deprecated("ClusterServer.founders", "initial_configuration")
+        return self.initial_configuration
+
+    @founders.setter
+    def founders(self, founders: Configuration) -> None:
+        warn_deprecated("ClusterServer.founders", "initial_configuration")
+        self.initial_configuration = founders
+
     def _running(self) -> _Run[Op, Machine]:
         if self._run is None:
             raise LocalProtocolError(f"{self.server_id} is stopped; start it first")
@@ -102,6 +123,7 @@ class ClusterServer(Generic[Op, Machine]):
 class MemoryCluster(Generic[Op, Machine]):
     """A cluster. Create it with :func:`memory_cluster`."""
 
+    @accept_codec_and_config
     def __init__(
         self,
         nursery: trio.Nursery,
@@ -175,15 +197,28 @@ class MemoryCluster(Generic[Op, Machine]):
             while not condition():  # noqa: ASYNC110 - see _POLL_S
                 await trio.sleep(_POLL_S)
 
-    async def catch_up(self, *, timeout_s: float = 60.0) -> None:
+    async def catch_up(
+        self, *, timeout_s: float = 60.0, among: Iterable[ClusterServer[Op, Machine]] | None = None
+    ) -> Index:
         """Wait until all running members have applied every operation that was acknowledged.
 
         This needs a leader, because a restarted server applies nothing before it hears from one.
+        Returns an index that all have applied. With the deprecated ``among``, the call waits only
+        until those servers have applied what one of them has applied now.
 
         Raises:
             trio.TooSlowError: there was no leader within ``timeout_s``, or a member is cut off.
 
         """
+        if among is not None:
+            warn_deprecated("MemoryCluster.catch_up(among)", "catch_up() or wait_until")
+            servers = list(among)
+            newest = max((server.raft.applied_index for server in servers), default=NO_INDEX)
+            await self.wait_until(
+                lambda: all(server.raft.applied_index >= newest for server in servers),
+                timeout_s=timeout_s,
+            )
+            return newest
         with trio.fail_after(timeout_s):
             index = None
             while index is None:
@@ -193,6 +228,7 @@ class MemoryCluster(Generic[Op, Machine]):
             for server in self.running:
                 if leader.is_member(server.server_id):
                     await server.raft.wait_applied(index, timeout_s=math.inf)
+            return index
 
     def partition(self, *groups: Iterable[ClusterServer[Op, Machine]]) -> None:
         """Drop all messages between different ``groups``, in addition to earlier partitions."""
@@ -217,6 +253,11 @@ class MemoryCluster(Generic[Op, Machine]):
         run = server._running()  # noqa: SLF001 - the two classes belong together
         run.scope.cancel()
         await run.is_over.wait()
+
+    async def crash(self, server: ClusterServer[Op, Machine]) -> None:
+        """Deprecated: use :meth:`stop`."""
+        warn_deprecated("MemoryCluster.crash", "stop")
+        await self.stop(server)
 
     async def restart(self, server: ClusterServer[Op, Machine]) -> None:
         """Stop ``server`` if it is running, and start it again."""

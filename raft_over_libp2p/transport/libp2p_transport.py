@@ -44,8 +44,6 @@ class Libp2pTransport:
         must always be able to apply entries.
         """
         self._host = HostAdapter(host, dial)
-        self.server_id = self._host.server_id
-        """The ID of this server, which is the host's peer ID."""
         self._timing = timing or TransportTiming()
         self._until_ready = until_ready
         self._inbound = Inbound(self._host.server_id)
@@ -54,6 +52,11 @@ class Libp2pTransport:
         self._deliver: Deliver | None = None
         self._nursery: trio.Nursery | None = None
         self._snapshots: SnapshotExchange | None = None
+
+    @property
+    def server_id(self) -> ServerID:
+        """The ID of this server, which is the host's peer ID."""
+        return self._host.server_id
 
     @property
     def refused(self) -> Mapping[str, int]:

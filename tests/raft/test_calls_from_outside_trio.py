@@ -12,6 +12,7 @@ import pytest
 import trio
 import trio.testing
 
+from raft_over_libp2p.core.membership_change import ChangeKind, MembershipChange
 from raft_over_libp2p.errors import LocalProtocolError
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.request_ids import RequestID
@@ -27,6 +28,9 @@ CALLS: dict[str, Callable[[Raft[bytes, int]], Any]] = {
     "apply_many": lambda raft: raft.apply_many([b"a"], timeout_s=T),
     "apply_once": lambda raft: raft.apply_once(b"a", REQUEST, timeout_s=T),
     "barrier": lambda raft: raft.barrier(timeout_s=T),
+    "change_membership": lambda raft: raft.change_membership(
+        MembershipChange(ChangeKind.ADD_VOTER, IDS[1]), timeout_s=T
+    ),
     "changed": lambda raft: raft.changed(),
     "demote_voter": lambda raft: raft.demote_voter(IDS[0], timeout_s=T),
     "join": lambda raft: raft.join(IDS[1], timeout_s=T),
