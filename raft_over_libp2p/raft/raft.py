@@ -38,7 +38,6 @@ from raft_over_libp2p.errors import (
 )
 from raft_over_libp2p.limits import CALL_TIMEOUT_S
 from raft_over_libp2p.raft import deprecated_calls, waiting
-from raft_over_libp2p.raft.deprecated_machines import current_fsm
 from raft_over_libp2p.raft.driver import Driver, run_driver
 from raft_over_libp2p.raft.metrics import RaftMetrics
 from raft_over_libp2p.raft.observers import Observed, Observer
@@ -48,6 +47,7 @@ from raft_over_libp2p.raft.state_machine import (
     FSM,
     BytesCodec,
     DecodingFSM,
+    GuardedFSM,
     OpCodec,
     StateMachine,
     encode_op,
@@ -189,7 +189,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         driver = Driver(
             folder,
             transport,
-            current_fsm(fsm),
+            GuardedFSM(fsm),
             config,
             BytesCodec(),
             rng,

@@ -17,9 +17,8 @@ from raft_over_libp2p.core.interfaces import ConfigurationCodec
 from raft_over_libp2p.core.membership_change import check_configuration
 from raft_over_libp2p.core.ready import SnapshotMeta
 from raft_over_libp2p.errors import DiskFull, ProposalRefused, StorageError
-from raft_over_libp2p.raft.deprecated_machines import current_fsm
 from raft_over_libp2p.raft.snapshots import decode_snapshot, write_snapshot
-from raft_over_libp2p.raft.state_machine import FSM
+from raft_over_libp2p.raft.state_machine import FSM, GuardedFSM
 from raft_over_libp2p.storage.bootstrap import get_configuration, has_existing_state
 from raft_over_libp2p.storage.interface import Stores
 from raft_over_libp2p.storage.recovery import load_initial_state
@@ -73,6 +72,7 @@ def recover_cluster(
         StorageError: there is no state to recover, or the state machine cannot write a snapshot;
             nothing was changed. Also the errors of ``load_initial_state``.
         CorruptSnapshot: the state machine cannot decode the newest snapshot; nothing was changed.
+        LocalProtocolError: ``fsm`` was used before, also by a rehearsal; nothing was changed.
         DiskFull: nothing was changed.
         DurabilityLost: the disk failed.
 
@@ -81,7 +81,7 @@ def recover_cluster(
         warnings.warn(
             "recover_cluster(codec=...) is deprecated; omit it", DeprecationWarning, stacklevel=2
         )
-    fsm = current_fsm(fsm)
+    fsm = GuardedFSM(fsm)
     check_configuration(configuration)
     if not configuration.has(stores.server_id):
         raise ProposalRefused(f"the configuration does not contain this server, {stores.server_id}")

@@ -12,8 +12,10 @@ from typing import Final, Generic, Protocol, TypeVar, final
 from raft_over_libp2p import limits
 from raft_over_libp2p.errors import LocalProtocolError, RaftError
 from raft_over_libp2p.json_state import JSONCodec
-from raft_over_libp2p.raft.deprecated_machines import BatchMachine, current_machine
+from raft_over_libp2p.raft.deprecated_machines import BatchMachine, current_fsm, current_machine
+from raft_over_libp2p.raft.machine_claims import Claim
 from raft_over_libp2p.raft.pending import check_bytes
+from raft_over_libp2p.raft.snapshot_isolation import isolated_snapshot
 from raft_over_libp2p.types import LogEntry
 from raft_over_libp2p.wire.go_time import unix_ns
 
@@ -52,7 +54,8 @@ class Snapshotable(Protocol[Image]):
     ``snapshot`` and ``adopt`` run on the trio thread. They must not block, and should take well
     below 50 ms. ``decode_snapshot``, and the iterator that ``snapshot`` returns, run in another thread
     while operations are applied, so they must not access anything that ``apply`` modifies. An
-    immutable state guarantees that.
+    immutable state guarantees that. If ``snapshot`` is a generator, or its iterator refers to a
+    mutable part of the state machine, the server reads all chunks at once and waits meanwhile.
     """
 
     def snapshot(self) -> Iterator[bytes]:
@@ -148,19 +151,45 @@ class BytesCodec:
         return data
 
 
+class GuardedFSM(Generic[Result, Image]):
+    """Keeps other servers away from an application's ``FSM``, and isolates its snapshots."""
+
+    def __init__(self, fsm: FSM[Result, Image]) -> None:
+        self._original = fsm
+        self._fsm: FSM[Result, Image] = current_fsm(fsm)
+        self._claim = Claim(fsm)
+
+    def apply(self, entries: Sequence[LogEntry]) -> Sequence[Result]:
+        self._claim.before_apply()
+        return self._fsm.apply(entries)
+
+    def snapshot(self) -> Iterator[bytes]:
+        return isolated_snapshot(self._fsm.snapshot, self._original)
+
+    def decode_snapshot(self, chunks: Iterable[bytes]) -> Image:
+        return self._fsm.decode_snapshot(chunks)
+
+    def adopt(self, image: Image) -> None:
+        self._claim.before_adopt()
+        self._fsm.adopt(image)
+
+
 class DecodingFSM(Generic[Op, Result, Image]):
     """Adapts a ``StateMachine`` and its codec to the ``FSM`` interface, and keeps its time."""
 
     def __init__(
         self, machine: StateMachine[Op, Result, Image], codec: OpCodec[Op] | None = None
     ) -> None:
+        self._original = machine
         machine = current_machine(machine)
         _check_interface(machine)
         self.codec: OpCodec[Op] = codec or JSONCodec(machine.apply)
         self._machine = machine
+        self._claim = Claim(self._original)
         self._now_s = 0.0
 
     def apply(self, entries: Sequence[LogEntry]) -> Sequence[Result]:
+        self._claim.before_apply()
         decode, apply = self.codec.decode, self._machine.apply
         results = []
         appended_at = b""
@@ -182,11 +211,10 @@ class DecodingFSM(Generic[Op, Result, Image]):
         return results
 
     def snapshot(self) -> Iterator[bytes]:
+        chunks = isolated_snapshot(self._machine.snapshot, self._original)
         if isinstance(self._machine, BatchMachine):
-            return iter(self._machine.snapshot())  # Its program's older servers expect no header.
-        return chain(
-            [_SNAPSHOT_HEADER.pack(_SNAPSHOT_MAGIC, self._now_s)], self._machine.snapshot()
-        )
+            return chunks  # Its program's older servers expect no header.
+        return chain([_SNAPSHOT_HEADER.pack(_SNAPSHOT_MAGIC, self._now_s)], chunks)
 
     def decode_snapshot(self, chunks: Iterable[bytes]) -> tuple[float, Image]:
         rest = iter(chunks)
@@ -198,6 +226,7 @@ class DecodingFSM(Generic[Op, Result, Image]):
         return now_s, self._machine.decode_snapshot(chain([first], rest))
 
     def adopt(self, image: tuple[float, Image]) -> None:
+        self._claim.before_adopt()
         self._now_s, state = image
         self._machine.adopt(state)
 
