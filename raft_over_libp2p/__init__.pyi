@@ -44,6 +44,7 @@ from .errors import (
     ReadIndexUnsupported as ReadIndexUnsupported,
     RemoteProtocolError as RemoteProtocolError,
     RequestExpired as RequestExpired,
+    StateLost as StateLost,
     StorageError as StorageError,
     TooManyOpenFiles as TooManyOpenFiles,
     TransferInProgress as TransferInProgress,
@@ -90,6 +91,7 @@ from .storage.bootstrap import (
     get_configuration as get_configuration,
     has_existing_state as has_existing_state,
 )
+from .storage.cluster_store import MemberFile as MemberFile
 from .storage.data_folder import DataFolder as DataFolder
 from .storage.interface import Stores as Stores
 from .storage.memory import MemoryStores as MemoryStores

@@ -30,6 +30,7 @@ or there was no operation.
     |- StorageError                the data folder is unusable
     |  |- DataDirLocked
     |  |- ClusterExists            a founder has lost its folder
+    |  |  `- StateLost             the folder is not the one with which this server was a member
     |  |- CorruptLog
     |  |- CorruptSnapshot
     |  |- DiskFull                 not written
@@ -53,6 +54,12 @@ GO_UNSUPPORTED_PROTOCOL: Final = "operation not supported with current protocol 
 """The response to a request with an unsupported protocol version."""
 GO_UNSUPPORTED_SNAPSHOT: Final = "unsupported snapshot version"
 """Start of the response to a snapshot with an unsupported version; the version follows."""
+
+REJOIN_ADVICE: Final = (
+    "Remove this peer from its cluster, and add it again with an empty folder. Never use an old copy of "
+    "the folder: the peer could vote twice."
+)
+"""What to do about a damaged folder."""
 
 
 class RaftError(Exception):
@@ -201,6 +208,14 @@ class ClusterExists(StorageError):
         )
 
 
+class StateLost(ClusterExists):
+    """This server was a member of a cluster, and its folder does not contain the state that it had."""
+
+    def __init__(self, message: str) -> None:
+        """Create the error; ``message`` says how to continue."""
+        StorageError.__init__(self, message)
+
+
 class CorruptLog(StorageError):
     """The log or the vote is damaged in a way that no crash explains. Nothing was changed."""
 
@@ -209,8 +224,7 @@ class CorruptLog(StorageError):
         self.path = path
         self.offset = offset
         super().__init__(
-            f"{path} is damaged at byte {offset}: {why}. Nothing was changed. Restore this folder "
-            "from a backup, or remove this peer from the cluster and add it again with an empty one."
+            f"{path} is damaged at byte {offset}: {why}. Nothing was changed. {REJOIN_ADVICE}"
         )
 
 

@@ -43,7 +43,7 @@ NONMEMBER_IDLE_S: Final = 60.0
 MAX_INBOUND_STREAMS: Final = 64
 MAX_INBOUND_STREAMS_PER_MEMBER: Final = 16
 """Go opens a stream for each call outside its pipeline, rarely more than four at once."""
-MAX_INBOUND_STREAMS_PER_NONMEMBER: Final = 4
+MAX_INBOUND_STREAMS_PER_NONMEMBER: Final = 5
 """Enough for all streams of a leader that this server does not know yet, because it was stopped
 when the leader joined. With a single stream, the leader's heartbeats would block its entries."""
 MAX_NEW_STREAMS_PER_S: Final = 100
@@ -99,6 +99,13 @@ ASK_FOUNDER_S: Final = 3.0
 """Time for another founder to accept a stream, and the same again to respond."""
 ASK_FOUNDERS_INTERVAL_S: Final = 0.2
 """Delay between two rounds of questions to the founders of a new cluster."""
+MAX_GREETING_BYTES: Final = 1 * KIB
+GREETING_INTERVAL_S: Final = 1.0
+"""Delay between two greetings of a member that has another cluster ID."""
+GREET_NEW_MEMBER_S: Final = 1.0
+"""How long a leader waits for the greeting of a server before it adds that server."""
+MAX_BYTES_AWAITING_GREETING: Final = 8 * MIB
+"""Requests that wait for the greeting of a member. Those of all other peers have the same limit."""
 LAST_CALLS_S: Final = 1.0
 """Time for calls from other threads to end after their server has stopped."""
 MAX_SNAPSHOTS_SPOOLED: Final = 2

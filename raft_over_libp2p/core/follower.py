@@ -107,6 +107,7 @@ def answer_append(
             AppendEntriesResponse(term=state.term, last_log=state.log.last_index, success=True),
         )
         return
+    state.leader_commit_index = max(state.leader_commit_index, request.leader_commit_index)
     _take_entries(state, call, peer, request)
 
 

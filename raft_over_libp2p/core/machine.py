@@ -680,6 +680,17 @@ class Machine:
         )
 
     @property
+    def leader_commit_index(self) -> Index:
+        """The commit index that the leader sent, once it covers an entry of its term; else 0.
+
+        Before that, the leader itself may not know all that earlier leaders committed (thesis 6.4).
+        """
+        state = self._state
+        covered = min(state.leader_commit_index, state.commit_index)
+        is_known = not state.is_disputed and state.log.term(covered) == state.term
+        return state.leader_commit_index if is_known else NO_INDEX
+
+    @property
     def next_call(self) -> CallID:
         """The ID of the next outbound call."""
         return self._state.next_call

@@ -6,10 +6,10 @@ The RPC header (protocol version, ID, address) is not part of them. ``wire`` wri
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
-from raft_over_libp2p.types import Configuration, Index, LogEntry, ServerID, Term
+from raft_over_libp2p.types import Configuration, Index, LogEntry, LogPosition, ServerID, Term
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -170,6 +170,31 @@ class ForwardResponse:
     """Position of an operation that the leader cannot decode."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Greeting:
+    """What a server tells another about its cluster. The response is a greeting, too.
+
+    The gate sends and answers it, not the core. It has its own protocol, which Go peers do not support.
+    The names of the fields are part of that protocol.
+    """
+
+    cluster_id: str = ""
+    is_settled: bool = False
+    is_founder: bool = False
+    has_lost_state: bool = False
+    """Whether the sender waits for its removal."""
+    lists_you: bool = False
+    """Whether the receiver is a member of the sender's cluster."""
+    lists_only_you: bool = False
+    counts_your_vote: bool = False
+    """Whether the receiver is a voter there, and that cluster has had a leader."""
+    uptime_s: float = field(default=0.0, compare=False)
+    log_end: LogPosition | None = field(default=None, compare=False)
+    """Set in the response of a leader that was confirmed within ``uptime_s`` of the request."""
+    takes_you_as_new: bool = field(default=False, compare=False)
+    """Whether that leader relies on no entry and no vote of the receiver."""
+
+
 GoRequest: TypeAlias = (
     AppendEntriesRequest
     | RequestVoteRequest
@@ -178,7 +203,7 @@ GoRequest: TypeAlias = (
     | InstallSnapshotRequest
 )
 """The requests that hashicorp/raft supports."""
-Request: TypeAlias = GoRequest | ReadIndexRequest | ForwardRequest
+Request: TypeAlias = GoRequest | ReadIndexRequest | ForwardRequest | Greeting
 
 GoResponse: TypeAlias = (
     AppendEntriesResponse
@@ -188,4 +213,4 @@ GoResponse: TypeAlias = (
     | InstallSnapshotResponse
     | ErrorResponse
 )
-Response: TypeAlias = GoResponse | ReadIndexResponse | ForwardResponse
+Response: TypeAlias = GoResponse | ReadIndexResponse | ForwardResponse | Greeting

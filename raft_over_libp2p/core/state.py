@@ -76,6 +76,9 @@ class Transfer:
 class State:
     """The state of one server. ``now`` is the time of the current input."""
 
+    leader_commit_index = NO_INDEX
+    """The highest commit index in the requests of this term's leader."""
+
     def __init__(
         self,
         server_id: ServerID,
@@ -286,6 +289,7 @@ class State:
         invariant(term > self.term, "a term only grows")
         self.hard_state = replace(self.hard_state, term=term, vote=vote)
         self.term_leader = None
+        self.leader_commit_index = NO_INDEX
         self._alarmed.clear()
         self.writes.owe_hard_state(is_new_term=True)
 

@@ -68,6 +68,8 @@ from raft_over_libp2p.errors import (
     RaftError,
     StorageError,
 )
+from raft_over_libp2p.gate.gate import Gate
+from raft_over_libp2p.gate.standing import Standing
 from raft_over_libp2p.raft.disk_writer import PROBE, DiskWriter, DiskWriterThread
 from raft_over_libp2p.raft.forwarding import Forwarder, append_forwarded
 from raft_over_libp2p.raft.metrics import Metrics
@@ -135,7 +137,7 @@ async def _serve(
             with driver.recording_failure():
                 await after()
         driver.obstacle = ""
-        await nursery.start(driver.transport.run, driver.deliver, driver.snapshots)
+        await nursery.start(driver.run_transport)
         nursery.start_soon(driver.run)
 
     driver.disk_writer.start()
@@ -174,6 +176,8 @@ class Driver:
     """Whether ``Raft.serve`` runs it: members need peer IDs, and :meth:`stop` hands over."""
     failure = ""
     """What :meth:`run` raised."""
+    synced_with: LeaderChanged | None = None
+    """The contact with a leader during which ``Raft.wait_for_sync`` last returned."""
 
     def __init__(
         self,
@@ -190,7 +194,6 @@ class Driver:
     ) -> None:
         self.folder = folder
         self._clock_ns = clock_ns
-        self.transport = transport
         self.config = config or RaftConfig()
         self.role = Role.FOLLOWER
         self.leader: ServerID | None = None
@@ -242,14 +245,20 @@ class Driver:
             is_worth_receiving=self._is_worth_receiving,
             is_inline=sync_inline,
         )
-        initial = load_initial_state(folder, _CODEC)
+        self.standing = Standing(self, getattr(transport, "greeting_key", b""), self.worker.run)
+        self.transport = Gate(transport, self.standing, self.snapshots.drop)
+        self._load()
+
+    def _load(self) -> None:
+        initial = load_initial_state(self.folder, _CODEC)
         self.snapshots.restore_newest(initial.snapshot)
         if initial.snapshot is not None:
             self.applied_index = initial.snapshot.index
-        self.core = self._new_core(initial, trio.current_time())
+        self._start_core(initial, trio.current_time())
+        self.standing.load()
 
-    def _new_core(self, initial: InitialState, now: float) -> Machine:
-        core = Machine(
+    def _start_core(self, initial: InitialState, now: float) -> None:
+        self.core = core = Machine(
             server_id=self.folder.server_id,
             config=self.config,
             log=self.folder.log,
@@ -266,12 +275,12 @@ class Driver:
         self.leader_changed = LeaderChanged(None, status.term)
         self._update_members()
         self._announce_change()
-        return core
 
     def bootstrap(self, configuration: Configuration) -> None:
         """Write the first configuration to the blank folder. The driver must not run yet."""
         bootstrap_cluster(self.folder, configuration)
-        self.core = self._new_core(load_initial_state(self.folder, _CODEC), trio.current_time())
+        self._start_core(load_initial_state(self.folder, _CODEC), trio.current_time())
+        self.standing.load(is_founder=True)
 
     # -- what Raft asks for
 
@@ -354,6 +363,10 @@ class Driver:
             config=self.config,
             is_disk_full=self.is_disk_full,
             peers=peer_statuses(core, links, self._growth, trio.current_time()),
+            cluster_id=self.standing.record.cluster_id,
+            obstacle=self.standing.obstacle,
+            has_lost_state=bool(self.standing.loss),
+            unusable=self.standing.unusable_members(),
         )
 
     def stats(self) -> dict[str, str]:
@@ -436,6 +449,11 @@ class Driver:
         """
         with self.recording_failure():
             await self._run()
+
+    async def run_transport(self, task_status: trio.TaskStatus[None]) -> None:
+        """Run the transport until cancelled. Raises ``StateLost`` in a second cluster."""
+        with self.recording_failure(), single_error():
+            await self.transport.run(self.deliver, self.snapshots, task_status=task_status)
 
     @contextmanager
     def recording_failure(self) -> Iterator[None]:
@@ -549,7 +567,12 @@ class Driver:
                 f"{peer} claims to lead, but this server knows it neither as a member nor as trusted; "
                 "if it is a member, add it to trusted_peers, or to the founders of Raft.serve"
             )
-            self._observe(Alarm(peer, self.obstacle))
+            self.alarm(peer, self.obstacle)
+
+    def alarm(self, peer: ServerID | None, message: str) -> None:
+        """Report a fault that the operator must know about."""
+        self._observe(Alarm(peer, message))
+        self._announce_change()
 
     def _answer_forward(
         self, call: CallID, peer: ServerID, request: ForwardRequest, now: float
@@ -677,6 +700,7 @@ class Driver:
                 self._proposals.on_leadership_lost(committed)
             self.role = observation.role
             self._growth.restart()
+            self.transport.look_again()
             self.role_changed = observation
         elif isinstance(observation, LeaderChanged):
             self.leader, self.obstacle = observation.leader, ""
@@ -822,5 +846,5 @@ class Driver:
             first_write=self.core.next_write,
             is_disk_full=True,
         )
-        self.core = self._new_core(restart, trio.current_time())
+        self._start_core(restart, trio.current_time())
         self._is_core_dropped = False

@@ -25,6 +25,7 @@ import trio
 from raft_over_libp2p import limits
 from raft_over_libp2p.errors import ClusterExists
 from raft_over_libp2p.raft.driver import Driver
+from raft_over_libp2p.storage.cluster_store import cluster_store_of
 from raft_over_libp2p.transport.founders import FounderReport, Stage
 from raft_over_libp2p.types import Configuration, ServerID
 from raft_over_libp2p.wire.configuration import encode_configuration
@@ -58,11 +59,14 @@ class Founding:
 
         Raises:
             ClusterExists: this folder is blank, and another founder is active.
+            StateLost: this folder is blank, and this server was a member before.
 
         """
         driver, stage = self._driver, self.report().stage
         if stage is Stage.ACTIVE or not self._founders.has(driver.folder.server_id):
             return True
+        if stage is Stage.BLANK and (cluster := cluster_store_of(driver.folder)) is not None:
+            cluster.check_may_found()
         answers = await self._ask_all()
         for peer, answer in answers.items():
             if answer is Stage.ACTIVE:

@@ -11,6 +11,7 @@ from collections.abc import (
     AsyncIterator,
     Awaitable,
     Callable,
+    Collection,
     Iterable,
     Iterator,
     Sequence,
@@ -37,7 +38,7 @@ from raft_over_libp2p.errors import (
     ProposalRefused,
 )
 from raft_over_libp2p.limits import CALL_TIMEOUT_S
-from raft_over_libp2p.raft import deprecated_calls, waiting
+from raft_over_libp2p.raft import deprecated_calls, joining, syncing, waiting
 from raft_over_libp2p.raft.driver import Driver, run_driver
 from raft_over_libp2p.raft.metrics import RaftMetrics
 from raft_over_libp2p.raft.observers import Observed, Observer
@@ -107,6 +108,8 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
         Raises:
             ClusterExists: this founder's folder is empty, but another founder has a log.
+            StateLost: this founder was a member before, and has lost its folder. If its old cluster
+                shows that only later, the block is cancelled.
             StorageError, LocalProtocolError: see :meth:`open`.
 
         """
@@ -471,7 +474,54 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
             return
         raise ProposalRefused(f"entry {index} was not applied within {timeout_s} s")
 
+    async def wait_for_sync(self, *, timeout_s: float = CALL_TIMEOUT_S) -> None:
+        """Wait until this server has applied everything that its leader had committed.
+
+        Under a Python leader, this is a linearisable read. Under a Go leader, it waits for the commit
+        index of the leader's latest request.
+
+        Raises:
+            NoLeader, ProposalRefused: this server was not in sync within ``timeout_s``.
+
+        """
+        self._check_open()
+        await syncing.wait_for_sync(self._driver, timeout_s)
+
+    @property
+    def is_in_sync(self) -> bool:
+        """Whether :meth:`wait_for_sync` has returned since this server last lost or changed its leader."""
+        return self.leader() is not None and self._driver.synced_with is self._driver.leader_changed
+
     # -- members
+
+    async def check_new_member(self, server_id: str, *, timeout_s: float = CALL_TIMEOUT_S) -> None:
+        """Check the folder of a server, as the calls that add members do. Works on any member.
+
+        A Go peer passes, and so does a server that cannot be reached.
+
+        Raises:
+            PeerNotAdded: it has the log of another cluster, or is a voter that lost its state.
+
+        """
+        self._check_open()
+        await joining.check_new_member(self._driver, ServerID(str(server_id)), timeout_s)
+
+    async def confirm_removal(self, members: Collection[str]) -> None:
+        """Tell a server without a log that its cluster has committed ``members``, which exclude it.
+
+        A server that lost its folder needs this before a Go leader can add it again. A Python leader
+        confirms the removal by itself.
+
+        Raises:
+            LocalProtocolError: this server is among ``members``.
+
+        """
+        self._check_open()
+        if self.server_id in members:
+            raise LocalProtocolError(f"{self.server_id} is still a member; remove it first")
+        if len(members) == 1:
+            await self._driver.transport.greet(ServerID(*members))
+        await self._driver.standing.confirm_removal(members)
 
     async def add_voter(
         self,
@@ -537,9 +587,11 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
     ) -> Index:
         self.check_caller()
         deadline = trio.current_time() + timeout_s
+        if self.is_leader and kind not in {ChangeKind.REMOVE_SERVER, ChangeKind.DEMOTE_VOTER}:
+            await self.check_new_member(server_id, timeout_s=timeout_s / 4)
         # A change needs a committed entry of this term (thesis 4.1) and a majority that answers.
         # Without them nothing is appended.
-        await self.verify_leader(timeout_s=timeout_s)
+        await self.verify_leader(timeout_s=round(deadline - trio.current_time(), 3))
         member = ServerID(str(server_id))
         change = MembershipChange(kind, member, address or self.configuration().address(member))
         return await self._driver.change_membership(change, prev_index, deadline)
@@ -562,6 +614,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
         Raises:
             NotLeader, ProposalRefused, LocalProtocolError: nothing was changed.
+            PeerNotAdded: it has the log of another cluster, or must be removed first.
             OutcomeUnknown: it may be a member, and may become a voter later.
 
         """
@@ -570,7 +623,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         member = ServerID(str(server_id))
         address = address_field(member, addresses) if addresses else ""
         await self._change(ChangeKind.ADD_STAGING, member, timeout_s, prev_index, address)
-        return await waiting.wait_for_promotion(self._driver, member, deadline, timeout_s)
+        return await joining.wait_for_promotion(self._driver, member, deadline, timeout_s)
 
     # -- administration
 

@@ -10,9 +10,11 @@ import time
 import warnings
 from contextlib import suppress
 from dataclasses import dataclass
+from secrets import token_bytes
 from typing import Any, Final
 
 from raft_over_libp2p import limits
+from raft_over_libp2p.cluster_id import NONCE_BYTES, new_cluster_id, recovered_id
 from raft_over_libp2p.core.interfaces import ConfigurationCodec
 from raft_over_libp2p.core.membership_change import check_configuration
 from raft_over_libp2p.core.ready import SnapshotMeta
@@ -20,6 +22,7 @@ from raft_over_libp2p.errors import DiskFull, ProposalRefused, StorageError
 from raft_over_libp2p.raft.snapshots import decode_snapshot, write_snapshot
 from raft_over_libp2p.raft.state_machine import FSM, GuardedFSM
 from raft_over_libp2p.storage.bootstrap import get_configuration, has_existing_state
+from raft_over_libp2p.storage.cluster_store import NO_FLOOR, ClusterRecord, cluster_store_of
 from raft_over_libp2p.storage.interface import Stores
 from raft_over_libp2p.storage.recovery import load_initial_state
 from raft_over_libp2p.types import NO_TERM, Configuration, Index, LogType
@@ -57,11 +60,12 @@ def recover_cluster(
     only the lost servers stored are lost, even if they were acknowledged.
 
     Recover every remaining server with the same configuration before you start any of them. The
-    server with the newest log will become the leader. The term and the vote do not change.
+    server with the newest log will become the leader. The term and the vote do not change. The cluster
+    gets a new ID, so it refuses a lost server that returns with its folder.
 
     ``fsm`` must be new and unused. This function rebuilds the state in it, and writes a snapshot of
     it with ``configuration``. Then it discards the log. If it crashes before the snapshot is
-    durable, nothing has changed; afterwards the server is recovered. With ``is_rehearsal`` it does
+    durable, nothing has changed; call it again after any failure. With ``is_rehearsal`` it does
     not write the snapshot, and changes only what every start of the server would change.
 
     ``codec`` is deprecated. Servers always store configurations in Go's format.
@@ -73,7 +77,7 @@ def recover_cluster(
             nothing was changed. Also the errors of ``load_initial_state``.
         CorruptSnapshot: the state machine cannot decode the newest snapshot; nothing was changed.
         LocalProtocolError: ``fsm`` was used before, also by a rehearsal; nothing was changed.
-        DiskFull: nothing was changed.
+        DiskFull: free some space, and call this again.
         DurabilityLost: the disk failed.
 
     """
@@ -123,6 +127,7 @@ def recover_cluster(
         # The server is recovered even if a full disk prevents this: the snapshot covers the log.
         with suppress(DiskFull):
             stores.log.reset(Index(last + 1))
+        _record_recovery(stores, configuration)
     return RecoveredCluster(
         snapshot=meta, previous=previous, entries_applied=last - initial.applied_index
     )
@@ -138,8 +143,8 @@ def restore_cluster(stores: Stores, fsm: FSM[Any, Any], restored: SnapshotMeta) 
     This function writes one snapshot, atomically. After a crash the server has either no state or
     the restored state. Its next start adapts the log and the term.
 
-    Never add a server with state of the old cluster to the new one: the same index refers to
-    different entries in the two clusters.
+    The new cluster has a new ID. Never add a Go peer with state of the old cluster: the same index
+    refers to different entries in the two clusters.
 
     Raises:
         StorageError: this server already has state; nothing was changed.
@@ -158,7 +163,17 @@ def restore_cluster(stores: Stores, fsm: FSM[Any, Any], restored: SnapshotMeta) 
         configuration=Configuration.of_voters(stores.server_id),
         configuration_index=_CONFIGURATION_INDEX,
     )
+    if (cluster := cluster_store_of(stores)) is not None:
+        new_id = new_cluster_id(token_bytes(NONCE_BYTES), key=b"")
+        cluster.save(ClusterRecord(floor=NO_FLOOR, cluster_id=new_id, is_settled=True))
     write_snapshot(stores.snapshots, meta, fsm.snapshot(), time.time_ns() // 1_000_000)
+
+
+def _record_recovery(stores: Stores, configuration: Configuration) -> None:
+    if (cluster := cluster_store_of(stores)) is not None and cluster.record.floor:
+        old = cluster.record
+        new_id = old.cluster_id and recovered_id(old.cluster_id, configuration.ids)
+        cluster.save(ClusterRecord(floor=NO_FLOOR, cluster_id=new_id, is_settled=old.is_settled))
 
 
 def _apply(stores: Stores, fsm: FSM[Any, Any], low: Index) -> None:

@@ -103,12 +103,15 @@ async def _open_driver(
 def _explain_membership(driver: Driver, founders: Configuration) -> None:
     """Warn if the server will not form a cluster with ``founders``."""
     own_id = driver.folder.server_id
-    if not driver.members and not founders.has(own_id):
+    if driver.standing.loss:
+        _log.warning("%s", driver.standing.loss)
+    elif not driver.members and not founders.has(own_id):
         _log.warning("%s is not a founder, and waits until the leader calls join", own_id)
     elif driver.members == {own_id} != set(founders.ids):
         _log.warning(
             "%s contains a cluster of one, so the other founders are no members; add them with join, "
-            "or start with an empty folder",
+            "or delete the folder and its file %s.member",
+            driver.folder.path,
             driver.folder.path,
         )
 

@@ -179,6 +179,14 @@ class RaftStatus:
     """The status of each other member."""
     config: RaftConfig = field(default_factory=RaftConfig)
     """The settings in use."""
+    cluster_id: str = ""
+    """Empty until a Python server has led the cluster. It may change until all members have it."""
+    obstacle: str = ""
+    """Why this server refuses to vote, with the steps that help; usually empty."""
+    has_lost_state: bool = False
+    """Whether this server lost its folder, and waits until it is removed and added again."""
+    unusable: Mapping[ServerID, str] = field(default_factory=dict)
+    """The other members that run with a lost or a wrong folder, with the reasons."""
 
 
 def stats_of(core: CoreStatus, *, fsm_pending: int) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""The parts of ``Raft``'s calls that wait over several turns: for a leader, an entry or a new voter."""
+"""The parts of ``Raft``'s calls that wait over several turns: for a leader or an entry."""
 
 from __future__ import annotations
 
@@ -8,9 +8,8 @@ from typing import TypeVar
 import trio
 
 from raft_over_libp2p import limits
-from raft_over_libp2p.core.ready import LeaderChanged, Role
+from raft_over_libp2p.core.ready import LeaderChanged
 from raft_over_libp2p.errors import (
-    ChangeConflict,
     ForwardingUnsupported,
     NoLeader,
     NotLeader,
@@ -20,7 +19,7 @@ from raft_over_libp2p.errors import (
 )
 from raft_over_libp2p.raft.driver import Driver
 from raft_over_libp2p.raft.request_ids import RequestID
-from raft_over_libp2p.types import Index, ServerID
+from raft_over_libp2p.types import Index
 
 T = TypeVar("T")
 
@@ -89,8 +88,8 @@ async def wait_for_request(
 
 def no_leader(driver: Driver, message: str) -> NoLeader:
     """Return a ``NoLeader`` error with the reason: no cluster, or voters that cannot be reached."""
-    if driver.obstacle:
-        return NoLeader(f"{message}: {driver.obstacle}")
+    if obstacle := driver.standing.obstacle or driver.obstacle:
+        return NoLeader(f"{message}: {obstacle}")
     configuration = driver.latest_configuration
     if not configuration.servers:
         message += (
@@ -101,45 +100,10 @@ def no_leader(driver: Driver, message: str) -> NoLeader:
         message += ": this server was removed from its cluster; have a member add it again"
     return NoLeader(
         message,
-        {
+        driver.standing.unusable_members()
+        | {
             peer: link.last_error or "not connected"
             for peer, link in driver.transport.links().items()
             if peer in configuration.voters and not link.is_connected
         },
     )
-
-
-async def wait_for_promotion(
-    driver: Driver, member: ServerID, deadline: float, timeout_s: float
-) -> Index:
-    """Return the index of a committed configuration in which ``member`` votes (``Raft.join``)."""
-    why = ""
-    with trio.move_on_at(deadline):
-        while True:
-            core = driver.core_status()
-            # Until the promotion is committed, further changes are refused.
-            if core.configuration.is_voter(member) and core.configuration_committed:
-                return core.configuration_index
-            if not core.configuration.has(member):
-                # Not PeerNotAdded: the peer was a member until now.
-                raise ChangeConflict(
-                    f"{member} did not answer after it was added, and was removed again{why}"
-                )
-            if core.role is not Role.LEADER:
-                raise OutcomeUnknown(
-                    f"{member} is a member; the next leader decides whether it votes"
-                )
-            why = _link_error(driver, member)
-            await driver.changed()
-    raise OutcomeUnknown(
-        f"{member} is a member, and had not caught up in {timeout_s:g} s"
-        f"{_link_error(driver, member)}"
-    )
-
-
-def _link_error(driver: Driver, member: ServerID) -> str:
-    """Return the last error of ``member``, as the end of a message, or an empty text."""
-    link = driver.transport.links().get(member)
-    errors = [link.last_error] if link is not None else []
-    errors += [peer.last_failure for peer in driver.core_status().peers if peer.peer == member]
-    return next((f": {error}" for error in errors if error), "")

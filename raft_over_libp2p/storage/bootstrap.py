@@ -8,6 +8,7 @@ from raft_over_libp2p.core.interfaces import ConfigurationCodec
 from raft_over_libp2p.core.membership_change import check_configuration
 from raft_over_libp2p.core.ready import HardState
 from raft_over_libp2p.errors import ProposalRefused, StorageError
+from raft_over_libp2p.storage.cluster_store import ClusterRecord, cluster_store_of
 from raft_over_libp2p.storage.interface import LogStore, StableStore, Stores
 from raft_over_libp2p.types import NO_TERM, Configuration, Index, LogEntry, LogType, Term
 from raft_over_libp2p.wire.configuration import GoConfigurationCodec
@@ -44,6 +45,7 @@ def bootstrap_cluster(
         ProposalRefused: the configuration is invalid or does not contain this server; nothing was
             changed.
         StorageError: the server already has state; nothing was changed.
+        StateLost: the server was a member of a cluster before; nothing was changed.
         DiskFull: nothing was changed.
         DurabilityLost: stop this server.
 
@@ -56,6 +58,9 @@ def bootstrap_cluster(
             f"{stores.path} already contains Raft state (term {stores.stable.load().term}, last entry "
             f"{stores.log.last_index()}); use an empty folder to bootstrap a cluster"
         )
+    if (cluster := cluster_store_of(stores)) is not None:
+        cluster.check_may_found()
+        cluster.save(ClusterRecord())
     entry = LogEntry(Index(1), _BOOTSTRAP_TERM, LogType.CONFIGURATION, codec.encode(configuration))
     encode_entry(entry)
     stores.log.write(None, (entry,))

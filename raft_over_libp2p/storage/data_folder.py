@@ -3,9 +3,11 @@
 ::
 
     cluster.lock       IPFS Cluster's lock, held while the folder is open if service.json exists
+    raft.member        says that this server was a member (see ``cluster_store``)
     raft/ (0700)       the data folder
       LOCK             held while the folder is open; also prevents this process from opening it twice
       FORMAT           JSON: format version, peer ID, random ID of the folder
+      CLUSTER          the ID of the cluster, and when this server may vote
       vote             term and vote (see ``vote_store``)
       log/             segments (see ``segment``)
       snapshots/       in Go's layout (see ``snapshot_store``)
@@ -24,12 +26,13 @@ from typing import Final, Self
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.interfaces import ConfigurationCodec
-from raft_over_libp2p.errors import CorruptLog, StorageError
+from raft_over_libp2p.errors import REJOIN_ADVICE, CorruptLog, StorageError
 from raft_over_libp2p.storage.bootstrap import (
     bootstrap_cluster,
     finish_bootstrap,
     has_existing_state,
 )
+from raft_over_libp2p.storage.cluster_store import ClusterFiles, MemberFile
 from raft_over_libp2p.storage.filesystem import FileSystem, RealFileSystem, read_file, replace_file
 from raft_over_libp2p.storage.log_store import SegmentedLog
 from raft_over_libp2p.storage.segment import FOLDER_ID_BYTES
@@ -59,12 +62,14 @@ class DataFolder:
         stable: VoteStore,
         snapshots: FileSnapshotStore,
         held: ExitStack,
+        cluster: ClusterFiles | None = None,
     ) -> None:
         self.path = path
         self.server_id = server_id
         self.log = log
         self.stable = stable
         self.snapshots = snapshots
+        self.cluster = cluster
         self._held = held
 
     @classmethod
@@ -78,6 +83,7 @@ class DataFolder:
         segment_bytes: int = limits.SEGMENT_BYTES,
         snapshots_retained: int = SNAPSHOTS_RETAINED,
         entropy: Callable[[int], bytes] = os.urandom,
+        member_file: MemberFile | None = None,
     ) -> DataFolder:
         """Open the data folder at ``path``, or create it.
 
@@ -93,6 +99,7 @@ class DataFolder:
             segment_bytes: size of new log segments.
             snapshots_retained: number of finished snapshots to keep (``raft_max_snapshots``).
             entropy: the source of the folder's random ID.
+            member_file: records that this server was a member; by default ``<path>.member``.
 
         Raises:
             DataDirLocked: another process uses the folder.
@@ -132,7 +139,8 @@ class DataFolder:
                 )
             finish_bootstrap(log, stable)
             snapshots = FileSnapshotStore(fs, path, retain=snapshots_retained)
-            return cls(path, server_id, log, stable, snapshots, held.pop_all())
+            cluster = ClusterFiles(fs, path, server_id, member_file)
+            return cls(path, server_id, log, stable, snapshots, held.pop_all(), cluster)
 
     @property
     def is_fresh(self) -> bool:
@@ -185,7 +193,7 @@ def _read_format(fs: FileSystem, path: str, server_id: ServerID) -> bytes | None
         if unknown:
             raise StorageError(
                 f"{path} has no FORMAT file but contains {', '.join(unknown)}, so it is not a data folder "
-                "of this program, or the file was lost. Choose an empty folder, or restore the file."
+                "of this program, or the file was lost. Choose an empty folder."
             )
         return None
     peer_id, folder_id = _parse_format(read_file(fs, format_path, _MAX_FORMAT_BYTES), format_path)
@@ -203,16 +211,14 @@ def _parse_format(data: bytes, path: str) -> tuple[str, bytes]:
         version, peer_id = values["version"], values["peer_id"]
         folder_id = bytes.fromhex(values["folder_id"])
     except (ValueError, KeyError, TypeError) as error:
-        raise StorageError(
-            f"{path} cannot be read ({error!r}); restore it from a backup"
-        ) from error
+        raise StorageError(f"{path} cannot be read ({error!r}). {REJOIN_ADVICE}") from error
     if not isinstance(version, int) or version > FORMAT_VERSION:
         raise StorageError(
             f"{path} states format {version}, and this program supports up to {FORMAT_VERSION}. "
             "Use a newer version of this program."
         )
     if not isinstance(peer_id, str) or len(folder_id) != FOLDER_ID_BYTES:
-        raise StorageError(f"{path} lacks a peer ID or folder ID; restore it from a backup")
+        raise StorageError(f"{path} lacks a peer ID or folder ID. {REJOIN_ADVICE}")
     return peer_id, folder_id
 
 

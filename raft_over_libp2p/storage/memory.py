@@ -16,6 +16,7 @@ from fastcrc import crc64
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.ready import HardState, SnapshotMeta
 from raft_over_libp2p.errors import LocalProtocolError, StorageError
+from raft_over_libp2p.storage.cluster_store import ClusterStore
 from raft_over_libp2p.storage.interface import SkippedSnapshot, SnapshotInfo, newest_first
 from raft_over_libp2p.types import CONFIGURATION_TYPES, NO_TERM, Index, LogEntry, ServerID, Term
 
@@ -251,6 +252,7 @@ class MemoryStores:
         self, server_id: ServerID, *, snapshots_retained: int = _SNAPSHOTS_RETAINED
     ) -> None:
         self.server_id = server_id
+        self.cluster = ClusterStore(_PATH, server_id)
         self.log = MemoryLog()
         self.stable = MemoryStable()
         self.snapshots = MemorySnapshots(retain=snapshots_retained)

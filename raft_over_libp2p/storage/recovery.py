@@ -29,7 +29,7 @@ from dataclasses import replace
 
 from raft_over_libp2p.core.interfaces import ConfigurationCodec, InitialState
 from raft_over_libp2p.core.ready import SnapshotMeta
-from raft_over_libp2p.errors import CorruptLog, MalformedMessage, StorageError
+from raft_over_libp2p.errors import REJOIN_ADVICE, CorruptLog, MalformedMessage, StorageError
 from raft_over_libp2p.storage.bootstrap import finish_bootstrap
 from raft_over_libp2p.storage.interface import LogStore, Stores
 from raft_over_libp2p.types import NO_INDEX, Index, LogEntry
@@ -98,8 +98,7 @@ def _gap(folder: Stores, snapshot: SnapshotMeta | None) -> StorageError:
     skipped = "".join(f" ({each.path}: {each.why})" for each in folder.snapshots.skipped)
     return StorageError(
         f"{folder.path}: entries are missing: the log starts at entry {first}, and {held}{skipped}. "
-        "Nothing was changed. Restore the folder from a backup, or remove this peer from the "
-        "cluster and add it again with an empty one."
+        f"Nothing was changed. {REJOIN_ADVICE}"
     )
 
 

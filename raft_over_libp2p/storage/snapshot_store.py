@@ -40,6 +40,7 @@ from fastcrc import crc64
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.ready import SnapshotMeta
 from raft_over_libp2p.errors import (
+    REJOIN_ADVICE,
     CorruptSnapshot,
     DiskFull,
     LocalProtocolError,
@@ -129,9 +130,7 @@ class FileSnapshotStore:
         if self.skipped:
             reasons = "; ".join(f"{each.path}: {each.why}" for each in self.skipped)
             raise CorruptSnapshot(
-                f"all snapshots are unusable ({reasons}). Nothing was changed. Restore this folder "
-                "from a backup, or remove this peer from the cluster and add it again with an "
-                "empty one."
+                f"all snapshots are unusable ({reasons}). Nothing was changed. {REJOIN_ADVICE}"
             )
         return None
 

@@ -35,6 +35,7 @@ from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.state_machine import OpCodec, StateMachine
 from raft_over_libp2p.storage.bootstrap import bootstrap_cluster, has_existing_state
+from raft_over_libp2p.storage.cluster_store import FOUNDER
 from raft_over_libp2p.storage.memory import MemoryStores
 from raft_over_libp2p.testing.deprecated import accept_codec_and_config
 from raft_over_libp2p.transport.memory import MemoryNetwork
@@ -290,6 +291,8 @@ class MemoryCluster(Generic[Op, Machine]):
             with trio.CancelScope() as scope:
                 if server.initial_configuration.servers and not has_existing_state(server.stores):
                     bootstrap_cluster(server.stores, server.initial_configuration)
+                    if server.starts == 1:  # Later, empty stores stand for a lost folder.
+                        server.stores.cluster.save(FOUNDER)
                 machine = self._make()
                 async with self._open_raft(
                     folder=server.stores,

@@ -127,13 +127,11 @@ class Inbound:
         self._last_call += 1
         return CallID(self._last_call)
 
-    def deliver(self, stream: _ServedStream, call: CallID, request: Request) -> _PendingReply:
-        """Deliver ``request`` to the driver as ``call``."""
-        slot = _PendingReply(call)
-        self._pending[call] = (stream, slot)
+    def deliver(self, stream: _ServedStream, slot: _PendingReply, request: Request) -> None:
+        """Deliver ``request`` to the driver. Its response goes into ``slot``."""
+        self._pending[slot.call] = (stream, slot)
         if self._deliver is not None:
-            self._deliver(RequestReceived(call, stream.peer, request))
-        return slot
+            self._deliver(RequestReceived(slot.call, stream.peer, request))
 
     def forget(self, slots: Iterable[_PendingReply]) -> None:
         """Drop the responses in ``slots``, because their stream has ended."""
@@ -311,7 +309,8 @@ class _ServedStream:
             self._pending.append(_PendingReply(call, refusal))
             self.flush()
         else:
-            self._pending.append(self._owner.deliver(self, call, request))
+            self._pending.append(slot := _PendingReply(call))  # The response may come at once.
+            self._owner.deliver(self, slot, request)
         return beyond
 
     def _refused_snapshot(self, request: InstallSnapshotRequest) -> bytes:

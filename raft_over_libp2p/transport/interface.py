@@ -131,6 +131,9 @@ class Transport(Protocol):
       ``TransportTiming.snapshot_timeout_s``, when the peer is removed from the cluster, and when
       another InstallSnapshot is sent to the same peer.
     - An inbound InstallSnapshot is delivered after the whole snapshot was received.
+
+    A transport that carries a ``Greeting`` has the attribute ``greeting_key``: secret bytes that depend
+    only on the server's private key. With another transport, every peer counts as a Go peer.
     """
 
     async def run(

@@ -8,6 +8,7 @@ from typing import Final
 from raft_over_libp2p.core.messages import (
     AppendEntriesRequest,
     ForwardRequest,
+    Greeting,
     InstallSnapshotRequest,
     ReadIndexRequest,
     Request,
@@ -28,6 +29,8 @@ class Lane(Enum):
     """Read-index requests, which have their own protocol."""
     FORWARDS = "forwards"
     """Operations for the leader, which have their own protocol."""
+    GREETINGS = "greetings"
+    """The comparison of clusters, which has its own protocol."""
     SNAPSHOTS = "snapshots"
     """Each snapshot has a new stream."""
 
@@ -36,6 +39,7 @@ _LANES: Final = {
     InstallSnapshotRequest: Lane.SNAPSHOTS,
     ReadIndexRequest: Lane.READS,
     ForwardRequest: Lane.FORWARDS,
+    Greeting: Lane.GREETINGS,
 }
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hmac
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 
@@ -44,6 +45,7 @@ class Libp2pTransport:
         must always be able to apply entries.
         """
         self._host = HostAdapter(host, dial)
+        self.greeting_key = hmac.digest(host.get_private_key().to_bytes(), b"cluster ID", "sha256")
         self._timing = timing or TransportTiming()
         self._until_ready = until_ready
         self._inbound = Inbound(self._host.server_id)

@@ -27,6 +27,7 @@ from raft_over_libp2p.core.events import (
 )
 from raft_over_libp2p.core.messages import (
     GoRequest,
+    Greeting,
     InstallSnapshotRequest,
     Request,
     Response,
@@ -153,6 +154,7 @@ class MemoryTransport:
     def __init__(self, network: MemoryNetwork, server_id: ServerID) -> None:
         """Create a transport. Use :meth:`MemoryNetwork.transport` instead."""
         self.server_id = server_id
+        self.greeting_key = server_id.encode()
         self.is_running = False
         self._network = network
         self._deliver: Deliver | None = None
@@ -257,7 +259,9 @@ class MemoryTransport:
             self._reset(stream, reason)
         elif stream.is_broken or self._network.is_cut(self.server_id, stream.target):
             stream.is_broken = True
-        elif not self._network.serves(stream.target, request):
+        elif not self._network.serves(stream.target, request) or (
+            isinstance(request, Greeting) and not self._network.serves(self.server_id, request)
+        ):
             self._reset(stream, "the peer does not support the protocol", is_unsupported=True)
         else:
             target.request_arrives(stream, call, request, snapshot)

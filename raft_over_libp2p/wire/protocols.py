@@ -9,13 +9,14 @@ from typing import Final
 from raft_over_libp2p.core.messages import (
     ForwardRequest,
     GoResponse,
+    Greeting,
     ReadIndexRequest,
     Request,
     Response,
 )
 from raft_over_libp2p.errors import LocalProtocolError
 from raft_over_libp2p.types import ServerID
-from raft_over_libp2p.wire import forward
+from raft_over_libp2p.wire import forward, greeting
 from raft_over_libp2p.wire.framing import DecodedRequest, FrameReader, RequestReader, ResponseReader
 from raft_over_libp2p.wire.read_index import (
     PROTOCOL_ID,
@@ -56,8 +57,14 @@ FORWARD: Final = WireProtocol(
     forward.ForwardResponseReader,
     forward.encode_forward_response,
 )
-PROTOCOLS: Final = (GO, READ_INDEX, FORWARD)
-_OWN_PROTOCOLS: Final = {ReadIndexRequest: READ_INDEX, ForwardRequest: FORWARD}
+GREETING: Final = WireProtocol(
+    greeting.PROTOCOL_ID,
+    greeting.GreetingRequestReader,
+    greeting.GreetingResponseReader,
+    greeting.encode_greeting,
+)
+PROTOCOLS: Final = (GO, READ_INDEX, FORWARD, GREETING)
+_OWN_PROTOCOLS: Final = {ReadIndexRequest: READ_INDEX, ForwardRequest: FORWARD, Greeting: GREETING}
 
 
 def protocol_of(request: Request) -> WireProtocol:
@@ -71,4 +78,6 @@ def encode_any_request(request: Request, local_id: ServerID) -> bytes:
         return encode_read_index_request(request)
     if isinstance(request, ForwardRequest):
         return forward.encode_forward_request(request)
+    if isinstance(request, Greeting):
+        return greeting.encode_greeting(request, local_id)
     return encode_request(request, local_id)

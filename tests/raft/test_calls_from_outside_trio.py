@@ -32,6 +32,8 @@ CALLS: dict[str, Callable[[Raft[bytes, int]], Any]] = {
         MembershipChange(ChangeKind.ADD_VOTER, IDS[1]), timeout_s=T
     ),
     "changed": lambda raft: raft.changed(),
+    "check_new_member": lambda raft: raft.check_new_member(IDS[1]),
+    "confirm_removal": lambda raft: raft.confirm_removal([IDS[1]]),
     "demote_voter": lambda raft: raft.demote_voter(IDS[0], timeout_s=T),
     "join": lambda raft: raft.join(IDS[1], timeout_s=T),
     "leadership_transfer": lambda raft: raft.leadership_transfer(timeout_s=T),
@@ -47,6 +49,7 @@ CALLS: dict[str, Callable[[Raft[bytes, int]], Any]] = {
     "verify_leader": lambda raft: raft.verify_leader(timeout_s=T),
     "wait_applied": lambda raft: raft.wait_applied(Index(1), timeout_s=T),
     "wait_for_leader": lambda raft: raft.wait_for_leader(timeout_s=T),
+    "wait_for_sync": lambda raft: raft.wait_for_sync(timeout_s=T),
 }
 
 

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from typing import Final, NoReturn, Self
 
 from raft_over_libp2p.core.ready import HardState
-from raft_over_libp2p.errors import CorruptLog, CorruptSnapshot, StorageError
+from raft_over_libp2p.errors import REJOIN_ADVICE, CorruptLog, CorruptSnapshot, StorageError
 from raft_over_libp2p.storage.filesystem import FileSystem
 from raft_over_libp2p.storage.go.raft_db import GoStore, GoVote
 from raft_over_libp2p.storage.interface import SkippedSnapshot, SnapshotInfo
@@ -219,8 +219,7 @@ class _LogTail:
         )
         raise StorageError(
             f"{self._path}: entries are missing: {before}, and the next entry in the log is {found}. "
-            "Nothing was changed. Restore the folder from a backup, or remove this peer from the "
-            "cluster and add it again with an empty folder."
+            f"Nothing was changed. {REJOIN_ADVICE}"
         )
 
 
@@ -256,6 +255,5 @@ def _check_skipped(skipped: Sequence[SkippedSnapshot], newest: SnapshotInfo | No
 
 def _reject_snapshot(why: str) -> NoReturn:
     raise CorruptSnapshot(
-        f"the newest snapshot is unusable: {why}. Nothing was changed. Restore the folder from "
-        "a backup, or remove this peer from the cluster and add it again with an empty folder."
+        f"the newest snapshot is unusable: {why}. Nothing was changed. {REJOIN_ADVICE}"
     )

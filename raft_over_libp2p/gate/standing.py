@@ -1,0 +1,376 @@
+"""What one server knows about its cluster and its peers, and which requests it allows therefore.
+
+The rules are in ``identity`` and ``admission``. This module keeps their state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection
+from dataclasses import replace
+from secrets import token_bytes
+from typing import Protocol
+
+import trio
+
+from raft_over_libp2p import limits
+from raft_over_libp2p.cluster_id import NONCE_BYTES, new_cluster_id
+from raft_over_libp2p.config import RaftConfig
+from raft_over_libp2p.core.messages import Greeting, Request, RequestVoteRequest
+from raft_over_libp2p.core.ready import Role
+from raft_over_libp2p.core.status import CoreStatus
+from raft_over_libp2p.errors import DiskFull, TooManyOpenFiles
+from raft_over_libp2p.gate import admission, identity
+from raft_over_libp2p.gate.admission import FIRST_ENTRY, LeaderRequest, VoteRequest, log_end
+from raft_over_libp2p.storage.cluster_store import (
+    FOUNDER,
+    NO_FLOOR,
+    ClusterRecord,
+    ClusterStore,
+    cluster_store_of,
+)
+from raft_over_libp2p.storage.interface import Stores
+from raft_over_libp2p.types import LogPosition, ServerID, Term
+
+_BEHIND = (
+    "this server started without a log and has not caught up with a leader, so it does not vote: it may "
+    "have lost entries. Start the other voters. If too many of them are lost for good, recover the cluster"
+)
+
+
+class Server(Protocol):
+    """The running server, as ``raft.driver.Driver`` implements it."""
+
+    folder: Stores
+    config: RaftConfig
+
+    def core_status(self) -> CoreStatus: ...
+
+    def alarm(self, peer: ServerID | None, message: str) -> None: ...
+
+
+class Standing:
+    """The record of one server, and the latest greeting of each peer."""
+
+    def __init__(
+        self,
+        server: Server,
+        key: bytes,
+        run_on_disk: Callable[[Callable[[], None]], Awaitable[None]],
+    ) -> None:
+        """``key`` is a secret that stays the same when the server loses its folder."""
+        folder = server.folder
+        store = cluster_store_of(folder)
+        self._keeps_id = store is not None
+        """An ID that a restart forgets could be taken for that of another cluster."""
+        self._store = store or ClusterStore(folder.path, folder.server_id)
+        self._server = server
+        self._key = key
+        self._run_on_disk = run_on_disk
+        self._saving = trio.Lock()
+        self._started_at = trio.current_time()
+        self.record = self._store.record
+        self.members: frozenset[ServerID] = frozenset()
+        self.greetings: dict[ServerID, Greeting] = {}
+        self._unsupported_at: dict[ServerID, float] = {}
+        """When each peer without a greeting rejected the protocol."""
+        self._added_in: dict[ServerID, Term] = {}
+        """The term in which this server, as the leader, added each member."""
+        self._has_lost = self._store.member_of is not None
+        self._must_be_added = self._has_lost or self._store.member_file.is_joining
+        self._has_refused_vote = False
+        self._reported: dict[ServerID | None, str] = {}
+
+    def load(self, *, is_founder: bool = False) -> None:
+        """Adapt the record to the log, before the server runs. Raises ``StateLost``.
+
+        ``is_founder`` means that the caller knows the cluster to be new.
+        """
+        if is_founder:
+            self._store.save(FOUNDER)
+        core = self._server.core_status()
+        record = admission.record_at_start(self._store, core, self._server.folder.stable.load())
+        if identity.was_always_alone(core) and record.floor == NO_FLOOR:
+            record = self._as_leader(record, core)
+        self._store.save(record)
+        self.record = record
+
+    # -- this server
+
+    @property
+    def is_admitted(self) -> bool:
+        return self.record.floor is not None
+
+    @property
+    def is_caught_up(self) -> bool:
+        """Whether the log reaches the floor, so that the rules of Raft alone are enough."""
+        floor = self.record.floor
+        return floor is not None and log_end(self._server.core_status()) >= floor
+
+    @property
+    def loss(self) -> str:
+        """What happened and what to do, while this server waits for its removal. Otherwise empty."""
+        if self.is_admitted or not self._has_lost:
+            return ""
+        return f"{self._store.loss} It does not vote. {self._store.advice}"
+
+    @property
+    def obstacle(self) -> str:
+        """Why this server keeps its cluster from electing a leader, or an empty text."""
+        return self.loss or (_BEHIND if self._has_refused_vote and not self.is_caught_up else "")
+
+    def unusable_members(self) -> dict[ServerID, str]:
+        """Return the members whose latest greeting shows a lost or a wrong folder, with the reasons."""
+        return {
+            peer: "belongs to another cluster" if self.mismatch(peer) else "has lost its Raft state"
+            for peer in sorted(self.members & self.greetings.keys())
+            if self.mismatch(peer) or self.greetings[peer].has_lost_state
+        }
+
+    def set_members(self, members: Collection[ServerID]) -> None:
+        core = self._server.core_status()
+        others = frozenset(members) - {core.server_id}
+        self._added_in = {peer: term for peer, term in self._added_in.items() if peer in others}
+        if core.role is Role.LEADER:
+            self._added_in.update(dict.fromkeys(others - self.members, core.term))
+        self.members = others
+
+    async def confirm_removal(self, members: Collection[str]) -> None:
+        """Let any leader admit this server, which is not among the committed ``members``."""
+        self._has_lost = self._must_be_added = False
+        if len(members) == 1 and self.greetings.keys().isdisjoint(members):
+            # A Go peer cannot claim the exception for a cluster of two in a greeting.
+            await self._admit(ClusterRecord(floor=NO_FLOOR))
+
+    async def _admit(self, record: ClusterRecord) -> str:
+        return await self._update(lambda old: old if self.is_admitted else record)
+
+    async def _update(self, change: Callable[[ClusterRecord], ClusterRecord]) -> str:
+        """Make ``change`` durable, and then use it. Return why that failed, or an empty text."""
+        async with self._saving:
+            record = change(self.record)
+            if not self._keeps_id:
+                record = replace(record, cluster_id="", is_settled=False)
+            if record != self.record:
+                try:
+                    await self._run_on_disk(lambda: self._store.save(record))
+                except (DiskFull, TooManyOpenFiles) as error:
+                    return self._report(None, str(error))
+                self.record = record
+        return ""
+
+    def _report(self, peer: ServerID | None, message: str) -> str:
+        """Tell the operator ``message``, unless it is the last one about ``peer``, and return it."""
+        if self._reported.get(peer) != message:
+            self._reported[peer] = message
+            self._server.alarm(peer, message)
+        return message
+
+    # -- greetings
+
+    def greeting_for(self, peer: ServerID, asked: Greeting | None = None) -> Greeting:
+        """Return this server's greeting for ``peer``, or its response to the greeting ``asked``."""
+        core, record = self._server.core_status(), self.record
+        admits = (
+            asked is not None
+            and core.configuration.has(peer)
+            and admission.is_confirmed_without(core, peer, asked.uptime_s)
+        )
+        return Greeting(
+            cluster_id=record.cluster_id,
+            is_settled=record.is_settled,
+            is_founder=record.is_founder,
+            has_lost_state=bool(self.loss),
+            uptime_s=trio.current_time() - self._started_at,
+            lists_you=peer in self.members,
+            lists_only_you=self.members == {peer} and self.is_caught_up,
+            counts_your_vote=core.configuration.is_voter(peer) and log_end(core) > FIRST_ENTRY,
+            log_end=log_end(core) if admits else None,
+            takes_you_as_new=admits and self.is_new(peer),
+        )
+
+    def is_new(self, peer: ServerID) -> bool:
+        """Return whether this leader relies on no entry and no vote of ``peer``."""
+        core = self._server.core_status()
+        if core.configuration_committed and not core.configuration.is_voter(peer):
+            return True
+        has_acknowledged = any(each.match_index for each in core.peers if each.peer == peer)
+        return self._added_in.get(peer) == core.term and not has_acknowledged
+
+    def knows(self, peer: ServerID) -> bool:
+        """Return whether ``peer`` has greeted this server, or does not support greetings."""
+        return peer in self.greetings or peer in self._unsupported_at
+
+    def hear(self, peer: ServerID, greeting: Greeting | None) -> None:
+        """Keep the greeting of ``peer``. None means that it does not support greetings."""
+        for table in (self.greetings, self._unsupported_at, self._reported):
+            if len(table) > len(self.members) + limits.MAX_PEERS_COUNTED:
+                del table[next(known for known in table if known and known not in self.members)]
+        if greeting is None:
+            self.greetings.pop(peer, None)
+            self._unsupported_at[peer] = trio.current_time()
+        else:
+            self.greetings[peer] = greeting
+
+    def is_greeting_due(self, peer: ServerID) -> bool:
+        """Return whether the member ``peer`` was not greeted yet, or may have another ID."""
+        greeting, own = self.greetings.get(peer), self.record
+        if greeting is None:
+            return not self.knows(peer)
+        agrees = (greeting.cluster_id, greeting.is_settled) == (own.cluster_id, own.is_settled)
+        return greeting.has_lost_state or not agrees
+
+    # -- the cluster's ID
+
+    def mismatch(self, peer: ServerID) -> str:
+        """Return the reason if ``peer`` has the log of another cluster, or an empty text."""
+        greeting, own = self.greetings.get(peer), self.record
+        if not greeting or not identity.is_foreign(own, greeting, is_member=peer in self.members):
+            return ""
+        return (
+            f"{peer} belongs to another cluster ({greeting.cluster_id}) than {self._store.server_id} "
+            f"({own.cluster_id}); a server can join a cluster only with an empty folder"
+        )
+
+    async def agree(self) -> None:
+        """Apply the rules of ``identity`` to the latest greetings.
+
+        Raises:
+            StateLost: this server founded a second cluster.
+
+        """
+        for peer, greeting in list(self.greetings.items()):
+            if self.record.is_founder and self._is_claim(peer, greeting):
+                await self._stop(peer)
+        if self.is_admitted and not self.record.is_settled:
+            await self._update(self._agreed)
+
+    def _agreed(self, record: ClusterRecord) -> ClusterRecord:
+        for peer in sorted(self.members & self.greetings.keys()):
+            record = identity.merged(record, self.greetings[peer])
+        core = self._server.core_status()
+        return self._as_leader(record, core) if core.role is Role.LEADER else record
+
+    def _as_leader(self, record: ClusterRecord, core: CoreStatus) -> ClusterRecord:
+        if record.is_settled or not self._keeps_id:
+            return record
+        own = record.cluster_id or new_cluster_id(token_bytes(NONCE_BYTES), self._key)
+        now = trio.current_time()
+        unsupported_for_s = {peer: now - at for peer, at in self._unsupported_at.items()}
+        is_settled = identity.is_unanimous(own, core, self.greetings, unsupported_for_s)
+        return replace(record, cluster_id=own, is_settled=is_settled)
+
+    def _is_claim(self, peer: ServerID, greeting: Greeting | None) -> bool:
+        """Return whether ``peer`` shows that this founder has a vote in an older cluster.
+
+        Without a ``greeting``, the peer has sent a request that only members get.
+        """
+        if greeting is not None and (
+            not greeting.counts_your_vote or greeting.cluster_id == self.record.cluster_id
+        ):
+            return False
+        if self._is_trusted(peer) and identity.was_always_alone(self._server.core_status()):
+            return True  # No other server can have this log.
+        return (
+            greeting is not None
+            and self._keeps_id
+            and identity.is_older_cluster(
+                self.record, greeting, self._key, is_member=peer in self.members
+            )
+        )
+
+    def _is_trusted(self, peer: ServerID) -> bool:
+        trusted = self._server.config.trusted_peers
+        return trusted is None or peer in trusted or peer in self.members
+
+    async def _stop(self, peer: ServerID) -> None:
+        await self._update(lambda record: replace(record, claimed_by=peer))
+        raise admission.second_cluster(self._store, peer)
+
+    # -- requests
+
+    def allows_all(self, peer: ServerID) -> bool:
+        """Return whether only the requests for votes between this server and ``peer`` need a check."""
+        return self.is_admitted and self.knows(peer) and not self.mismatch(peer)
+
+    async def check_inbound(self, peer: ServerID, request: Request) -> str:
+        """Return why the core must not get ``request`` of ``peer``, who was just greeted, or "".
+
+        Raises:
+            StateLost: this server founded a second cluster.
+
+        """
+        greeting = self.greetings.get(peer)
+        is_for_members = isinstance(request, VoteRequest | LeaderRequest)
+        if is_for_members and self.record.is_founder and self._is_claim(peer, greeting):
+            await self._stop(peer)
+        refusal = ""
+        if isinstance(request, VoteRequest):
+            refusal = await self._check_candidate(peer, request)
+        elif isinstance(request, LeaderRequest) and not self.is_admitted:
+            refusal = await self._check_leader(peer, request)
+        return self._check_cluster(peer) or refusal
+
+    async def check_outbound(self, peer: ServerID, request: Request) -> str:
+        """Return why ``request`` must not be sent to ``peer``, or an empty text."""
+        if mismatch := self._check_cluster(peer):
+            return mismatch
+        if isinstance(request, VoteRequest):
+            return "" if self._may_elect(request) else _BEHIND
+        if isinstance(request, LeaderRequest):  # Without admission, it has won the first election.
+            return await self._admit(FOUNDER)
+        return ""
+
+    def _check_cluster(self, peer: ServerID) -> str:
+        mismatch = self.mismatch(peer)
+        return self._report(peer, mismatch) if mismatch and self._is_trusted(peer) else mismatch
+
+    def _may_elect(self, request: VoteRequest) -> bool:
+        end = LogPosition(request.last_log_term, request.last_log_index)
+        if self.record.floor is not None:
+            return end >= self.record.floor
+        has_run = any(
+            greeting.is_settled and greeting.counts_your_vote and self._is_trusted(peer)
+            for peer, greeting in self.greetings.items()
+        )
+        return end <= FIRST_ENTRY and not has_run
+
+    async def _check_candidate(self, peer: ServerID, request: VoteRequest) -> str:
+        if not self.is_admitted and not self._is_trusted(peer):
+            return f"{peer} is neither a member nor trusted"
+        if not self.is_admitted and self._must_be_added:
+            return self._note_loss()
+        if self._may_elect(request):
+            return await self._admit(FOUNDER) if isinstance(request, RequestVoteRequest) else ""
+        if peer in self.greetings and self.greetings[peer].lists_only_you:
+            return ""
+        self._has_refused_vote = True
+        return self._report(None, _BEHIND)
+
+    async def _check_leader(self, peer: ServerID, request: LeaderRequest) -> str:
+        if not self._is_trusted(peer):
+            return ""  # The core refuses this leader, and says why.
+        leader = self.greetings.get(peer)
+        if leader is None:
+            if self._must_be_added:
+                return self._note_loss()
+            floor = admission.floor_of(request)
+            return await self._admit(ClusterRecord(floor=floor)) if floor else ""
+        if self._must_be_added and leader.log_end and not leader.takes_you_as_new:
+            return self._note_loss()
+        if leader.log_end is None:
+            return (
+                self.loss
+                or "this server has no log, and waits until other voters confirm the leader"
+            )
+        if leader.is_settled and not leader.takes_you_as_new:
+            self._report(
+                None,
+                f"this server is a voter, but {self._store.path} has no log: it may have lost its "
+                "folder. It gets the log from the leader, and does not vote until it has caught up",
+            )
+        return await self._admit(admission.admitted_by(leader))
+
+    def _note_loss(self) -> str:
+        """Record that the cluster counts on this server, which has no log."""
+        self._has_lost = True
+        return self.loss

@@ -1,0 +1,50 @@
+"""Wait until a server has applied what its leader had committed (``Raft.wait_for_sync``).
+
+A server's own commit index does not tell: a Python leader limits it to the entries that it has sent
+(mixed-cluster rule 1). So the server asks for a read index. A Go leader has none, but it sends its whole
+commit index with each AppendEntries.
+"""
+
+from __future__ import annotations
+
+import math
+
+import trio
+
+from raft_over_libp2p import limits
+from raft_over_libp2p.errors import ProposalRefused, ReadIndexUnsupported
+from raft_over_libp2p.raft.driver import Driver
+from raft_over_libp2p.raft.waiting import no_leader, with_retries
+from raft_over_libp2p.types import NO_INDEX, Index
+
+
+async def wait_for_sync(driver: Driver, timeout_s: float) -> None:
+    """Return when the server has applied an index that covers the leader's commits."""
+    target = NO_INDEX
+    with trio.move_on_after(max(timeout_s, 0)):
+        while not (target := await _leader_commit_index(driver)):  # noqa: ASYNC110 - no event tells
+            await trio.sleep(limits.RETRY_S)
+        leader = driver.leader_changed
+        while driver.applied_index < target:
+            await driver.changed()
+            driver.check_running()
+        driver.synced_with = leader
+        return
+    message = f"this server was not in sync within {timeout_s:.3g} s"
+    if driver.leader is None:
+        raise no_leader(driver, f"{message}, and knows no leader")
+    known = (
+        f"of {target} entries" if target else "entries, and does not know how many are committed"
+    )
+    raise ProposalRefused(f"{message}: it applied {driver.applied_index} {known}")
+
+
+async def _leader_commit_index(driver: Driver) -> Index:
+    """Return the commit index of the leader, or ``NO_INDEX`` if it is not known yet."""
+    driver.check_running()
+    try:
+        return await with_retries(driver, lambda _left_s: driver.read_index(), math.inf)
+    except ReadIndexUnsupported as error:
+        return driver.core.leader_commit_index if error.leader == driver.leader else NO_INDEX
+    except ProposalRefused:
+        return NO_INDEX

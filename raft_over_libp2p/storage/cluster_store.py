@@ -1,0 +1,187 @@
+"""Stores which cluster a server belongs to: in its data folder, and once more outside of it.
+
+::
+
+    raft/CLUSTER   JSON: the ``ClusterRecord``
+    raft.member    JSON: the peer ID and the settled cluster ID
+
+The member file survives the loss of the folder. It is written after ``CLUSTER``, and both are durable
+before the server votes or takes an entry. A folder without these files gets them at its next start.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass
+from typing import Annotated, Final
+
+import msgspec
+
+from raft_over_libp2p import limits
+from raft_over_libp2p.cluster_id import PATTERN
+from raft_over_libp2p.errors import (
+    REJOIN_ADVICE,
+    DiskFull,
+    DurabilityLost,
+    StateLost,
+    StorageError,
+    TooManyOpenFiles,
+)
+from raft_over_libp2p.storage.filesystem import FileSystem, read_file, replace_file
+from raft_over_libp2p.storage.interface import Stores
+from raft_over_libp2p.types import NO_INDEX, NO_TERM, LogPosition, ServerID
+
+NO_FLOOR: Final = LogPosition(NO_TERM, NO_INDEX)
+"""The floor of a server that has forgotten nothing."""
+
+_MAX_FILE_BYTES: Final = 4 * limits.KIB
+
+_log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterRecord:
+    """A server's place in its cluster. ``gate.admission`` and ``gate.identity`` have the rules."""
+
+    floor: LogPosition | None = None
+    """The server helps to elect only logs that reach this position. None until it is admitted."""
+    cluster_id: Annotated[str, msgspec.Meta(pattern=PATTERN)] = ""
+    is_settled: bool = False
+    """Whether all members had ``cluster_id`` at one time, so that it does not change any more."""
+    is_founder: bool = False
+    """Whether the server took part in the founding of the cluster."""
+    claimed_by: str = ""
+    """A member of an older cluster that counts this founder as a voter. The folder must not run."""
+
+
+FOUNDER: Final = ClusterRecord(floor=NO_FLOOR, is_founder=True)
+
+
+@dataclass(frozen=True, slots=True)
+class MemberFile:
+    """Where a server records that it is a member, and what its operator does after a loss."""
+
+    path: str
+    advice: str = ""
+    """The commands that return the server to its cluster; by default the methods of ``Raft``."""
+    is_joining: bool = False
+    """Whether the server becomes a member only at its own request. If it is a voter and has no log,
+    it has lost its state, even if the file is lost, too."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Membership:
+    peer_id: str
+    cluster_id: Annotated[str, msgspec.Meta(pattern=PATTERN)]
+
+
+class ClusterStore:
+    """Keeps the record of one server in memory."""
+
+    def __init__(
+        self, path: str, server_id: ServerID, member_file: MemberFile | None = None
+    ) -> None:
+        self.path = path
+        self.server_id = server_id
+        self.member_file = member_file or MemberFile(f"{path}.member")
+        self.record = ClusterRecord()
+        self.member_of: str | None = None
+        """The cluster ID in the member file, which may be empty. None if there is no such file."""
+
+    def save(self, record: ClusterRecord) -> None:
+        """Replace the record. Durable on return.
+
+        Raises:
+            DiskFull, TooManyOpenFiles: ``record`` is not in use; the call can be repeated.
+            DurabilityLost: stop this server.
+
+        """
+        self.record = record
+
+    @property
+    def advice(self) -> str:
+        """The steps that return this server to its cluster with an empty folder."""
+        return self.member_file.advice or (
+            f"To continue, call remove_server({self.server_id!r}) on the leader, start this server "
+            "without itself in founders, and call join on the leader. If the other voters are no "
+            "majority, call recover_cluster on them instead of remove_server."
+        )
+
+    @property
+    def loss(self) -> str:
+        """The sentence that tells the operator that the folder was lost."""
+        witness = "its cluster" if self.member_of is None else self.member_file.path
+        return (
+            f"{self.server_id} has lost its Raft state: {self.path} is empty, but {witness} says that "
+            "it was a member. If the path or a mount is wrong, correct it."
+        )
+
+    def check_may_found(self) -> None:
+        """Raise ``StateLost`` if this server, whose folder is empty, was a member of a cluster."""
+        if self.member_of is not None:
+            raise StateLost(
+                f"{self.loss} {self.advice} If the old cluster is gone for good, delete "
+                f"{self.member_file.path} to found a new one."
+            )
+
+
+class ClusterFiles(ClusterStore):
+    """Keeps the record in the data folder ``path``, and writes the member file.
+
+    Raises:
+        StorageError: the record is damaged.
+
+    """
+
+    def __init__(
+        self, fs: FileSystem, path: str, server_id: ServerID, member_file: MemberFile | None
+    ) -> None:
+        super().__init__(path, server_id, member_file)
+        self._fs = fs
+        self._record_path = f"{path}/CLUSTER"
+        if fs.exists(self._record_path):
+            self.record = self._read_record()
+        if fs.exists(self.member_file.path):
+            self.member_of = self._read_member_file()
+
+    def _read_record(self) -> ClusterRecord:
+        data = read_file(self._fs, self._record_path, _MAX_FILE_BYTES)
+        try:
+            return msgspec.json.decode(data, type=ClusterRecord)
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise StorageError(
+                f"{self._record_path} is damaged ({error}). Nothing was changed. {REJOIN_ADVICE}"
+            ) from error
+
+    def _read_member_file(self) -> str | None:
+        try:
+            data = read_file(self._fs, self.member_file.path, _MAX_FILE_BYTES)
+            found = msgspec.json.decode(data, type=_Membership)
+        except (StorageError, msgspec.DecodeError, UnicodeDecodeError):
+            return ""  # Even an unreadable file shows that a member ran here.
+        return found.cluster_id if found.peer_id == self.server_id else None
+
+    def save(self, record: ClusterRecord) -> None:
+        if record != self.record:
+            replace_file(self._fs, self._record_path, msgspec.json.encode(record) + b"\n")
+        member_of = record.cluster_id if record.is_settled else ""
+        if record.floor is not None and member_of != self.member_of:
+            self._write_member_file(member_of)
+        self.record = record
+
+    def _write_member_file(self, cluster_id: str) -> None:
+        data = msgspec.json.encode(_Membership(self.server_id, cluster_id)) + b"\n"
+        try:
+            replace_file(self._fs, self.member_file.path, data)
+        except (DiskFull, TooManyOpenFiles, DurabilityLost):
+            raise
+        except StorageError as error:
+            # The data folder may be the only one that this program can write to.
+            _log.warning("%s; so a loss of %s is harder to detect", error, self.path)
+        self.member_of = cluster_id
+
+
+def cluster_store_of(stores: Stores) -> ClusterStore | None:
+    """Return the store of the record. The ``Stores`` of an application may have none."""
+    store = getattr(stores, "cluster", None)
+    return store if isinstance(store, ClusterStore) else None

@@ -1,0 +1,94 @@
+"""The cluster record and the member file, on real files."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from raft_over_libp2p import (
+    Configuration,
+    DataFolder,
+    MemberFile,
+    Raft,
+    StateLost,
+    StorageError,
+    bootstrap_cluster,
+)
+from raft_over_libp2p.replicated import Add, Counters
+from raft_over_libp2p.testing import MemoryNetwork
+
+
+async def run(path, server_id="a", **options) -> tuple[str, int]:
+    """Run a cluster of one, and return its ID and the number of its runs."""
+    with DataFolder.open(path, server_id, **options) as folder:
+        if folder.is_fresh:
+            bootstrap_cluster(folder, Configuration.of_voters(server_id))
+        transport = MemoryNetwork().transport(server_id)
+        async with Raft.open(
+            folder=folder, transport=transport, state_machine=Counters(), sync_inline=True
+        ) as raft:
+            return raft.status().cluster_id, await raft.propose(Add("runs"))
+
+
+async def test_cluster_keeps_its_id_and_writes_a_missing_member_file_again(
+    autojump_clock, tmp_path
+) -> None:
+    cluster_id, _ = await run(tmp_path / "raft")
+    (tmp_path / "raft.member").unlink()
+
+    assert (cluster_id, 2) == await run(tmp_path / "raft")
+    assert (
+        f'{{"peer_id":"a","cluster_id":"{cluster_id}"}}\n' == (tmp_path / "raft.member").read_text()
+    )
+
+
+@pytest.mark.parametrize("damage", [None, b"", b"\xff\xfe{"])
+async def test_former_member_founds_only_after_its_member_file_is_deleted(
+    autojump_clock, tmp_path, damage
+) -> None:
+    old_id, _ = await run(tmp_path / "raft")
+    shutil.rmtree(tmp_path / "raft")
+    if damage is not None:
+        (tmp_path / "raft.member").write_bytes(damage)
+
+    for _ in range(2):
+        with pytest.raises(StateLost, match=r"lost its Raft state.*delete .*raft\.member"):
+            await run(tmp_path / "raft")
+
+    (tmp_path / "raft.member").unlink()
+    assert old_id != (await run(tmp_path / "raft"))[0]
+
+
+async def test_member_file_of_another_key_does_not_count(autojump_clock, tmp_path) -> None:
+    await run(tmp_path / "raft")
+    shutil.rmtree(tmp_path / "raft")
+
+    assert 1 == (await run(tmp_path / "raft", "b"))[1]
+
+
+async def test_folder_of_another_cluster_than_the_member_file_names_is_refused(
+    autojump_clock, tmp_path
+) -> None:
+    await run(tmp_path / "raft")
+    await run(tmp_path / "other")
+
+    with pytest.raises(StateLost, match="contains the cluster"):
+        await run(tmp_path / "other", member_file=MemberFile(f"{tmp_path}/raft.member"))
+
+
+async def test_server_runs_and_warns_if_it_cannot_write_the_member_file(
+    autojump_clock, tmp_path, caplog
+) -> None:
+    await run(tmp_path / "raft", member_file=MemberFile(f"{tmp_path}/missing/raft.member"))
+
+    assert 1 == caplog.text.count("harder to detect")
+
+
+@pytest.mark.parametrize("data", [b"", b'{"cluster_id": "\\u001b"}', b'{"floor": 1}'])
+async def test_damaged_record_is_refused(autojump_clock, tmp_path, data) -> None:
+    await run(tmp_path / "raft")
+    (tmp_path / "raft/CLUSTER").write_bytes(data)
+
+    with pytest.raises(StorageError, match=r"CLUSTER is damaged.*Never use an old copy"):
+        await run(tmp_path / "raft")
