@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -54,6 +54,7 @@ from raft_over_libp2p.wire.configuration import GoConfigurationCodec
 if TYPE_CHECKING:
     from libp2p.abc import IHost
 
+    from raft_over_libp2p.storage.cluster_store import MemberFile
     from raft_over_libp2p.storage.filesystem import FileSystem
     from raft_over_libp2p.storage.interface import SnapshotReader
     from raft_over_libp2p.transport.streams import Dial
@@ -85,6 +86,7 @@ class Consensus:
         config: ConsensusConfig | None = None,
         dial: Dial | None = None,
         addresses: SwarmAddresses | None = None,
+        member_file: MemberFile | None = None,
     ) -> AsyncIterator[Consensus]:
         """Take part in a cluster with the identity of ``host`` until the block ends.
 
@@ -100,8 +102,10 @@ class Consensus:
             config: timeouts and limits.
             dial: connects ``host`` to a member, by default with the host's own dialler.
             addresses: stores the peer addresses in the log, by default in ``data_folder/peerstore``.
+            member_file: records that this peer was a member; by default ``<data_folder>.member``.
 
         Raises:
+            StateLost: ``cluster_peers`` would found a cluster, but this peer was a member before.
             StorageError: the folder is locked, damaged, or belongs to another peer or to a Go peer.
                 If the disk fails later, the block is cancelled and this is raised.
 
@@ -123,6 +127,7 @@ class Consensus:
             state,
             config=config,
             addresses=addresses,
+            member_file=member_file,
         ) as consensus:
             yield consensus
 
@@ -140,6 +145,7 @@ class Consensus:
         addresses: SwarmAddresses,
         fs: FileSystem | None = None,
         sync_inline: bool = False,
+        member_file: MemberFile | None = None,
     ) -> AsyncIterator[Consensus]:
         """As :meth:`open`, on any transport and file system, for example in tests."""
         consensus = cls(peer_id, config, addresses)
@@ -153,6 +159,7 @@ class Consensus:
                         data_folder,
                         state or PinState(),
                         fs=fs,
+                        member_file=member_file,
                         sync_inline=sync_inline,
                     )
                 )
@@ -181,6 +188,7 @@ class Consensus:
         state: PinState,
         *,
         fs: FileSystem | None,
+        member_file: MemberFile | None,
         sync_inline: bool,
         task_status: trio.TaskStatus[None],
     ) -> None:
@@ -188,7 +196,7 @@ class Consensus:
         server_id = ServerID(str(self.peer_id))
         try:
             with DataFolder.open(
-                data_folder, server_id, fs=fs, snapshots_retained=snapshots
+                data_folder, server_id, fs=fs, snapshots_retained=snapshots, member_file=member_file
             ) as folder:
                 if folder.is_fresh and cluster_peers is not None:
                     first = first_configuration(cluster_peers, self.peer_id)
@@ -206,6 +214,7 @@ class Consensus:
                     task_status.started()
                     async with trio.open_nursery() as nursery:
                         nursery.start_soon(self._membership.log_missing_addresses)
+                        nursery.start_soon(self._keep_ready)
                         await self._stop.wait()
                         nursery.cancel_scope.cancel()
         finally:
@@ -436,22 +445,33 @@ class Consensus:
     # -- starting and stopping
 
     async def ready(self, *, timeout_s: float | None = None) -> None:
-        """Return when this peer has been in sync at least once since its start.
+        """Return when this peer is in sync (:meth:`wait_for_sync`).
+
+        Later calls return at once, unless the peer has a leader again after it lost one, and is still
+        catching up.
 
         Raises:
             NoLeader, ProposalRefused: it was not in sync within ``timeout_s`` (None: no limit).
 
         """
-        if not self._is_ready:
+        raft = self._oplog.raft if self._is_ready and self._oplog else None
+        if raft is None or (raft.leader() is not None and not raft.is_in_sync):
             await self.wait_for_sync(timeout_s=math.inf if timeout_s is None else timeout_s)
             self._is_ready = True
+
+    async def _keep_ready(self) -> None:
+        """Get in sync with each leader, which may take longer than a probe of :meth:`ready` waits."""
+        with suppress(ProposalRefused):  # This peer is shut down.
+            async with aclosing(self.raft.leader_changes()) as leaders:
+                async for _ in leaders:
+                    await self.ready()
 
     async def wait_for_sync(self, *, timeout_s: float | None = None) -> None:
         """Return when this peer has a leader, is no learner, and has applied the committed entries.
 
-        Entries that the leader committed while this peer was away may still be missing: only
-        :meth:`linearizable_state` waits for these. Without ``timeout_s`` only the wait for a leader
-        is limited, to ``leader_timeout_s``.
+        These include all that were committed when this peer first heard from its leader
+        (``Raft.wait_for_sync``). Without ``timeout_s`` only the wait for a leader is limited, to
+        ``leader_timeout_s``.
 
         Raises:
             NoLeader: there was no leader in time.
@@ -463,8 +483,9 @@ class Consensus:
         leader_timeout_s = self._config.leader_timeout_s if timeout_s is None else timeout_s
         deadline = math.inf if timeout_s is None else trio.current_time() + timeout_s
         await raft.wait_for_leader(timeout_s=leader_timeout_s)
+        last_index = raft.last_index
+        await raft.wait_for_sync(timeout_s=deadline - trio.current_time())
         with trio.move_on_at(deadline):
-            last_index = raft.last_index
             while not is_in_sync(raft.status().core, last_index):
                 await raft.changed()
             return
@@ -543,9 +564,8 @@ def _remote_call(op: LogOp) -> RemoteCall:
 def is_in_sync(core: CoreStatus, last_index: Index) -> bool:
     """Tell whether a server has a leader, is no learner, and has applied its log up to ``last_index``.
 
-    After a restart the commit index is that of the snapshot, until the leader sends another one. So
-    it does not show that the log was applied. A new leader may replace the end of the log, which
-    then has an entry of the leader's term.
+    This is what the server can tell by itself. Only ``Raft.wait_for_sync`` shows that the leader has no
+    further commits.
     """
     return (
         core.leader is not None

@@ -29,6 +29,7 @@ from node.http.server import APIServer
 from node.interpreter import tune_interpreter
 from node.ipfs.daemon import IPFSDaemon
 from node.join import Joiner
+from node.lost_state import check_may_found, member_file_of
 from node.member import Member
 from node.monitoring.events import Events
 from node.monitoring.log_output import LogOutput
@@ -137,8 +138,7 @@ def _read_peer(config: NodeConfig, environ: Mapping[str, str]) -> _Peer:
     own = str(identity.peer_id)
     configured = Peerstore.of(config.cluster.peer_addresses, source=folder.service_json)
     stored = Peerstore.read(config.cluster.peerstore)
-    if config.is_bootstrapped and own in stored.addresses:
-        _check_raft_data_exists(config, own)
+    check_may_found(config, own, stored)
     secret_hex = config.cluster.secret_hex
     location = f'"secret" in {folder.service_json}'
     if "CLUSTER_SECRET" in environ:
@@ -156,22 +156,6 @@ def _read_peer(config: NodeConfig, environ: Mapping[str, str]) -> _Peer:
 
 def _secret_of(secret_hex: str) -> ClusterSecret | None:
     return ClusterSecret.from_hex(secret_hex) if secret_hex else None
-
-
-def _check_raft_data_exists(config: NodeConfig, own: str) -> None:
-    """Check that a first voter still has its Raft data.
-
-    Without it, the peer would start a second cluster, and could vote twice in the same term.
-    """
-    data = config.data_folder
-    if data.is_dir() and any(data.iterdir()):
-        return
-    raise FolderError(
-        f"{data} is empty, but {config.cluster.peerstore} says that this peer ({own}) was a member "
-        "of a cluster. The daemon would start another cluster. To return to the old one, remove "
-        "the peer there with `raft-node peers rm`, run `raft-node init --force --wait` here, start "
-        "the daemon, and add the peer. To start a new cluster, delete the line with its ID first."
-    )
 
 
 def _check_not_running(folder: Folder) -> None:
@@ -219,6 +203,7 @@ async def _run(
                 config=config.consensus,
                 dial=swarm.dial,
                 addresses=addresses,
+                member_file=member_file_of(config, str(peer.identity.peer_id)),
             ) as consensus,
             IPFSDaemon.open(config.ipfs) as ipfs,
         ):
@@ -288,6 +273,7 @@ async def _join(
         addresses.own,
         consensus.status,
         partial(events.add, "info", "member"),
+        consensus.raft.confirm_removal,
     )
     await joiner.join()
 

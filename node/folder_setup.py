@@ -79,6 +79,8 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
             _write(new, peer, identity, founders, to_join)
             for file in (new.peerstore, new.service_json, new.identity_json):
                 file.replace(folder.path / file.name)
+        if members:  # The operator asks for a new cluster.
+            folder.member_file.unlink(missing_ok=True)
     except OSError as error:
         raise FolderError(f"cannot create a peer in {folder.path}: {error}") from error
     return CreatedPeer(own, members)

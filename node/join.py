@@ -3,12 +3,15 @@
 A Python member passes the new peer's address to the leader (``Consensus.LogAddPeer``), so every leader
 can connect to it. A Go member has only ``Cluster.PeerAdd``, and a Go leader finds a new peer only by an
 open connection. So the new peer connects to every member before it asks a Go member.
+
+A peer that has lost its Raft state waits until its removal is committed, and then asks in the same way.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -72,6 +75,7 @@ class Joiner:
         own_addresses: Sequence[str],
         status: Callable[[], RaftStatus],
         report: Callable[[str], None],
+        confirm_removal: Callable[[Collection[str]], Awaitable[None]] | None = None,
     ) -> None:
         """Ask ``members`` (full multiaddrs) in turn, and ``report`` the progress to the operator."""
         self._swarm = swarm
@@ -80,6 +84,7 @@ class Joiner:
         self._own = own_addresses
         self._status = status
         self._report = report
+        self._confirm_removal = confirm_removal
         self._own_id = swarm.peer_id
 
     async def join(self) -> None:
@@ -107,6 +112,10 @@ class Joiner:
                     failures.append(str(error))
                 if self._is_member():
                     return
+            if self._status().has_lost_state:  # The operator may need any time to remove it.
+                started = trio.current_time()
+                await trio.sleep(_FIRST_PAUSE_S)
+                continue
             reason = "; ".join(failures) or "the leader has not contacted this peer yet"
             if trio.current_time() - started > limits.JOIN_GIVE_UP_S:
                 raise NodeError(
@@ -129,14 +138,34 @@ class Joiner:
         description = await self._describe(peer)
         for line in description.cluster_peers_addresses:
             self._remember(line)
+        if self._status().has_lost_state and not await self._is_removed(description):
+            return
         if str(self._own_id) in description.cluster_peers:
             self._report(f"this peer is already a member, says {peer}")
             return
+        if self._confirm_removal is not None and description.cluster_peers:
+            await self._confirm_removal(description.cluster_peers)
         own = best_address(self._own, towards=address)
         self._report(f"asking {peer} to add {own}/p2p/{self._own_id}")
         if own is None or not await self._ask_python_member(peer, own):
             await self._connect_to_all(description)
             await self._ask_go_member(peer)
+
+    async def _is_removed(self, description: PeerDescription) -> bool:
+        """Return whether a majority of the described members has these members, without this peer."""
+        members = set(description.cluster_peers)
+        agreeing = set()
+
+        async def ask(member: str) -> None:
+            with suppress(_AttemptFailed):
+                if set((await self._describe(PeerID.parse(member))).cluster_peers) == members:
+                    agreeing.add(member)
+
+        if str(self._own_id) not in members:
+            async with trio.open_nursery() as nursery:
+                for member in members:
+                    nursery.start_soon(ask, member)
+        return len(agreeing) > len(members) / 2
 
     async def _describe(self, peer: PeerID) -> PeerDescription:
         try:
@@ -223,6 +252,8 @@ def joining_methods(swarm: PeerSwarm, consensus: Consensus) -> dict[str, Method]
             raise ProposalRefused(
                 f"the new peer cannot connect to {description.id}: {error}"
             ) from error
+        if description.cluster_peers and str(consensus.peer_id) not in description.cluster_peers:
+            await consensus.raft.confirm_removal(description.cluster_peers)
         return EMPTY_STRUCT
 
     async def wait_for_sync(_caller: PeerID, _argument: bytes) -> bytes:

@@ -191,6 +191,7 @@ class ClusterMembership:
             await self._addresses.reach(peer, multiaddr, timeout_s=min(timeout_s, _REACH_S))
         except DialFailed as error:
             raise PeerNotAdded(f"{peer} was not added: cannot connect to it: {error}") from error
+        await self._oplog().raft.check_new_member(str(peer), timeout_s=timeout_s / 4)
 
     # -- adding a peer while a Go peer leads
 

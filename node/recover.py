@@ -22,6 +22,7 @@ from raft_over_libp2p.raft.recover_cluster import (
     restore_cluster,
 )
 from raft_over_libp2p.raft.snapshots import decode_snapshot
+from raft_over_libp2p.storage.cluster_store import MemberFile
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.peers_json import read_peers_json
 from raft_over_libp2p.types import Configuration, ServerID
@@ -62,7 +63,7 @@ def recover(folder: Folder, peers_json: str, *, is_rehearsal: bool) -> Recovery:
     try:
         configuration = read_peers_json(peers_json)
         _check_peer_ids(configuration)
-        with DataFolder.open(config.data_folder, peer_id) as stores:
+        with _open_data(config, peer_id) as stores:
             recovered = recover_cluster(
                 stores,
                 OpFSM(PinState(), OpCodec()),
@@ -100,7 +101,7 @@ def restore(folder: Folder, saved: Path) -> RestoredPeer:
     fsm = OpFSM(PinState(), OpCodec())
     state = decode_snapshot(fsm, reader)
     fsm.adopt(state)
-    with DataFolder.open(config.data_folder, peer_id) as stores:
+    with _open_data(config, peer_id) as stores:
         restore_cluster(stores, fsm, snapshot)
     return RestoredPeer(
         peer_id=peer_id,
@@ -149,6 +150,11 @@ def _read_stopped_peer(folder: Folder) -> tuple[ServerID, NodeConfig]:
     config = load_config(folder, os.environ)
     peer_id = ServerID(str(folder.load_identity().peer_id))
     return peer_id, config
+
+
+def _open_data(config: NodeConfig, peer_id: ServerID) -> DataFolder:
+    member_file = MemberFile(str(config.folder.member_file))
+    return DataFolder.open(config.data_folder, peer_id, member_file=member_file)
 
 
 def _check_peer_ids(configuration: Configuration) -> None:

@@ -132,6 +132,7 @@ def _print_status(status: StatusBody, names: Mapping[str, str]) -> None:
             "pins": _pins(status),
             "ipfs": _ipfs(status),
         }
+        | ({"cluster": cluster_id} if (cluster_id := status.get("cluster_id")) else {})
     )
     click.echo()
     _print_members(status, names)

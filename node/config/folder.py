@@ -48,6 +48,11 @@ class Folder:
         return self.path / "raft"
 
     @property
+    def member_file(self) -> Path:
+        """Says that this peer was a member of a cluster. It stays here if ``raft`` is on another disk."""
+        return self.path / "raft.member"
+
+    @property
     def ipfs_pins(self) -> Path:
         """The record of what the cluster pinned on this peer's IPFS daemon."""
         return self.path / "ipfs-pins.sqlite"

@@ -37,6 +37,8 @@ async def find_obstacle(consensus: Consensus, *, is_removed: bool) -> Obstacle |
 def _current_obstacle(status: RaftStatus, *, is_removed: bool) -> Obstacle | None:
     core = status.core
     configuration = core.configuration
+    if status.has_lost_state:
+        return Obstacle("not-a-member", status.obstacle)
     # A new member has a leader before it reads its own addition in the log.
     if is_removed or (core.leader is None and not configuration.has(core.server_id)):
         return Obstacle(
@@ -54,4 +56,4 @@ def _current_obstacle(status: RaftStatus, *, is_removed: bool) -> Obstacle | Non
             f"this peer reaches {reachable} of {len(configuration.voters)} voters, itself included, "
             f"and a leader needs {quorum}",
         )
-    return Obstacle("no-leader", "the voters have not elected a leader yet")
+    return Obstacle("no-leader", status.obstacle or "the voters have not elected a leader yet")

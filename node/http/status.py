@@ -50,9 +50,11 @@ class StatusBody(TypedDict):
 
     - its suffrage, if it is a member;
     - ``removed``: it was removed from the cluster;
-    - ``waiting``: it was never in a cluster;
+    - ``waiting``: it has no log yet, or none any more (``has_lost_state``);
     - ``catching-up``: it has a leader, but has not read its own addition in the log yet;
     - ``not-a-member``: it is not in the latest configuration that it knows, and has no leader.
+
+    ``cluster_id`` is null until a Python peer has led the cluster.
 
     ``pins`` and ``digest`` are null if the state is inconsistent (see ``state_error``). ``ipfs_peers``
     are the members that can store content; null until that is known. ``ipfs_error`` tells why this peer's
@@ -61,9 +63,11 @@ class StatusBody(TypedDict):
     """
 
     id: str
+    cluster_id: str | None
     peername: str
     role: str
     standing: str
+    has_lost_state: bool
     term: int
     leader: str | None
     transfer_target: str | None
@@ -108,9 +112,11 @@ def status_body(
     members = [_member(server, status) for server in core.configuration.servers]
     return StatusBody(
         id=core.server_id,
+        cluster_id=status.cluster_id or None,
         peername=peername,
         role=core.role.value,
         standing=_standing(core, is_removed=is_removed),
+        has_lost_state=status.has_lost_state,
         term=core.term,
         leader=core.leader,
         transfer_target=core.transfer_target,

@@ -10,7 +10,7 @@ from typing import Final
 from keys.peer_id import PeerID
 from pinstate.log_op import LogOp
 from pinstate.state import PinState
-from raft_over_libp2p.errors import StorageError
+from raft_over_libp2p.errors import REJOIN_ADVICE, StorageError
 from raft_over_libp2p.storage.go.folder import GoFolder, GoState
 from raft_over_libp2p.storage.interface import SnapshotReader
 from raft_over_libp2p.types import Index, LogEntry, LogType, ServerID
@@ -75,7 +75,7 @@ def _count_pins(
         except ValueError as error:
             raise StorageError(
                 f"snapshot {snapshot.info.snapshot_id} is not a pinset: {error}. Nothing was changed. "
-                "Restore the folder from a backup."
+                f"{REJOIN_ADVICE}"
             ) from error
         finally:
             snapshot.close()

@@ -45,6 +45,7 @@ class ConditionMonitor:
         self._is_removed = is_removed
         self._outage = outage
         self._was_disk_full = False
+        self._had_lost_state = False
         self._had_ipfs = True
         self._silent_since: dict[ServerID, float] = {}
         self._lost: set[ServerID] = set()
@@ -58,7 +59,10 @@ class ConditionMonitor:
             status = self._consensus.status()
             self._check_disk(status)
             self._check_ipfs()
-            if not self._is_removed():
+            if status.has_lost_state and not self._had_lost_state:
+                self._events.add("error", "raft", status.obstacle)
+            self._had_lost_state = status.has_lost_state
+            if not self._is_removed() and not status.has_lost_state:
                 self._check_members(status)
                 self._check_leader(status)
             await trio.sleep(_CHECK_EVERY_S)
@@ -125,6 +129,8 @@ class ConditionMonitor:
 
     def _no_leader_reason(self, status: RaftStatus) -> str:
         configuration, own = status.core.configuration, status.core.server_id
+        if status.obstacle:
+            return status.obstacle
         if not configuration.has(own):
             address = next(iter(self._addresses.own_lines()), "MULTIADDR")
             state = (
@@ -139,4 +145,6 @@ class ConditionMonitor:
         total, quorum = len(configuration.voters), configuration.quorum()
         if total - len(silent) < quorum:
             return f"{quorum} of {total} voters must respond. Not connected: {', '.join(silent)}"
+        for peer, why in status.unusable.items():
+            return f"{self._name_of(PeerID.parse(peer))} {why}"
         return "the voters have not elected one yet"

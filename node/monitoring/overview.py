@@ -168,6 +168,13 @@ class Overview:
         body["problems"] = problems_of(
             body, is_removed=self._raft_monitor.is_removed, is_excluded=is_excluded
         )
+        if status.has_lost_state:
+            body["problems"] = [
+                "this peer has lost its Raft state and does not vote; remove it on a member:",
+                f"raft-node peers rm {core.server_id}",
+            ]
+        elif status.obstacle:
+            body["problems"].insert(0, status.obstacle)
         # Without a leader, use what this peer measured when it led.
         round_trip_s = led.round_trip_s if led else longest_round_trip_s(status)
         body["problems"] += timeout_advice(round_trip_s, status.config)
@@ -213,11 +220,15 @@ class Overview:
         report = answers.get(peer)
         seen = led.members.get(server.id) if led else None
         is_reachable = peer in answers if seen is None or is_self else seen.is_reachable
+        unusable = status.unusable.get(server.id)
+        is_reachable = is_reachable and not unusable
         # Members report nothing to a removed peer.
         is_told = is_reachable and status.core.configuration.has(status.core.server_id)
         ipfs, ipfs_error = self._ipfs(peer, report) if is_told else (None, "")
         problem = ""
-        if not is_reachable:
+        if unusable:
+            problem = f"{unusable}; remove it with `raft-node peers rm`"
+        elif not is_reachable:
             link = status.peers.get(server.id)
             cause = f": {link.last_error}" if link and link.last_error else ""
             problem = seen.problem if seen else f"does not respond{cause}"

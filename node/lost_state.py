@@ -1,0 +1,45 @@
+"""What the daemon does, and tells its operator, when a member has lost its Raft folder."""
+
+from __future__ import annotations
+
+from node.addresses import Peerstore
+from node.config import NodeConfig
+from node.errors import FolderError
+from raft_over_libp2p.storage.cluster_store import MemberFile
+
+
+def member_file_of(config: NodeConfig, own: str) -> MemberFile:
+    """Return the member file of the peer ``own``, with the commands that return it to its cluster."""
+    if config.is_bootstrapped:
+        no_peers = " CLUSTER_RAFT_INITPEERSET=" if config.init_peerset else ""
+        then = (
+            f"Then start this peer once with `CLUSTER_RAFTNODE_BOOTSTRAP=false{no_peers} raft-node daemon` "
+            "(or after `raft-node init --force --wait`, which resets its settings), and add it with "
+            "`raft-node peers add`."
+        )
+    elif config.join_multiaddrs:
+        then = "This peer then joins again by itself."
+    else:
+        then = "Then add it again with `raft-node peers add`."
+    return MemberFile(
+        str(config.folder.member_file),
+        advice=f"To continue, run `raft-node peers rm {own}` on a member. {then} If the other voters are "
+        "no majority, run `raft-node recover-cluster` on them instead of `peers rm`.",
+        is_joining=bool(config.join_multiaddrs) and not config.is_bootstrapped,
+    )
+
+
+def check_may_found(config: NodeConfig, own: str, stored: Peerstore) -> None:
+    """Raise ``FolderError`` if a founder has no Raft data, although the log once had its address.
+
+    This also covers a folder of an earlier release, which has no member file.
+    """
+    data = config.data_folder
+    has_data = data.is_dir() and any(data.iterdir())
+    if config.is_bootstrapped and own in stored.addresses and not has_data:
+        raise FolderError(
+            f"this peer has lost its Raft state: {data} is empty, but {config.cluster.peerstore} says "
+            f"that it was a member of a cluster. If the path or a mount is wrong, correct it. "
+            f"{member_file_of(config, own).advice} If the old cluster is gone for good, found a new one "
+            "with `raft-node snapshot restore FILE`, or an empty one with `raft-node init --force`."
+        )

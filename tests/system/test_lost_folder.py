@@ -1,0 +1,90 @@
+"""Daemons that lose their Raft folder, and the commands that their messages name."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.node.fakes import CID_V0
+from tests.system.daemons import Daemon, made_peers, pins_of
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
+
+
+def start_with_a_pin(daemons: list[Daemon], *, joins: bool) -> None:
+    first, *others = daemons
+    for daemon in others if joins else ():
+        path = daemon.folder / "service.json"
+        service = json.loads(path.read_text())
+        service["consensus"]["raft_node"]["join_multiaddresses"] = [first.multiaddr]
+        path.write_text(json.dumps(service))
+    for daemon in daemons:
+        daemon.start()
+    for daemon in daemons:
+        daemon.wait_until(lambda status: status["standing"] == "voter" and status["leader"])
+    with first.http() as http:
+        assert 200 == http.post(f"/pins/{CID_V0}").status_code
+    for daemon in daemons:
+        daemon.wait_until(lambda status: status["pins"] == 1)
+
+
+def lose(daemon: Daemon, *, only_key_survives: bool) -> None:
+    daemon.stop()
+    daemon.log.unlink()
+    shutil.rmtree(daemon.folder / "raft")
+    for name in ("raft.member", "peerstore") if only_key_survives else ():
+        (daemon.folder / name).unlink()
+
+
+def test_joined_peer_waits_for_its_removal_and_then_joins_by_itself(tmp_path: Path) -> None:
+    with made_peers(tmp_path, 3, founders=1) as daemons:
+        start_with_a_pin(daemons, joins=True)
+        first, second, lost = daemons
+        for only_key_survives in (False, True):
+            lose(lost, only_key_survives=only_key_survives)
+            lost.start()
+            lost.wait_for(f"raft-node peers rm {lost.peer_id}")
+            with lost.http() as http:
+                assert 503 == http.get("/health/ready").status_code
+            assert f"raft-node peers rm {lost.peer_id}" in lost.command("status").stdout
+            assert "has lost its Raft state" in first.command("status").stdout
+            assert 0 == lost.status()["last_index"]
+
+            assert 0 == second.command("peers", "rm", lost.peer_id).returncode
+
+            lost.wait_for("votes after")
+            assert {CID_V0} == pins_of(lost)
+            assert first.status()["cluster_id"] == lost.status()["cluster_id"] is not None
+
+
+@pytest.mark.parametrize(("founders", "only_key_survives"), [(3, False), (1, True)])
+def test_founder_stops_and_returns_as_its_message_says(
+    tmp_path: Path, founders: int, only_key_survives: bool
+) -> None:
+    with made_peers(tmp_path, 3, founders=founders) as daemons:
+        start_with_a_pin(daemons, joins=founders == 1)
+        lost, member, _ = daemons
+        lose(lost, only_key_survives=only_key_survives)
+        for _ in range(2):
+            lost.start()
+            assert 2 == lost.wait(), lost.said()
+        said = lost.said()
+        assert "Traceback" not in said
+        assert f"raft-node peers rm {lost.peer_id}" in said
+
+        if only_key_survives:
+            (lost.folder / "raft").rename(tmp_path / "second-cluster")
+        assert 0 == member.command("peers", "rm", lost.peer_id).returncode
+        lost.environment = dict(re.findall(r"(CLUSTER_RAFT\w+)=(\w*)", said))
+        lost.start()
+        lost.wait_until(lambda status: status["has_lost_state"])
+        assert 0 == member.command("peers", "add", lost.multiaddr).returncode
+        lost.stop()
+        lost.environment = {}
+        lost.start()
+
+        lost.wait_until(lambda status: (status["standing"], status["pins"]) == ("voter", 1))
