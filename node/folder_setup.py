@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tempfile
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -36,7 +37,7 @@ class NewPeer:
     """The HTTP API of this peer's IPFS daemon; "" if it has none."""
     identity: Identity | None = None
     is_rewritten: bool = False
-    """Replace an existing service.json and peerstore; keep the identity and the secret."""
+    """Replace an existing service.json and peerstore; keep the identity, the secret and API passwords."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +77,7 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
         folder.path.mkdir(parents=True, exist_ok=True, mode=0o700)
         with tempfile.TemporaryDirectory(prefix=".init-", dir=folder.path) as temporary:
             new = Folder(Path(temporary))
-            _write(new, peer, identity, founders, to_join)
+            _write(new, peer, identity, founders, to_join, _earlier_settings(folder))
             for file in (new.peerstore, new.service_json, new.identity_json):
                 file.replace(folder.path / file.name)
         if members:  # The operator asks for a new cluster.
@@ -133,12 +134,25 @@ def _check_to_join(to_join: Peerstore, own: str) -> None:
         )
 
 
+def _earlier_settings(folder: Folder) -> ServiceJSON | None:
+    with suppress(ConfigError):  # ``--force`` also replaces a file that cannot be read.
+        return ServiceJSON.read(folder.service_json)
+    return None
+
+
 def _write(
-    new: Folder, peer: NewPeer, identity: Identity, founders: Peerstore, to_join: Peerstore
+    new: Folder,
+    peer: NewPeer,
+    identity: Identity,
+    founders: Peerstore,
+    to_join: Peerstore,
+    earlier: ServiceJSON | None,
 ) -> None:
     # All first voters must have the same first configuration, so sort it.
     members: list[JSONValue] = [*sorted((str(identity.peer_id), *founders.addresses))]
     service = ServiceJSON.default(new.service_json)
+    if earlier is not None:
+        service.keep_api_access(earlier)
     secret = peer.secret_hex or ClusterSecret.generate().reveal_hex()
     service.set(("cluster",), "secret", secret)
     service.set(("cluster",), "peername", peer.peername)

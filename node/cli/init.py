@@ -62,7 +62,9 @@ if TYPE_CHECKING:
     help="No effect; accepted because ipfs-cluster-service has it.",
 )
 @click.option(
-    "--force", is_flag=True, help="Replace the configuration; keep the identity and the secret."
+    "--force",
+    is_flag=True,
+    help="Replace the configuration; keep identity, secret and API passwords.",
 )
 @folder_options
 def init_command(

@@ -79,6 +79,18 @@ class ServiceJSON:
         """Tell whether ``api.<name>`` is present and not null, which switches that API on as in Go."""
         return self._get(("api",)).get(name) is not None
 
+    def keep_api_access(self, earlier: ServiceJSON) -> None:
+        """Take the passwords of the APIs from ``earlier``, and keep off what was off there."""
+        for name in list(self._get(("api",))):
+            path = ("api", name)
+            old = earlier._get(path)
+            if not earlier.has_api(name):
+                del self._get(("api",))[name]
+            if passwords := old.get("basic_auth_credentials"):
+                self.set(path, "basic_auth_credentials", passwords)
+            if old.get("http_listen_multiaddress") == []:
+                self.set(path, "http_listen_multiaddress", [])
+
     def values(self, component: Component, environ: Mapping[str, str]) -> dict[str, Any]:
         """Return the checked values of one component.
 

@@ -186,6 +186,32 @@ def test_init_force_replaces_the_configuration_and_keeps_identity_and_secret(
     assert A in after["consensus"]["raft"]["init_peerset"]
 
 
+@pytest.mark.parametrize("off", [None, {"http_listen_multiaddress": []}])
+def test_init_force_opens_no_api(run: Run, tmp_path: Path, off: dict | None) -> None:
+    run("init")
+    path = tmp_path / "peer/service.json"
+    apis = {"restapi": {"basic_auth_credentials": {"admin": "word"}}, "pinsvcapi": off}
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"api": apis}))
+
+    assert 0 == run("init", "--force", "--wait").code
+
+    after = json.loads(path.read_text())["api"]
+    assert {"admin": "word"} == after["restapi"]["basic_auth_credentials"]
+    assert "pinsvcapi" not in after or [] == after["pinsvcapi"]["http_listen_multiaddress"]
+
+
+@pytest.mark.parametrize(("flags", "is_kept"), [(["--wait"], True), ([], False)])
+def test_init_force_forgets_the_membership_only_to_found_a_cluster(
+    run: Run, tmp_path: Path, flags: list[str], is_kept: bool
+) -> None:
+    run("init")
+    (tmp_path / "peer/raft.member").touch()
+
+    assert 0 == run("init", "--force", *flags).code
+
+    assert is_kept == (tmp_path / "peer/raft.member").exists()
+
+
 def _raft_data(folder: Path) -> DataFolder:
     """Open the Raft data of the peer in ``folder``, as its daemon does."""
     own = json.loads((folder / "identity.json").read_text())["id"]
