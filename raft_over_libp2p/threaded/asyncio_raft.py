@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -20,7 +21,7 @@ from raft_over_libp2p.threaded.mailbox import Mailbox
 from raft_over_libp2p.threaded.server_thread import (
     ServerHandle,
     ServerThread,
-    Subscription,
+    change_fetcher,
     describe_as,
 )
 
@@ -148,19 +149,30 @@ def _set_outcome(future: asyncio.Future[object], result: object, error: Exceptio
         future.set_exception(error)
 
 
-class _AsyncioChanges(Subscription[T, Op]):
-    """Unlike a generator, this iterator can be used again after a timeout."""
+class _AsyncioChanges(Generic[T, Op]):
+    """Unlike a generator, this iterator can be used again after a timeout, and loses no change."""
 
-    _awaited: asyncio.Future[Change[T, Op] | None] | None = None
+    def __init__(self, thread: ServerThread, view: Callable[[], T]) -> None:
+        self._fetch = partial(thread.start, change_fetcher(view))
+        self._next: asyncio.Future[tuple[Change[T, Op] | None, Exception | None]] | None = None
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Change[T, Op]:
-        self._awaited = self._awaited or asyncio.wrap_future(self.peek())
-        with suppress(ProposalRefused):  # the server is shut down
-            if (change := await asyncio.shield(self._awaited)) is not None:
-                self._awaited = None
-                self.consume()
-                return change
-        raise StopAsyncIteration
+        if self._next is None:
+            loop = asyncio.get_running_loop()
+            self._next = loop.create_future()
+            report = partial(_mailbox_of(loop).post, self._next.set_result)
+            cancel = self._fetch(lambda *outcome: report(outcome))
+            self._cancel_when_dropped = weakref.finalize(self, cancel)
+        awaited = self._next
+        change, error = await asyncio.shield(awaited)
+        if self._next is awaited:  # Another task may have asked for the next change already.
+            self._cancel_when_dropped.detach()
+            self._next = None
+        if change is not None:
+            return change
+        if error is None or isinstance(error, ProposalRefused):  # the server is shut down
+            raise StopAsyncIteration
+        raise error

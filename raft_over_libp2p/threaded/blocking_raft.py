@@ -18,7 +18,7 @@ from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.threaded.server_thread import (
     ServerHandle,
     ServerThread,
-    Subscription,
+    change_fetcher,
     describe_as,
 )
 
@@ -82,9 +82,14 @@ class BlockingRaft(ServerHandle, Generic[Op, Result]):
     def run(self, call: Callable[[Raft[Op, Result]], T]) -> T: ...
     def run(self, call: Callable[[Raft[Op, Result]], object]) -> object:
         """Pass the :class:`Raft` to ``call`` in the server's thread. ``call`` may be async, in trio."""
+        # Not a Future: Ctrl-C can leave its lock acquired, which would block the server's thread.
         outcome: SimpleQueue[tuple[object, Exception | None]] = SimpleQueue()
-        self._thread.start(call, lambda *reported: outcome.put(reported))
-        result, error = outcome.get()
+        cancel = self._thread.start(call, lambda *reported: outcome.put(reported))
+        try:
+            result, error = outcome.get()
+        except BaseException:  # Ctrl-C, or the error of another signal handler
+            cancel()
+            raise
         if error is not None:
             raise error
         return result
@@ -101,10 +106,9 @@ class BlockingRaft(ServerHandle, Generic[Op, Result]):
 
     def changes(self, view: Callable[[], T]) -> Iterator[Change[T, Op]]:
         """Iterate over the applied operations; see :meth:`Raft.changes`."""
-        subscription: Subscription[T, Op] = Subscription(self._thread, view)
+        fetch = change_fetcher(view)
         with suppress(ProposalRefused):  # the server is shut down
-            while (change := subscription.peek().result()) is not None:
-                subscription.consume()
+            while (change := self.run(fetch)) is not None:
                 yield change
 
     def status(self) -> RaftStatus:

@@ -13,17 +13,20 @@ class Mailbox:
     def __init__(self, schedule: Callable[[Callable[[], object]], object]) -> None:
         self._schedule = schedule
         self._posted: deque[tuple[Callable[..., object], tuple[object, ...]]] = deque()
-        self._is_scheduled = False
+        self._latest_run = object()
+        self._scheduled_after: object = None
+        """If this is ``_latest_run``, the next run is scheduled."""
 
     def post(self, function: Callable[..., object], *arguments: object) -> None:
         """Have ``function`` called soon. Any thread may call this."""
         self._posted.append((function, arguments))
-        if not self._is_scheduled:
-            self._is_scheduled = True
+        run = self._latest_run
+        if self._scheduled_after is not run:
             self._schedule(self._run_posted)
+            self._scheduled_after = run  # Last, because Ctrl-C can interrupt at any point.
 
     def _run_posted(self) -> None:
-        self._is_scheduled = False  # First, so that a function that is posted now is not missed.
+        self._latest_run = object()  # First, so that a function that is posted now is not missed.
         with suppress(IndexError):  # The queue is empty.
             while True:
                 function, arguments = self._posted.popleft()

@@ -11,12 +11,11 @@ from __future__ import annotations
 import inspect
 import logging
 import threading
-import weakref
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, InvalidStateError
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial, update_wrapper
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 import trio
 
@@ -28,7 +27,6 @@ from raft_over_libp2p.threaded.mailbox import Mailbox
 from raft_over_libp2p.types import Configuration, ServerID
 
 T = TypeVar("T")
-Op = TypeVar("Op")
 
 AnyRaft: TypeAlias = Raft[Any, Any]
 Report: TypeAlias = Callable[[Any, Exception | None], object]
@@ -46,14 +44,20 @@ class ServerThread:
         self._ended: Future[None] = Future()
         self._end_reason = ""
         self._stop = trio.Event()
-        # After the end of the thread, each caller runs the mailbox itself, and so gets its refusal.
+        self._starting = trio.CancelScope()
+        self._has_started = False
+        # If the thread has just ended, the caller runs the mailbox itself, and so gets its refusal.
         self._mailbox = Mailbox(lambda run: self._soon(run) or run())
         token: Future[trio.lowlevel.TrioToken] = Future()
         self._thread = threading.Thread(
             target=self._run, args=(serving, token), name="raft", daemon=True
         )
-        self._thread.start()
-        self._token = token.result()
+        try:
+            self._thread.start()
+            self._token = token.result()
+        except KeyboardInterrupt:  # The caller gets no object that it could stop.
+            token.add_done_callback(lambda _: token.result().run_sync_soon(self._request_stop))
+            raise
 
     def _run(
         self, serving: AbstractAsyncContextManager[AnyRaft], token: Future[trio.lowlevel.TrioToken]
@@ -78,9 +82,11 @@ class ServerThread:
         # Calls outlive the server, so that it can tell each of them its outcome.
         async with trio.open_nursery() as self._calls:
             try:
-                async with serving as self.raft:
-                    _complete(self.started)
-                    await self._stop.wait()
+                with self._starting:
+                    async with serving as self.raft:
+                        self._has_started = True
+                        _complete(self.started)
+                        await self._stop.wait()
             except Exception as error:  # noqa: BLE001 - returned
                 failure = error
             finally:
@@ -90,8 +96,13 @@ class ServerThread:
 
     def stop(self) -> Future[None]:
         """Stop the server. The future has the error that stopped it earlier, if there was one."""
-        self._soon(self._stop.set)
+        self._soon(self._request_stop)
         return self._ended
+
+    def _request_stop(self) -> None:
+        self._stop.set()
+        if not self._has_started:
+            self._starting.cancel()
 
     def start(self, call: Callable[[AnyRaft], object], report: Report) -> Callable[[], object]:
         """Run ``call`` in the server's thread, and await its result if that is awaitable.
@@ -107,7 +118,10 @@ class ServerThread:
                 "nothing was done: a state machine or a view must not call its own server"
             )
         scope = trio.CancelScope()
-        self._mailbox.post(self._start_call, call, report, scope)
+        if self._end_reason:
+            report(None, ProposalRefused(self._end_reason))
+        else:
+            self._mailbox.post(self._start_call, call, report, scope)
         return partial(self._soon, scope.cancel)
 
     def _soon(self, function: Callable[[], object]) -> bool:
@@ -185,32 +199,13 @@ def describe_as(wrapper: Callable[..., object], method: Callable[..., object]) -
     wrapper.__doc__ = f"{summary} See :meth:`Raft.{method.__name__}`."
 
 
-class Subscription(Generic[T, Op]):
-    """Fetches the changes of ``Raft.changes`` from the server's thread, one at a time.
+def change_fetcher(view: Callable[[], T]) -> Callable[[AnyRaft], Awaitable[Change[T, Any] | None]]:
+    """Return a call that returns the next item of ``Raft.changes`` each time, and None at the end."""
+    changes: Changes[T, Any] | None = None
 
-    A change stays available until :meth:`consume`, so a caller that stops waiting loses nothing.
-    """
+    async def fetch(raft: AnyRaft) -> Change[T, Any] | None:
+        nonlocal changes
+        changes = changes or raft.changes(view)
+        return await anext(changes, None)
 
-    def __init__(self, thread: ServerThread, view: Callable[[], T]) -> None:
-        changes: Changes[T, Op] | None = None
-
-        async def fetch(raft: Raft[Op, Any]) -> Change[T, Op] | None:
-            nonlocal changes
-            changes = changes or raft.changes(view)
-            return await anext(changes, None)
-
-        self._fetch = partial(thread.start, fetch)
-        self._next: Future[Change[T, Op] | None] | None = None
-
-    def peek(self) -> Future[Change[T, Op] | None]:
-        """Return the next change. After the server's end it is None, or ``ProposalRefused``."""
-        if self._next is None:
-            self._next = Future()
-            cancel = self._fetch(partial(_complete, self._next))
-            self._cancel_when_dropped = weakref.finalize(self, cancel)
-        return self._next
-
-    def consume(self) -> None:
-        """Continue with the change after that of :meth:`peek`."""
-        self._cancel_when_dropped.detach()
-        self._next = None
+    return fetch

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
 from pathlib import Path
+from unittest.mock import Mock, patch
 
 import pytest
 import trio
@@ -22,6 +24,7 @@ from raft_over_libp2p import (
     RaftConfig,
 )
 from raft_over_libp2p.replicated import Add, Counters
+from raft_over_libp2p.threaded.mailbox import Mailbox
 
 QUICK = RaftConfig(heartbeat_timeout_s=0.02, leader_lease_timeout_s=0.02, election_timeout_s=10)
 
@@ -132,3 +135,54 @@ def test_change_of_a_member_without_a_peer_id_is_refused(tmp_path: Path, method)
 
         with pytest.raises(LocalProtocolError, match="without an address"):
             method(raft, f"/ip4/127.0.0.1/tcp/1/p2p/{raft.server_id}")
+
+
+def test_mailbox_works_after_ctrl_c_interrupted_its_wake_up() -> None:
+    schedule, ran = Mock(side_effect=[KeyboardInterrupt, None]), []
+    mailbox = Mailbox(schedule)
+    with pytest.raises(KeyboardInterrupt):
+        mailbox.post(ran.append, 1)
+
+    mailbox.post(ran.append, 2)
+    mailbox.post(ran.append, 3)
+    schedule.call_args.args[0]()
+
+    assert (2, [1, 2, 3]) == (schedule.call_count, ran)
+
+
+def test_ctrl_c_cancels_a_blocking_call_in_the_servers_thread(tmp_path: Path) -> None:
+    ended = threading.Event()
+
+    async def wait(_raft: object) -> None:
+        try:
+            await trio.sleep_forever()
+        finally:
+            ended.set()
+
+    with (
+        serve(BlockingRaft, tmp_path) as raft,
+        patch("raft_over_libp2p.threaded.blocking_raft.SimpleQueue") as queue,
+    ):
+        queue().get.side_effect = KeyboardInterrupt
+        with pytest.raises(KeyboardInterrupt):
+            raft.run(wait)
+
+        assert ended.wait(10)
+
+
+def test_cancelling_asyncio_serve_cancels_a_start_that_hangs(tmp_path: Path) -> None:
+    slept = []
+
+    @asynccontextmanager
+    async def slow_host():
+        slept.append(await trio.sleep(10))
+        yield
+
+    async def main() -> None:
+        async with asyncio.timeout(0), AsyncioRaft.serve(slow_host(), tmp_path, Counters()):
+            pytest.fail("the block began")
+
+    with pytest.raises(TimeoutError):
+        asyncio.run(main())
+
+    assert [] == slept
