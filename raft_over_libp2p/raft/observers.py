@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeAlias
@@ -55,6 +56,12 @@ class Observer:
                 self.dropped += 1
             else:
                 self.observed += 1
+
+    def tell(self, observation: Observed) -> None:
+        """Call :meth:`notify`; deprecated."""
+        message = "Observer.tell is deprecated; use Observer.notify"
+        warnings.warn(message, DeprecationWarning, stacklevel=2)
+        self.notify(observation)
 
     def end(self) -> None:
         """End the iteration after the queued events."""

@@ -194,3 +194,12 @@ async def test_without_shutdown_on_remove_a_removed_server_goes_on_answering(
 
         assert leaving.raft.commit_index >= Index(1)
         assert not leaving.raft.configuration().has(ServerID(leaving.server_id))
+
+
+async def test_observer_tell_queues_the_event_and_warns_its_caller() -> None:
+    observer, event = Observer(lambda _: True), LeaderChanged(None, Term(1))
+
+    with pytest.warns(DeprecationWarning, match="use Observer.notify") as warned:
+        observer.tell(event)
+
+    assert (event, __file__) == (await anext(observer), warned[0].filename)
