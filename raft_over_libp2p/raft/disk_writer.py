@@ -97,7 +97,8 @@ class DiskWriter:
 
     def probe(self) -> None:
         """Check whether a full disk has space again, and report ``PROBE`` if it has."""
-        self._queue.put((self._generation, None))
+        if self._queue.empty():  # Probes must not pile up behind a write that hangs.
+            self._queue.put((self._generation, None))
 
     def flush(self) -> None:
         """Start writing. Called at the end of each turn of the driver."""

@@ -21,8 +21,9 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import count
 from typing import Any
 
@@ -54,12 +55,17 @@ class _Batch:
     request: ForwardRequest
     proposals: deque[Proposal]
     """Those that are not applied yet, in order. Each has one operation."""
+    callers: int
+    """How many of its calls have not ended."""
     is_in_doubt: bool = False
     """Whether a copy got no response, and may still be appended."""
 
 
 class Forwarder:
     """The batches that this server sent to leaders, until it knows their outcome.
+
+    A batch is kept whole until its last caller has left, because it may have to be sent again.
+    ``MAX_PROPOSALS_QUEUED`` and ``MAX_PROPOSAL_BYTES_QUEUED`` limit all batches together.
 
     Its calls have negative numbers, and those of the core positive ones.
     """
@@ -69,8 +75,9 @@ class Forwarder:
         """When to call :meth:`resend`."""
         self._batches: dict[bytes, _Batch] = {}
         """By the extensions of their entries, oldest first."""
-        self._calls: dict[CallID, _Batch] = {}
-        self._to_resend: list[_Batch] = []
+        self._calls: dict[CallID, bytes] = {}
+        self._to_resend: list[bytes] = []
+        self._count = self._bytes = 0
         self._numbers = count(-1, -1)
         self._rejected = (NO_TERM, 0.0)
         """The last term whose leader rejected the protocol, and when it first did."""
@@ -86,19 +93,46 @@ class Forwarder:
             for proposal in proposals:
                 proposal.set_error(ForwardingUnsupported(leader))
             return []
-        self._drop_abandoned()
         calls = []
-        for part in _split(proposals):
+        for part in _split(self._admit(proposals)):
             request = ForwardRequest(
                 term=status.term,
                 extensions=frame_request(RequestID.new(status.commit_index), b""),
                 data=tuple([proposal.data[0] for proposal in part]),
             )
+            on_caller_left = partial(self._on_caller_left, request.extensions)
             for proposal in part:
-                proposal.term = status.term
-            batch = self._batches[request.extensions] = _Batch(leader, request, deque(part))
+                proposal.term, proposal.on_caller_left = status.term, on_caller_left
+            batch = _Batch(leader, request, deque(part), callers=len(part))
+            self._batches[request.extensions] = batch
             calls.append(self._call(batch))
         return calls
+
+    def _admit(self, proposals: list[Proposal]) -> Iterator[Proposal]:
+        """Count and yield the proposals that fit within the limits, and refuse the others."""
+        for proposal in proposals:
+            if (
+                self._count < limits.MAX_PROPOSALS_QUEUED
+                and self._bytes + proposal.size_bytes <= limits.MAX_PROPOSAL_BYTES_QUEUED
+            ):
+                self._count += 1
+                self._bytes += proposal.size_bytes
+                yield proposal
+            else:
+                held = f"{self._count} operations of {self._bytes} bytes"
+                proposal.set_error(ProposalRefused(f"{held} wait for the leader; try again later"))
+
+    def _take_next(self, batch: _Batch) -> Proposal:
+        """Remove and return the first proposal of ``batch``. An empty batch is dropped."""
+        proposal = batch.proposals.popleft()
+        self._count -= 1
+        self._bytes -= proposal.size_bytes
+        if not batch.proposals:
+            del self._batches[batch.request.extensions]
+        return proposal
+
+    def _drop(self, batch: _Batch) -> list[Proposal]:
+        return [self._take_next(batch) for _ in range(len(batch.proposals))]
 
     def _is_unsupported(self, status: CoreStatus, now: float) -> bool:
         """Return whether the leader rejected the protocol, and has been in contact since.
@@ -110,21 +144,22 @@ class Forwarder:
 
     def _call(self, batch: _Batch) -> Call:
         call = CallID(next(self._numbers))
-        self._calls[call] = batch
+        self._calls[call] = batch.request.extensions
         return Call(call, batch.leader, batch.request)
 
-    def _drop_abandoned(self) -> None:
-        """Drop the oldest batches if no caller waits for them."""
-        while (batch := self._oldest()) and not any(p.is_awaited for p in batch.proposals):
-            del self._batches[batch.request.extensions]
+    def _on_caller_left(self, extensions: bytes) -> None:
+        if (batch := self._batches.get(extensions)) is not None:
+            batch.callers -= 1
+            if not batch.callers:
+                self._drop(batch)
 
     def _oldest(self) -> _Batch | None:
         return next(iter(self._batches.values()), None)
 
     def handle(self, event: ResponseReceived | CallFailed, now: float) -> None:
         """Process the outcome of a call that :meth:`forward` or :meth:`resend` returned."""
-        batch = self._calls.pop(event.call, None)
-        if batch is None or batch.request.extensions not in self._batches:
+        batch = self._batches.get(self._calls.pop(event.call, b""))
+        if batch is None:
             return
         match event:
             case ResponseReceived(response=ForwardResponse(error="")):
@@ -141,7 +176,7 @@ class Forwarder:
 
     def _on_refusal(self, batch: _Batch, why: str, now: float, invalid: int | None = None) -> None:
         if batch.is_in_doubt:
-            self._to_resend.append(batch)
+            self._to_resend.append(batch.request.extensions)
             self.resend_at = min(self.resend_at, now + limits.RETRY_S)
             return
         why = f"the leader {batch.leader} did not take the operation: {why}"
@@ -150,15 +185,13 @@ class Forwarder:
         self._end_not_applied(batch, why)
 
     def _end_not_applied(self, batch: _Batch, why: str) -> None:
-        del self._batches[batch.request.extensions]
-        for proposal in batch.proposals:
+        for proposal in self._drop(batch):
             proposal.set_error(NotLeader(None, why))
 
     def resend(self) -> list[Call]:
         """Return the calls that repeat the batches without a response."""
-        self._drop_abandoned()
-        batches, self._to_resend, self.resend_at = self._to_resend, [], math.inf
-        return [self._call(batch) for batch in batches if batch.request.extensions in self._batches]
+        keys, self._to_resend, self.resend_at = self._to_resend, [], math.inf
+        return [self._call(self._batches[key]) for key in keys if key in self._batches]
 
     def resolve(self, commands: Sequence[LogEntry], results: Sequence[Any], term: Term) -> None:
         """Answer the callers after ``commands`` were applied. ``term`` is that of the last entry."""
@@ -166,22 +199,19 @@ class Forwarder:
             return
         for entry, result in zip(commands, results, strict=True):
             if (batch := self._batches.get(entry.extensions)) is not None:
-                batch.proposals.popleft().set_value([result])
-                if not batch.proposals:
-                    del self._batches[entry.extensions]
+                self._take_next(batch).set_value([result])
         while (batch := self._oldest()) and batch.request.term < term:
             self._end_not_applied(batch, f"{batch.leader} lost its leadership before the commit")
 
     def fail_all(self, why: str) -> None:
         """Raise ``OutcomeUnknown`` to all callers."""
-        for batch in self._batches.values():
-            for proposal in batch.proposals:
+        for batch in list(self._batches.values()):
+            for proposal in self._drop(batch):
                 proposal.set_error(OutcomeUnknown(f"the operation may be applied: {why}"))
-        self._batches.clear()
         self._calls.clear()
 
 
-def _split(proposals: list[Proposal]) -> Iterator[list[Proposal]]:
+def _split(proposals: Iterable[Proposal]) -> Iterator[list[Proposal]]:
     """Divide ``proposals`` into parts that each fit into a request."""
     part: list[Proposal] = []
     size_bytes = 0

@@ -35,50 +35,38 @@ T = TypeVar("T")
 
 
 class Waiter(Generic[T]):
-    """A result that the driver sets once and one task waits for. Later results are ignored.
+    """A result that the driver sets once and a caller waits for. Later results are ignored.
 
     The driver may still set the result after the task was cancelled.
     """
 
-    is_set = False
     _value: T
     _error: Exception | None = None
-    _task: trio.lowlevel.Task | None = None
+
+    def __init__(self) -> None:
+        self._done = trio.Event()
 
     @property
     def is_awaited(self) -> bool:
-        return self._task is not None
+        """Whether a task waits. This is false from the moment at which the task is cancelled."""
+        return self._done.statistics().tasks_waiting > 0
 
     def set_value(self, value: T) -> None:
-        if not self.is_set:
+        if not self._done.is_set():
             self._value = value
-            self._wake()
+            self._done.set()
 
     def set_error(self, error: Exception) -> None:
-        if not self.is_set:
+        if not self._done.is_set():
             self._error = error
-            self._wake()
-
-    def _wake(self) -> None:
-        self.is_set = True
-        if self._task is not None:
-            trio.lowlevel.reschedule(self._task)
-            self._task = None
+            self._done.set()
 
     async def wait(self) -> T:
         """Wait for the result, and return the value or raise the error."""
-        if self.is_set:
-            await trio.lowlevel.checkpoint()
-        else:
-            self._task = trio.lowlevel.current_task()
-            await trio.lowlevel.wait_task_rescheduled(self._abort)
+        await self._done.wait()
         if self._error is not None:
             raise self._error
         return self._value
-
-    def _abort(self, _raise_cancel: object) -> trio.lowlevel.Abort:
-        self._task = None
-        return trio.lowlevel.Abort.SUCCEEDED
 
 
 class Proposal(Waiter[list[Any]]):
@@ -100,6 +88,8 @@ class Proposal(Waiter[list[Any]]):
     results: Sequence[Any] = ()
     """Those of the first entries, while later ones are not applied yet."""
     timeout_s = math.inf
+    on_caller_left: Callable[[], None] | None = None
+    """Called when the call ends, with or without a result."""
 
     def __init__(
         self,
@@ -110,6 +100,7 @@ class Proposal(Waiter[list[Any]]):
         *,
         is_for_any_leader: bool = False,
     ) -> None:
+        super().__init__()
         if extensions or request is not None or type(extensions) is not bytes:
             extensions = _with_request(extensions, request)
         self.data = data
@@ -169,7 +160,7 @@ class PendingProposals:
     """
 
     def __init__(self) -> None:
-        self._new: list[Proposal] = []
+        self._new: dict[Proposal, None] = {}
         self._in_log: deque[Proposal] = deque()
         self.has_requests = False
         """Whether a new proposal has a request ID."""
@@ -200,7 +191,7 @@ class PendingProposals:
         self._bytes += size
         if not self._new:
             wake()
-        self._new.append(proposal)
+        self._new[proposal] = None
         self.has_requests = self.has_requests or proposal.request is not None
         proposal.timeout_s = timeout_s
         deadline = self._deadlines[proposal] = trio.current_time() + timeout_s
@@ -212,11 +203,14 @@ class PendingProposals:
             self._count -= count
             self._bytes -= size
             del self._deadlines[proposal]
+            self._new.pop(proposal, None)
+            if proposal.on_caller_left is not None:
+                proposal.on_caller_left()
 
     async def expire(self) -> None:
         """Fail the proposals whose time is over, until cancelled.
 
-        A cancel scope for each caller would take a third of the leader's time under load.
+        This is cheaper than a cancel scope for each caller (docs/performance.md).
         """
         while True:
             with trio.CancelScope(deadline=self._expire_at) as self._expiring:
@@ -227,11 +221,10 @@ class PendingProposals:
                     proposal.set_error(proposal.timeout_error())
             later = [deadline for deadline in self._deadlines.values() if deadline > now]
             self._expire_at = max(min(later, default=math.inf), now + limits.TIMEOUT_PRECISION_S)
-            self._new = self._take_new()
 
     def _take_new(self) -> list[Proposal]:
         """Remove the new proposals, and return those whose callers have not given up."""
-        new, self._new = self._new, []
+        new, self._new = self._new, {}
         return [proposal for proposal in new if proposal.is_awaited]
 
     async def await_entry(
@@ -255,7 +248,7 @@ class PendingProposals:
     def take_forwardable(self) -> list[Proposal]:
         """Remove and return the new proposals that a follower forwards to the leader."""
         new = self._take_new()
-        self._new = [proposal for proposal in new if not proposal.is_for_any_leader]
+        self._new = {proposal: None for proposal in new if not proposal.is_for_any_leader}
         return [proposal for proposal in new if proposal.is_for_any_leader]
 
     def submit(self, core: Machine, requests: RequestTable, now: float, appended_at: bytes) -> None:
@@ -388,8 +381,7 @@ class PendingProposals:
         while self._in_log:
             proposal = self._in_log.popleft()
             proposal.set_error(_unknown(proposal, why))
-        new, self._new = self._new, []
-        for proposal in new:
+        for proposal in self._take_new():
             proposal.set_error(ProposalRefused(f"nothing was proposed: {why}"))
 
 
@@ -413,8 +405,8 @@ class PendingReads:
     """The reads that the core has not registered yet, and those that it has not confirmed."""
 
     def __init__(self) -> None:
-        self._new: list[Waiter[Index]] = []
-        self._registered: dict[int, list[Waiter[Index]]] = {}
+        self._new: dict[Waiter[Index], None] = {}
+        self._registered: dict[int, dict[Waiter[Index], None]] = {}
         self._count = 0
         self._next_token = 1
 
@@ -428,16 +420,18 @@ class PendingReads:
             raise ProposalRefused(f"{self._count} reads are waiting already; try again later")
         waiter: Waiter[Index] = Waiter()
         self._count += 1
-        self._new.append(waiter)
+        group = self._new
+        group[waiter] = None
         wake()
         try:
             return await waiter.wait()
         finally:
             self._count -= 1
+            del group[waiter]
 
     def submit(self, core: Machine, now: float) -> None:
         """Register all new reads with the core, with one token."""
-        new, self._new = self._new, []
+        new, self._new = self._new, {}
         token = self._next_token
         self._next_token += 1
         try:
@@ -464,6 +458,6 @@ class PendingReads:
     def fail_all(self, why: str) -> None:
         waiters = [*chain(*self._registered.values()), *self._new]
         self._registered.clear()
-        self._new = []
+        self._new = {}
         for waiter in waiters:
             waiter.set_error(ProposalRefused(f"nothing was read: {why}"))
