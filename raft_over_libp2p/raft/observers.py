@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeAlias
@@ -11,6 +10,7 @@ import trio
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.ready import Observation
+from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.types import Configuration, Server
 
 
@@ -59,8 +59,7 @@ class Observer:
 
     def tell(self, observation: Observed) -> None:
         """Call :meth:`notify`; deprecated."""
-        message = "Observer.tell is deprecated; use Observer.notify"
-        warnings.warn(message, DeprecationWarning, stacklevel=2)
+        warn_deprecated("Observer.tell", "Observer.notify")
         self.notify(observation)
 
     def end(self) -> None:
