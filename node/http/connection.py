@@ -5,8 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from functools import partial
-from typing import Final, Literal, NoReturn, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 import trio
 from starlette.types import ASGIApp, Message
@@ -147,7 +146,7 @@ class ClientStream:
     """The stream to a client. It reads ahead, and cancels the application if the client disconnects.
 
     While the server waits for the client to read or write, ``waiting`` maps the stream to the time at
-    which the server gives up. The longest wait is first. :func:`drop_expired` enforces these times.
+    which the server gives up. The longest wait is first.
     """
 
     def __init__(self, stream: trio.abc.Stream, waiting: dict[ClientStream, float]) -> None:
@@ -186,9 +185,9 @@ class ClientStream:
             return
         self._arrived = trio.Event()
         self._wanted.set()
-        self._waiting[self] = until
+        self._waiting[self] = self._scope.deadline = until
         await self._arrived.wait()
-        self._waiting.pop(self, None)
+        self._end_wait()
 
     async def send(self, data: bytes, until: float = math.inf, *, is_last: bool = False) -> None:
         """Send ``data``. Drop the client at the time ``until``, or if it stops reading.
@@ -202,13 +201,17 @@ class ClientStream:
             data = sockets.send_nowait(self._socket, data)
             if not data:
                 return
-        self._waiting[self] = min(until, now + limits.STALLED_CLIENT_S)
+        self._waiting[self] = self._scope.deadline = min(until, now + limits.STALLED_CLIENT_S)
         try:
             await self._stream.send_all(data)
         except _GONE:
             self.drop()
             await trio.lowlevel.checkpoint()
+        self._end_wait()
+
+    def _end_wait(self) -> None:
         self._waiting.pop(self, None)
+        self._scope.deadline = math.inf
 
     async def finish(self) -> None:
         """Close this side and wait briefly for the client to close its own.
@@ -227,13 +230,8 @@ class ClientStream:
             await self._stream.aclose()
 
     async def _read_ahead(self) -> None:
-        receive = (
-            partial(sockets.receive_some, self._socket)
-            if self._socket
-            else self._stream.receive_some
-        )
         with suppress(*_GONE):
-            while data := await receive(_READ_BYTES):
+            while data := await self._stream.receive_some(_READ_BYTES):
                 self.ahead += data
                 self._arrived.set()
                 if len(self.ahead) >= _READ_BYTES:
@@ -244,12 +242,3 @@ class ClientStream:
         # A client may close its side and still read the response.
         await trio.sleep(limits.HALF_CLOSED_S)
         self.drop()
-
-
-async def drop_expired(waiting: dict[ClientStream, float]) -> NoReturn:
-    """Drop clients whose time is over. Checking once a second is cheaper than a deadline per wait."""
-    while True:
-        await trio.sleep(1)
-        now = trio.current_time()
-        for client in [client for client, until in waiting.items() if until < now]:
-            client.drop()

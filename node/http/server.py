@@ -22,7 +22,7 @@ from trio import TaskStatus
 from node import limits
 from node.config.settings import APIConfig
 from node.errors import ConfigError, ExitCode, NodeError
-from node.http.connection import ClientStream, Connection, Scheme, drop_expired
+from node.http.connection import ClientStream, Connection, Scheme
 from node.http.errors import RETRY_SOON, APIError
 from node.http.listener import BatchListener
 
@@ -122,7 +122,6 @@ class APIServer:
                             handler_nursery=connections,
                         )
                     )
-                accepting.start_soon(drop_expired, self._waiting)
                 task_status.started()
                 await stop.wait()
                 accepting.cancel_scope.cancel()

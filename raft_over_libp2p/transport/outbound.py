@@ -345,7 +345,7 @@ class _LaneStream:
                 self._is_writing = True
                 nursery.start_soon(self._write_all, stream, reader, nursery.cancel_scope)
                 try:
-                    reason = await self._read_all(stream, reader, nursery)
+                    reason = await self._read_all(stream, reader)
                 except StreamRefused as error:
                     reason = str(error)
                     self._refuse(error)
@@ -409,31 +409,17 @@ class _LaneStream:
                 scope.cancel()
                 return
 
-    async def _read_all(
-        self, stream: RaftStream, reader: ResponseReader, nursery: trio.Nursery
-    ) -> str:
+    async def _read_all(self, stream: RaftStream, reader: ResponseReader) -> str:
         """Read responses until the stream ends, and return the reason for that.
 
         Raises:
             StreamRefused: the peer does not support the protocol.
 
         """
-        with trio.CancelScope() as reading:
-            nursery.start_soon(self._cancel_at_deadline, reading)
+        with trio.CancelScope(deadline=self._deadline()) as self._timer:
             return await self._read_responses(stream, reader)
         self._owner.timed_out()
         return "timed out waiting for a response"
-
-    async def _cancel_at_deadline(self, reading: trio.CancelScope) -> None:
-        """Cancel ``reading`` when the oldest call has timed out.
-
-        This wakes up once per timeout, not once per call. The read itself is not interrupted before,
-        because py-libp2p's muxer could lose data.
-        """
-        while self._time_left_s():
-            with trio.CancelScope(deadline=self._deadline()) as self._timer:
-                await trio.sleep_forever()
-        reading.cancel()
 
     async def _read_responses(self, stream: RaftStream, reader: ResponseReader) -> str:
         while True:
@@ -463,6 +449,8 @@ class _LaneStream:
                 # The core assumes that the peer knows the commit index. This event makes it
                 # send the index again.
                 self._owner.deliver(PeerConnected(self._owner.peer))
+        if self._timer is not None:
+            self._timer.deadline = self._deadline()
 
     def _deadline(self) -> float:
         return self._waiting[0].deadline if self._waiting else float("inf")

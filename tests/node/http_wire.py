@@ -14,7 +14,7 @@ import trio
 import trio.testing
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from node.http.connection import ClientStream, Connection, drop_expired
+from node.http.connection import ClientStream, Connection
 from tests.node.certificates import TLSContexts
 from tests.node.fakes import api_config
 
@@ -77,7 +77,6 @@ async def connected(
         ClientStream(theirs, waiting), app, api_config(folder, **settings), scheme
     )
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(drop_expired, waiting)
         nursery.start_soon(connection.run)
         yield ours
         nursery.cancel_scope.cancel()
