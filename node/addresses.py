@@ -292,3 +292,19 @@ def _ip_of(address: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None
     if len(parts) < 3 or parts[1] not in {"ip4", "ip6"}:  # noqa: PLR2004
         return None
     return ipaddress.ip_address(parts[2])
+
+
+class NoAddresses:
+    """Stores no addresses, for a transport that needs none. Every peer counts as reachable."""
+
+    async def reach(self, peer: PeerID, multiaddr: bytes | None, *, timeout_s: float) -> None:
+        pass
+
+    def remember(self, peer: PeerID, multiaddr: bytes) -> None:
+        pass
+
+    def forget(self, peer: PeerID) -> None:
+        pass
+
+    def known(self, _peer: PeerID) -> bytes | None:
+        return None

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from keys.peer_id import PeerID
-from node.addresses import Peerstore, SwarmAddresses
+from node.addresses import NoAddresses, Peerstore, SwarmAddresses
 from node.consensus_config import ConsensusConfig
 from node.forwarding import Forwarder, RemoteCall
 from node.membership import ClusterMembership
@@ -141,14 +141,14 @@ class Consensus:
         data_folder: Path,
         state: PinState | None = None,
         *,
-        config: ConsensusConfig,
-        addresses: SwarmAddresses,
+        config: ConsensusConfig | None = None,
+        addresses: SwarmAddresses | None = None,
         fs: FileSystem | None = None,
         sync_inline: bool = False,
         member_file: MemberFile | None = None,
     ) -> AsyncIterator[Consensus]:
         """As :meth:`open`, on any transport and file system, for example in tests."""
-        consensus = cls(peer_id, config, addresses)
+        consensus = cls(peer_id, config or ConsensusConfig(), addresses or NoAddresses())
         with single_error():
             async with trio.open_nursery() as nursery:
                 await nursery.start(
@@ -169,7 +169,9 @@ class Consensus:
                     with trio.CancelScope(shield=True):
                         await consensus.shutdown()
 
-    def __init__(self, peer_id: PeerID, config: ConsensusConfig, addresses: SwarmAddresses) -> None:
+    def __init__(
+        self, peer_id: PeerID, config: ConsensusConfig, addresses: SwarmAddresses | NoAddresses
+    ) -> None:
         self.peer_id = peer_id
         self._config = config
         self._forwarder = Forwarder(config)

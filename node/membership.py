@@ -54,7 +54,7 @@ from raft_over_libp2p.errors import (
 from raft_over_libp2p.types import ServerID
 
 if TYPE_CHECKING:
-    from node.addresses import SwarmAddresses
+    from node.addresses import NoAddresses, SwarmAddresses
     from pinstate.state import PinState
     from raft_over_libp2p.oplog import OpLog
 
@@ -78,7 +78,7 @@ class ClusterMembership:
         self,
         oplog: Callable[[], OpLog[PinState, LogOp]],
         forwarder: Forwarder,
-        addresses: SwarmAddresses,
+        addresses: SwarmAddresses | NoAddresses,
     ) -> None:
         """``oplog()`` returns the running log, or raises ``ProposalRefused`` after a shutdown."""
         self._oplog = oplog

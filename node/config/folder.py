@@ -12,6 +12,7 @@ from keys.errors import InvalidIdentity
 from keys.identity import Identity
 from node import limits
 from node.errors import FolderError
+from raft_over_libp2p.deprecation import warn_deprecated
 
 DEFAULT_FOLDER: Final = "~/.raft-node"
 PINNED_BY_GO: Final = "pinned-by-go"
@@ -72,6 +73,11 @@ class Folder:
                 f"the migration of this folder is not finished ({journal}). Run the same `raft-node "
                 "migrate` command again; until then the folder cannot be used."
             )
+
+    def check_in_one_hand(self) -> None:
+        """Deprecated: use :meth:`check_no_migration`."""
+        warn_deprecated("Folder.check_in_one_hand", "check_no_migration")
+        self.check_no_migration()
 
     def check_initialised(self) -> None:
         """Raise FolderError unless ``raft-node init`` was run here."""

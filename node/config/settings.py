@@ -11,6 +11,7 @@ from itertools import permutations
 from pathlib import Path
 from typing import Any, TypeAlias
 
+from node.config.deprecated import DeprecatedSettings
 from node.config.folder import Folder
 from node.config.peer_multiaddr import split_peer_address
 from node.config.schema import COMPONENTS, Kind, Setting
@@ -57,6 +58,9 @@ class ClusterConfig:
     announce_multiaddrs: tuple[str, ...]
     peer_addresses: tuple[str, ...]
     peerstore: Path
+    dial_timeout_s: float = 3.0
+    replication_factor_min: int = -1
+    replication_factor_max: int = -1
     mdns_interval_s: float
     """How often this peer looks for others by mDNS; 0 for never."""
     state_sync_interval_s: float
@@ -154,7 +158,7 @@ class APIConfig:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class NodeConfig:
+class NodeConfig(DeprecatedSettings):
     """The whole configuration of a peer."""
 
     folder: Folder
@@ -340,6 +344,9 @@ def _cluster_config(folder: Folder, table: _Values, own: _Values) -> ClusterConf
         announce_multiaddrs=table["announce_multiaddress"],
         peer_addresses=table["peer_addresses"],
         peerstore=folder.path / (table["peerstore_file"] or "peerstore"),
+        dial_timeout_s=table["dial_peer_timeout"],
+        replication_factor_min=table["replication_factor_min"],
+        replication_factor_max=table["replication_factor_max"],
         mdns_interval_s=table["mdns_interval"],
         state_sync_interval_s=table["state_sync_interval"],
         pin_recover_interval_s=table["pin_recover_interval"],

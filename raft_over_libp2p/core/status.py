@@ -66,3 +66,5 @@ class CoreStatus:
     peers: tuple[PeerProgress, ...]
     transfer_target: ServerID | None = None
     """The server to which this leader is transferring leadership."""
+    lease_left_s: float = 0.0
+    """Always 0, because no leader has a read lease."""

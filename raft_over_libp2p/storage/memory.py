@@ -15,6 +15,7 @@ from fastcrc import crc64
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.ready import HardState, SnapshotMeta
+from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.errors import LocalProtocolError, StorageError
 from raft_over_libp2p.storage.cluster_store import ClusterStore
 from raft_over_libp2p.storage.interface import SkippedSnapshot, SnapshotInfo, newest_first
@@ -174,6 +175,11 @@ class MemorySnapshots:
 
     def list(self) -> tuple[SnapshotInfo, ...]:
         return newest_first(self._kept)
+
+    def newest(self) -> SnapshotInfo | None:
+        """Deprecated: use :meth:`list`."""
+        warn_deprecated("SnapshotStore.newest", "the first item of list()")
+        return next(iter(self.list()), None)
 
     def newest_restorable(self) -> SnapshotInfo | None:
         return next(iter(self.list()), None)

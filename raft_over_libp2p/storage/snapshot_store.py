@@ -39,6 +39,7 @@ from fastcrc import crc64
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.ready import SnapshotMeta
+from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.errors import (
     REJOIN_ADVICE,
     CorruptSnapshot,
@@ -102,6 +103,11 @@ class FileSnapshotStore:
     def list(self) -> tuple[SnapshotInfo, ...]:
         found, self.skipped = list_snapshots(self._fs, self.path)
         return found
+
+    def newest(self) -> SnapshotInfo | None:
+        """Deprecated: use :meth:`list`."""
+        warn_deprecated("SnapshotStore.newest", "the first item of list()")
+        return next(iter(self.list()), None)
 
     def newest_restorable(self) -> SnapshotInfo | None:
         """Return the newest undamaged snapshot, or None if there are no snapshots.

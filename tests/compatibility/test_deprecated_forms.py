@@ -15,7 +15,9 @@ import trio
 from multiaddr import Multiaddr
 
 from keys import Identity
-from node import open_swarm
+from node import Consensus, open_swarm
+from node.config import load_config
+from node.errors import FolderError
 from node.swarm.errors import DialFailed
 from node.swarm.quiet import keep_libp2p_off_stderr
 from pinstate import LogOp, OpCodec, Pin, PinState
@@ -24,6 +26,7 @@ from raft_over_libp2p import (
     Configuration,
     JSONState,
     LocalProtocolError,
+    MemoryStores,
     ProposalRefused,
     Raft,
     RaftConfig,
@@ -273,3 +276,39 @@ def test_hidden_command_recover_replaces_the_members(run: Run, tmp_path: Path) -
     assert (0, Configuration.of_voters(peer.id)) == (ran.code, peer.members())
     assert "use `raft-node recover-cluster`" in ran.err
     assert "recover " not in run("--help").out
+
+
+def test_moved_settings_have_their_values(run: Run, tmp_path: Path) -> None:
+    config = load_config(Peer(run, tmp_path).folder, {"CLUSTER_DIALPEERTIMEOUT": "7s"})
+
+    assert 7 == config.cluster.dial_timeout_s
+    with replaced_by("NodeConfig.consensus"):
+        assert config.consensus is config.consensus_config()
+        assert config.consensus.raft is config.raft
+        assert config.consensus.commit_retries == config.commit_attempts
+
+
+def test_check_in_one_hand_refuses_an_unfinished_migration(run: Run, tmp_path: Path) -> None:
+    folder = Peer(run, tmp_path).folder
+    (folder.path / "migration.json").touch()
+
+    with replaced_by("check_no_migration"), pytest.raises(FolderError):
+        folder.check_in_one_hand()
+
+
+def test_newest_returns_the_last_snapshot_or_none(run: Run, tmp_path: Path) -> None:
+    peer = Peer(run, tmp_path)
+    peer.recover()
+
+    with peer.open() as stores, replaced_by("list"):
+        assert 3 == stores.snapshots.newest().meta.index
+        assert MemoryStores("n1").snapshots.newest() is None
+
+
+async def test_open_on_needs_neither_config_nor_addresses(tmp_path: Path) -> None:
+    peer = Identity.generate().peer_id
+    transport = MemoryNetwork().transport(str(peer))
+    async with Consensus.open_on(transport, [], peer, tmp_path / "raft") as consensus:
+        await consensus.log_pin(PIN)
+
+        assert (1, 0) == (len(consensus.state()), consensus.status().core.lease_left_s)

@@ -22,6 +22,7 @@ NOTES = (Path(__file__).parents[2] / "docs/upgrade-notes.md").read_text()
 
 ADAPTED = {
     "FSM.restore",
+    "SnapshotStore.newest",
     "StateMachine.restore",
     "StateMachine.apply(ops)",
     "StateMachine.apply(...)",
@@ -45,20 +46,6 @@ NOT_RESTORED = {
     "SnapshotReader.seek",
     "SnapshotSink.read_back",
     "SnapshotStore.remove",
-    "SnapshotStore.newest",
-    "CoreStatus.lease_left_s",
-    "Consensus.open_on(...)",
-    "NodeConfig.consensus_config",
-    "NodeConfig.commit_attempts",
-    "NodeConfig.commit_retry_delay_s",
-    "NodeConfig.leader_timeout_s",
-    "NodeConfig.network_timeout_s",
-    "NodeConfig.raft_max_snapshots",
-    "NodeConfig.raft",
-    "ClusterConfig.dial_timeout_s",
-    "ClusterConfig.replication_factor_min",
-    "ClusterConfig.replication_factor_max",
-    "Folder.check_in_one_hand",
 }
 
 
