@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import inspect
-import warnings
 from typing import Any
 
+from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.errors import LocalProtocolError
 
 
@@ -38,7 +38,7 @@ def current_fsm(fsm: object) -> Any:  # noqa: ANN401
     """Return ``fsm``, or an adapter if it has ``restore`` instead of ``decode_snapshot``."""
     if not _has_only_restore(fsm):
         return fsm
-    _warn(fsm, "restore is deprecated; rename it to decode_snapshot")
+    warn_deprecated(f"{type(fsm).__name__}.restore", "decode_snapshot")
     return RestoringMachine(fsm)
 
 
@@ -53,10 +53,9 @@ def current_machine(machine: Any) -> Any:  # noqa: ANN401
         inspect.signature(machine.apply).bind("ops")
     except TypeError:
         return current_fsm(machine)
-    _warn(
-        machine,
-        "apply(ops) and restore are deprecated; write apply(op, now_s), which returns one result, "
-        "and rename restore to decode_snapshot",
+    warn_deprecated(
+        f"{type(machine).__name__}.apply(ops) with restore",
+        "apply(op, now_s), which returns one result, and decode_snapshot",
     )
     return BatchMachine(machine)
 
@@ -70,12 +69,3 @@ def _has_only_restore(machine: object) -> bool:
         and not isinstance(machine, type)
         and all(hasattr(machine, name) for name in ("apply", "snapshot", "restore", "adopt"))
     )
-
-
-def _warn(machine: object, advice: str) -> None:
-    """Warn at the nearest caller outside of the library, so that Python shows the warning."""
-    frame, level = inspect.currentframe(), 1
-    inner = ("raft_over_libp2p.", "contextlib")
-    while frame is not None and frame.f_globals.get("__name__", "").startswith(inner):
-        frame, level = frame.f_back, level + 1
-    warnings.warn(f"{type(machine).__name__}.{advice}", DeprecationWarning, stacklevel=level)

@@ -49,7 +49,7 @@ class OldFSM(OldSum):
 async def test_batch_machine_restarts_from_its_snapshot(autojump_clock, make) -> None:
     fs = disk()
     for expected in ([1, 3], [4, 6]):
-        with pytest.deprecated_call(match=r"write apply\(op, now_s\)") as warned:
+        with pytest.deprecated_call(match=r"use apply\(op, now_s\)") as warned:
             async with single(make(), fs) as raft:
                 assert expected == await raft.apply_many([1, 2])
                 await raft.snapshot()
