@@ -41,5 +41,6 @@ def check_may_found(config: NodeConfig, own: str, stored: Peerstore) -> None:
             f"this peer has lost its Raft state: {data} is empty, but {config.cluster.peerstore} says "
             f"that it was a member of a cluster. If the path or a mount is wrong, correct it. "
             f"{member_file_of(config, own).advice} If the old cluster is gone for good, found a new one "
-            "with `raft-node snapshot restore FILE`, or an empty one with `raft-node init --force`."
+            "with `raft-node snapshot restore FILE`, or an empty one with `raft-node init --force`. "
+            f"First move {config.folder.ipfs_pins} away, or the peer unpins what the new cluster lacks."
         )

@@ -38,7 +38,9 @@ def _current_obstacle(status: RaftStatus, *, is_removed: bool) -> Obstacle | Non
     core = status.core
     configuration = core.configuration
     if status.has_lost_state:
-        return Obstacle("not-a-member", status.obstacle)
+        # Without the paths of ``status.obstacle``: this route needs no password.
+        text = f"this peer has lost its Raft state; run `raft-node peers rm {core.server_id}` on a member"
+        return Obstacle("not-a-member", text)
     # A new member has a leader before it reads its own addition in the log.
     if is_removed or (core.leader is None and not configuration.has(core.server_id)):
         return Obstacle(

@@ -218,9 +218,9 @@ class Overview:
         peer = PeerID.parse(server.id)
         is_self, is_leader = server.id == status.core.server_id, server.id == status.core.leader
         report = answers.get(peer)
-        seen = led.members.get(server.id) if led else None
-        is_reachable = peer in answers if seen is None or is_self else seen.is_reachable
         unusable = status.unusable.get(server.id)
+        seen = led.members.get(server.id) if led and not unusable else None
+        is_reachable = peer in answers if seen is None or is_self else seen.is_reachable
         is_reachable = is_reachable and not unusable
         # Members report nothing to a removed peer.
         is_told = is_reachable and status.core.configuration.has(status.core.server_id)

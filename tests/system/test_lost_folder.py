@@ -52,6 +52,10 @@ def test_joined_peer_waits_for_its_removal_and_then_joins_by_itself(tmp_path: Pa
                 assert 503 == http.get("/health/ready").status_code
             assert f"raft-node peers rm {lost.peer_id}" in lost.command("status").stdout
             assert "has lost its Raft state" in first.command("status").stdout
+            with first.http() as http:
+                overview = http.get("/raft/overview").json()
+            lags = {each["id"]: each["lag_entries"] for each in overview["members"]}
+            assert (0, None) == (overview["may_fail"], lags[lost.peer_id])
             assert 0 == lost.status()["last_index"]
 
             assert 0 == second.command("peers", "rm", lost.peer_id).returncode
