@@ -636,7 +636,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
             NotLeader: this server is not the leader.
             ProposalRefused: this server is still the leader, or another server than ``target`` won
                 the election.
-            OutcomeUnknown: ``timeout_s`` expired before the end of the transfer.
+            OutcomeUnknown: ``timeout_s`` expired, this server stopped, or its disk became full.
 
         """
         self._check_open()
@@ -652,7 +652,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
         Raises:
             ProposalRefused: nothing was applied since the last one, or it could not be taken.
-            OutcomeUnknown: it is still being written after ``timeout_s``.
+            OutcomeUnknown: ``timeout_s`` expired, this server stopped, or its log found the disk full.
 
         """
         self._check_open()
@@ -667,7 +667,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
         Raises:
             ProposalRefused: nothing was applied yet, or no snapshot could be taken.
-            OutcomeUnknown: the snapshot is still being written after ``timeout_s``.
+            OutcomeUnknown: the snapshot is still being written or verified after ``timeout_s``.
             StorageError: the snapshot is damaged.
 
         """
@@ -679,7 +679,10 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         while (core := self.status().core).snapshot_index < applied:
             # The snapshot that is already being written may be older, so this can take two of them.
             await self.snapshot(timeout_s=deadline - trio.current_time())
-        return await self._driver.snapshots.open_snapshot(core.snapshot_index, core.snapshot_term)
+        with trio.move_on_at(deadline):
+            snapshots = self._driver.snapshots
+            return await snapshots.open_snapshot(core.snapshot_index, core.snapshot_term)
+        raise OutcomeUnknown(f"the snapshot was not verified within {timeout_s:g} s")
 
     def reloadable_config(self) -> ReloadableConfig:
         """Return the settings that :meth:`reload_config` can change (``ReloadableConfig``)."""
@@ -757,7 +760,8 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
     def leader_changes(self) -> AsyncGenerator[LeaderChanged, None]:
         """Yield the current leader, and then each change, until the server shuts down.
 
-        Between two steps of the iteration, only the newest change is kept.
+        Between two steps of the iteration, only the newest change is kept. The last item describes the
+        stopped server: a follower without a leader.
         """
         return self._newest(lambda: self._driver.leader_changed)
 
@@ -777,6 +781,8 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
                 yield value
             else:
                 await self._driver.changed()
+        if seen is not None and seen != current():
+            yield current()
 
     # -- the current state of this server
 

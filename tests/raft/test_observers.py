@@ -138,7 +138,16 @@ async def test_changes_end_when_the_server_shuts_down(autojump_clock) -> None:
         await trio.testing.wait_all_tasks_blocked()
         await node.raft.shutdown()
 
-    assert [Role.LEADER] == seen
+    assert [Role.LEADER, Role.FOLLOWER] == seen
+
+
+async def test_leader_changes_end_with_no_leader_after_shutdown(autojump_clock) -> None:
+    async with running(1) as cluster:
+        raft = (await cluster.leader()).raft
+        changes = raft.leader_changes()
+        await anext(changes)
+
+    assert [None] == [change.leader async for change in changes]
 
 
 async def test_a_server_that_was_shut_down_refuses_calls_and_says_why(autojump_clock) -> None:

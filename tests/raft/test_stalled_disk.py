@@ -156,6 +156,14 @@ async def test_snapshot_call_is_not_answered_with_an_older_snapshot() -> None:
     assert [older, newer] == outcomes
 
 
+async def test_open_snapshot_keeps_its_timeout_while_the_disk_hangs() -> None:
+    async with first_of(1) as (_, node):
+        await node.raft.snapshot()
+
+        with stalled(FileSnapshotStore, "open"), pytest.raises(OutcomeUnknown, match="verified"):
+            await node.raft.open_snapshot(timeout_s=0.01)
+
+
 async def test_cancelled_open_snapshot_returns_and_its_reader_is_closed(monkeypatch) -> None:
     closed = threading.Event()
     async with first_of(1) as (_, node):
