@@ -30,7 +30,9 @@ export function leader({ leader: current, time, voters, quorum }) {
   if (current === null) {
     return [
       element("p", { class: "big" }, "None"),
-      element("p", {}, `An election needs the votes of ${quorum} of ${counted(voters, "voter")}.`),
+      element("p", {}, voters === 0
+        ? "This peer knows no voters."
+        : `An election needs the votes of ${quorum} of ${counted(voters, "voter")}.`),
     ];
   }
   return [
@@ -56,7 +58,7 @@ export function tolerance({ members, voters, quorum, may_fail: mayFail }) {
     element("p", { class: "big" },
       mayFail < 0 ? "No quorum" : `${mayFail === 0 ? "No voter" : counted(mayFail, "voter")} may fail`,
       element("span", { class: "marks", "aria-hidden": "true" }, ...marks)),
-    element("p", {}, `Working voters: ${working} of ${voters}. Writes need ${quorum}.`),
+    voters > 0 ? element("p", {}, `Working voters: ${working} of ${voters}. Writes need ${quorum}.`) : undefined,
     voters > 0 && voters < 3
       ? element("p", { class: "quiet" }, "With three voters, one may fail.")
       : undefined,
