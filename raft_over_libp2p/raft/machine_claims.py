@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import hashlib
 import inspect
+import logging
 import sys
 import threading
 import weakref
 from collections import deque
+from collections.abc import Mapping
 from dataclasses import dataclass
 from types import MemberDescriptorType
 from typing import Final
@@ -21,6 +23,7 @@ import msgspec
 from raft_over_libp2p.errors import LocalProtocolError
 
 _MAX_KEPT: Final = 256
+_HELPERS: Final = (type(threading.Lock()), type(threading.RLock()), logging.Logger)
 
 
 @dataclass(slots=True)
@@ -65,16 +68,16 @@ class Claim:
         if use.owner is self._token and use.has_applied:
             return
         with _lock:
-            self._take(is_free=use.owner is None)
+            self._take(may_replace=False)
             use.has_applied = True
 
     def before_adopt(self) -> None:
         """Like :meth:`before_apply`, but permit replacing the snapshot that a failed start loaded."""
         with _lock:
-            self._take(is_free=not self._use.has_applied)
+            self._take(may_replace=not self._use.has_applied and not self._has_changed)
 
-    def _take(self, *, is_free: bool) -> None:
-        if self._use.owner is not self._token and (self._has_changed or not is_free):
+    def _take(self, *, may_replace: bool) -> None:
+        if self._use.owner not in {None, self._token} and not may_replace:
             raise self._refusal()
         self._use.owner, self._has_changed = self._token, True
 
@@ -99,8 +102,8 @@ def _register(machine: object, fingerprint: bytes | None) -> _Use:
 
 
 def _fingerprint(machine: object) -> bytes | None:
-    """Hash the attributes of ``machine``. Return None unless they are all plain data."""
-    if isinstance(machine, (dict, list, set, deque)):
+    """Hash the attributes of ``machine``. Return None if one of them may hide a part of the state."""
+    if isinstance(machine, (dict, list, set, deque, bytearray)):
         return None  # Its items are no attributes.
     attributes = {}
     for name in dir(type(machine)):
@@ -113,6 +116,17 @@ def _fingerprint(machine: object) -> bytes | None:
             attributes[name] = value
     attributes.update(getattr(machine, "__dict__", {}))
     try:
-        return hashlib.sha256(msgspec.msgpack.encode(attributes)).digest() if attributes else None
+        return hashlib.sha256(msgspec.msgpack.encode(attributes, enc_hook=_plain)).digest()
     except (TypeError, ValueError, OverflowError, RecursionError):
         return None
+
+
+def _plain(value: object) -> object:
+    """Return the state in ``value`` as data that msgspec can encode."""
+    if isinstance(value, deque):
+        return list(value)
+    if isinstance(value, Mapping) and not value:  # Reading a large one could block.
+        return {}
+    if isinstance(value, _HELPERS) or inspect.isroutine(value):
+        return None
+    raise TypeError(type(value))

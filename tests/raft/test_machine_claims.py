@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import logging
+import threading
 import weakref
+from collections import deque
 
 import pytest
+from rpds import HashTrieMap
 
-from raft_over_libp2p import DecodingFSM, LocalProtocolError, Raft, recover_cluster
+from raft_over_libp2p import DecodingFSM, JSONState, LocalProtocolError, Raft, recover_cluster
 from raft_over_libp2p.replicated import Add, Counters, Dictionary
 from raft_over_libp2p.storage.memory import MemoryStores
 from raft_over_libp2p.testing import memory_cluster
@@ -103,3 +107,42 @@ def test_abandoned_state_machines_are_freed_by_the_next_start() -> None:
 
     assert [1] == DecodingFSM(Sum()).apply(ENTRIES[:1])
     assert reference() is None
+
+
+@pytest.mark.parametrize(
+    "helper", [threading.Lock(), threading.RLock(), logging.getLogger(), print]
+)
+@pytest.mark.parametrize("container", [deque, HashTrieMap])
+def test_machine_with_a_helper_is_served_again_only_when_emptied(helper, container) -> None:
+    machine = Sum()
+    machine.helper, machine.items = helper, container()
+    DecodingFSM(machine).apply(ENTRIES[:1])
+    machine.total = 0
+    del machine.now_s
+
+    machine.items = container({"a": 1})
+    with pytest.raises(LocalProtocolError, match="another server"):
+        DecodingFSM(machine)
+    machine.items = container()
+    assert [1] == DecodingFSM(machine).apply(ENTRIES[:1])
+
+
+def test_machine_without_state_is_served_again() -> None:
+    class Echo(JSONState):
+        def apply(self, op: int, now_s: float) -> int:
+            return op
+
+    machine = Echo()
+
+    assert [[1], [1]] == [DecodingFSM(machine).apply(ENTRIES[:1]) for _ in range(2)]
+
+
+def test_failed_second_start_does_not_stop_a_server_whose_state_is_empty() -> None:
+    machine = Sum()
+    running = DecodingFSM(machine)
+    running.adopt((0.0, 0))
+    second = DecodingFSM(machine)
+
+    assert [1] == running.apply(ENTRIES[:1])
+    with pytest.raises(LocalProtocolError, match="another server"):
+        second.apply(ENTRIES[:1])
