@@ -6,7 +6,7 @@ msgspec does the work. It supports the built-in types, dataclasses, enums, dates
 Data that ends with a tab is decoded exactly: an unknown field is an error at any depth. Earlier
 releases wrote no tab and ignore it. Their data is decoded as they did, so their logs still replay.
 
-If a state has a mutable object in several places, a second line of its snapshot lists these places.
+If a state has a mutable object in several places, white space after the tab encodes these places.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ import re
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain
-from json import JSONDecodeError
 from typing import Any, Final, Generic, Self, TypeVar, get_type_hints
 
 import msgspec
 
 from raft_over_libp2p.errors import LocalProtocolError
 from raft_over_libp2p.json_losses import Losses, records_in
+from raft_over_libp2p.json_whitespace import from_whitespace, to_whitespace
 from raft_over_libp2p.limits import MAX_ENTRY_DATA_BYTES, MAX_JSON_NESTING
 from raft_over_libp2p.object_graph import Editor, Path, find_not_finite, shared_parts
 from raft_over_libp2p.state_comparison import SplitObject, check_only_fields, check_same_state
@@ -31,7 +31,7 @@ Op = TypeVar("Op")
 
 _EXACT: Final = b"\t"
 _NOT_FINITE: Final = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
-_SHARED: Final = b"\nshared "
+_SHARED: Final = b"\r\t\r"
 
 
 class JSONCodec(Generic[Op]):
@@ -160,12 +160,9 @@ class JSONState(msgspec.Struct, forbid_unknown_fields=True):
             data = msgspec.json.encode(self) + _EXACT
             try:
                 _verify(self, data)
-            except SplitObject as split:
-                data += _SHARED + msgspec.json.encode(shared_parts(self))
-                try:
-                    _verify(self, data)
-                except (msgspec.DecodeError, JSONDecodeError):
-                    raise split from None  # A subclass decodes the JSON itself.
+            except SplitObject:
+                data += _SHARED + to_whitespace(msgspec.json.encode(shared_parts(self)))
+                _verify(self, data)
         except (TypeError, RecursionError) as error:
             raise ValueError(f"the state cannot be encoded as JSON: {error}") from error
         except msgspec.ValidationError as error:
@@ -184,7 +181,7 @@ class JSONState(msgspec.Struct, forbid_unknown_fields=True):
             if data.endswith(_EXACT) and not _encodes_as(state, data[:-1]):
                 _restore_ints(state, data)
             if has_shared:
-                _restore_shared(state, shared)
+                _restore_shared(state, from_whitespace(shared))
         except RecursionError as error:
             raise ValueError("the snapshot is nested too deeply") from error
         except (LookupError, TypeError) as error:

@@ -38,7 +38,11 @@ def field_names(cls: type) -> tuple[str, ...] | None:
 def is_frozen(cls: type) -> bool:
     """Tell whether ``cls`` is an immutable container. Its contents may be mutable."""
     options = getattr(cls, "__struct_config__", None) or getattr(cls, "__dataclass_params__", None)
-    return issubclass(cls, (tuple, frozenset)) or getattr(options, "frozen", False)
+    return (
+        issubclass(cls, (tuple, frozenset))
+        or getattr(options, "frozen", False)
+        or getattr(cls.__setattr__, "__name__", "") == "_frozen_setattrs"  # attrs
+    )
 
 
 @_cached

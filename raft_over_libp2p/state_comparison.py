@@ -77,9 +77,8 @@ class _Comparison:
             olds, news = self._unvisited(olds, news, where)
         if not olds:
             return
-        if (names := field_names(cls)) is not None:
-            for name in (*names, *_undeclared_attributes(olds)):
-                self.compare(_column(olds, name), _column(news, name), f"{where}.{name}")
+        if field_names(cls) is not None:
+            self._compare_records(cls, olds, news, where)
         elif issubclass(cls, (list, tuple, dict)):
             _check_equal(list(map(len, olds)), list(map(len, news)), where)
             self.compare([*chain.from_iterable(olds)], [*chain.from_iterable(news)], where)
@@ -95,6 +94,19 @@ class _Comparison:
             is_time = issubclass(cls, (datetime, time))
             if is_time and any(old.tzinfo and old.tzinfo.utcoffset(None) is None for old in olds):
                 raise _changed(where, "a time zone would become a fixed offset; store times in UTC")
+
+    def _compare_records(self, cls: type, olds: list[Value], news: list[Value], where: str) -> None:
+        undeclared = _undeclared_attributes(olds)
+        for name in (*(field_names(cls) or ()), *undeclared):
+            try:
+                self.compare(_column(olds, name), _column(news, name), f"{where}.{name}")
+            except ValueError as error:
+                if name not in undeclared or isinstance(error, SplitObject):
+                    raise
+                raise ValueError(
+                    f"JSON would lose the attribute {name} of {cls.__name__}; declare it as a field, "
+                    "or use cached_property if the fields determine it"
+                ) from error
 
     def _unvisited(
         self, olds: list[Value], news: list[Value], where: str
@@ -130,8 +142,6 @@ def _check_equal(olds: list[Value], news: list[Value], where: str) -> None:
 
 
 def _explain_types(old: Value, new: Value) -> str:
-    if new is msgspec.NODEFAULT:
-        return "it would be lost; declare it as a field"
     if isinstance(old, float) and not math.isfinite(old):
         return f"{old} would become None; store None or a finite number"
     was, becomes = type(old).__name__, type(new).__name__

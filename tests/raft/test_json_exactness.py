@@ -10,10 +10,12 @@ from http import HTTPStatus
 from threading import Lock
 from typing import Annotated, Any, Generic, NamedTuple, TypedDict, TypeVar
 
+import attrs
 import msgspec
 import pytest
 
 from raft_over_libp2p import DecodingFSM, JSONCodec, JSONState, LocalProtocolError, Operation
+from raft_over_libp2p.json_whitespace import to_whitespace
 from raft_over_libp2p.replicated import Put
 from raft_over_libp2p.testing import check_state_machine, memory_cluster
 
@@ -169,6 +171,12 @@ class Uncompared:
     value: Any = field(compare=False)
 
 
+@dataclass
+class Noted(Item):
+    def __post_init__(self) -> None:
+        self.note = None
+
+
 def with_note(value: T) -> T:
     value.note = "undeclared"
     return value
@@ -190,7 +198,12 @@ def with_note(value: T) -> T:
         (tuple[Item, float], Pair(Item(1), 1.0), "Pair would become tuple"),
         (Uncompared, Uncompared(()), "value.value: tuple would become list"),
         (Item, NEW, "`discount` of Item; store the annotated types and no subclasses"),
-        (list[Item], [Item(1), with_note(Item(1))], "value.note: it would be lost"),
+        (
+            list[Item],
+            [Item(1), with_note(Item(1))],
+            "attribute note of Item; declare it as a field",
+        ),
+        (Noted, with_note(Noted(1)), "attribute note of Noted; .* use cached_property"),
         (datetime, datetime(2026, 1, 1, tzinfo=Zone()), "store times in UTC"),
     ],
 )
@@ -252,7 +265,15 @@ async def test_restarted_server_keeps_a_shared_object_and_an_int(autojump_clock)
 @pytest.mark.parametrize("places", [b"", b'[[["queue",0],[]]]', b'[[["total"],["__class__"]]]'])
 def test_snapshot_with_invalid_shared_places_is_refused(places: bytes) -> None:
     with pytest.raises(ValueError, match=r"does not fit|truncated"):
-        Shop().decode_snapshot([b"{}\t\nshared " + places])
+        Shop().decode_snapshot([b"{}\t\r\t\r" + to_whitespace(places)])
+
+
+def test_snapshot_with_truncated_shared_places_is_refused() -> None:
+    data = b"".join(Shop([Item(1)] * 2).snapshot())
+
+    for end in range(data.index(b"\r") + 3, len(data)):
+        with pytest.raises(ValueError, match="damaged"):
+            Shop().decode_snapshot([data[:end]])
 
 
 def test_snapshot_does_not_undo_the_migration_of_a_newer_version() -> None:
@@ -296,3 +317,19 @@ def test_attribute_of_a_mixin_gets_no_snapshot_unless_it_is_declared_local() -> 
     with pytest.raises(ValueError, match="would lose the attribute note"):
         with_note(Mixed()).snapshot()
     assert {} == json.loads(b"".join(with_note(Local()).snapshot()))
+
+
+def test_snapshot_with_a_shared_object_is_plain_json_for_commit_0725d88() -> None:
+    shop = Shop([Item(1)] * 2)
+
+    assert shop == msgspec.json.decode(b"".join(shop.snapshot()), type=Shop)
+
+
+def test_frozen_attrs_object_may_be_in_two_sets() -> None:
+    @attrs.frozen
+    class User:
+        name: str
+
+    user = User("a")
+
+    assert [{user}, {user}] == restored(list[set[User]], [{user}, {user}])
