@@ -29,6 +29,7 @@ _PART: Final = re.compile(r"^.+(?:(?:\n .+)+(?:\n[}\]])?)?", re.MULTILINE)
 """A line with all indented lines below it, and the bracket that ends them."""
 _UNORDERED: Final = re.compile(r"(?:^ +(?:- .+|\"[^\"]+\",?)\n)+", re.MULTILINE)
 _VARYING: Final = (
+    (r"12\*\w{6}", "ID"),  # Before the sizes, because an ID can end in "7B".
     (r"/ip4/[\d.]+/tcp/\d+", "ADDRESS"),
     (r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?Z?|\b\d{19}\b", "TIME"),
     (r"\d+ seconds? (from now|ago)|\bnow\b", "TIME"),
@@ -36,7 +37,6 @@ _VARYING: Final = (
     (r"\d+(\.\d+)? ?[kMGT]?B\b", "SIZE"),
     # Go peers give a pin the shard size of the pin before it.
     (r"(?<=\"shard_size\": )\d+", "SIZE"),
-    (r"12\*\w{6}", "ID"),
     (r"^\d+\.\d+\.\d+$|(?<=\"version\": \")[^\"]+", "VERSION"),
 )
 
