@@ -14,8 +14,9 @@ Invariants
   deposed leader cannot use a server that forgot the newer term.
 - A server that knows of its loss takes part in nothing until it was removed from the voters.
 
-There is one exception. The other member of a cluster of two has every committed entry, so it gets the vote
-of a server that knows of no loss. Otherwise adding a second voter could stop a cluster for ever.
+There is one exception. A sole voter that has just added this server has every committed entry. So it gets
+the vote of a server that knows of no loss, and gets it again until it admits that server. Otherwise adding
+a second voter could stop a cluster for ever.
 """
 
 from __future__ import annotations
@@ -36,7 +37,9 @@ from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import StateLost
 from raft_over_libp2p.gate.identity import was_always_alone
 from raft_over_libp2p.storage.cluster_store import FOUNDER, NO_FLOOR, ClusterRecord, ClusterStore
-from raft_over_libp2p.types import Index, LogPosition, ServerID, Term
+from raft_over_libp2p.storage.interface import Stores
+from raft_over_libp2p.types import NO_TERM, Index, LogPosition, ServerID, Term
+from raft_over_libp2p.wire.configuration import decode_configuration
 
 VoteRequest: TypeAlias = RequestVoteRequest | RequestPreVoteRequest
 LeaderRequest: TypeAlias = AppendEntriesRequest | InstallSnapshotRequest
@@ -114,6 +117,19 @@ def is_confirmed_without(core: CoreStatus, peer: ServerID, within_s: float) -> b
     }
     silent = set(core.configuration.voters) - (recent - {peer}) - {core.server_id}
     return core.role is Role.LEADER and len(silent) < core.configuration.quorum()
+
+
+def term_of_growth(folder: Stores) -> Term:
+    """Return the term of the latest configuration, if this server was the only voter before it.
+
+    The server must not run yet. ``NO_TERM`` means that there were other voters.
+    """
+    entries = folder.log.configuration_entries()[-2:]
+    earlier = [decode_configuration(entry.data) for entry in entries[:-1]] or [
+        info.meta.configuration for info in folder.snapshots.list()[:1]
+    ]
+    was_alone = [each.voters for each in earlier] == [(folder.server_id,)]
+    return entries[-1].term if entries and was_alone else NO_TERM
 
 
 def admitted_by(leader: Greeting) -> ClusterRecord:

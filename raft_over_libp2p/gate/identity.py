@@ -11,8 +11,8 @@ Invariants
 ----------
 - A cluster has at most one settled ID, and a settled ID changes only by ``recover_cluster``.
 - A missing ID is never a mismatch.
-- A founder has the settled ID of its cluster, because rule 3 waited for it. So for a founder, every
-  other settled ID is that of another cluster.
+- A founder has the settled ID of its cluster, because rule 3 waited for it, unless it was removed
+  before. So for a founder with an ID, every other settled ID is that of another cluster.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def merged(own: ClusterRecord, other: Greeting) -> ClusterRecord:
     if own.is_settled or not other.cluster_id or not other.lists_you:
         return own
     if other.is_settled:
-        takes = own.cluster_id == other.cluster_id or not own.is_founder
+        takes = own.cluster_id in {"", other.cluster_id} or not own.is_founder
     else:
         takes = not own.cluster_id or other.cluster_id < own.cluster_id
     return replace(own, cluster_id=other.cluster_id, is_settled=other.is_settled) if takes else own
@@ -82,7 +82,7 @@ def is_older_cluster(own: ClusterRecord, other: Greeting, key: bytes, *, is_memb
     A member proves it with a settled ID while ours is not settled. A stranger needs an ID that ``key``
     created, or anybody could stop this server.
     """
-    if not (other.counts_your_vote and other.is_settled):
+    if not (own.cluster_id and other.counts_your_vote and other.is_settled):
         return False
     if origin_of(other.cluster_id) == origin_of(own.cluster_id):
         return False

@@ -13,7 +13,7 @@ from typing import Protocol
 import trio
 
 from raft_over_libp2p import limits
-from raft_over_libp2p.cluster_id import NONCE_BYTES, new_cluster_id
+from raft_over_libp2p.cluster_id import NONCE_BYTES, is_created_with, new_cluster_id
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.messages import Greeting, Request, RequestVoteRequest
 from raft_over_libp2p.core.ready import Role
@@ -29,7 +29,7 @@ from raft_over_libp2p.storage.cluster_store import (
     cluster_store_of,
 )
 from raft_over_libp2p.storage.interface import Stores
-from raft_over_libp2p.types import LogPosition, ServerID, Term
+from raft_over_libp2p.types import NO_TERM, LogPosition, ServerID, Term
 
 _BEHIND = (
     "this server started without a log and has not caught up with a leader, so it does not vote: it may "
@@ -75,8 +75,15 @@ class Standing:
         """When each peer without a greeting rejected the protocol."""
         self._added_in: dict[ServerID, Term] = {}
         """The term in which this server, as the leader, added each member."""
-        self._has_lost = self._store.member_of is not None
-        self._must_be_added = self._has_lost or self._store.member_file.is_joining
+        self._voters: tuple[ServerID, ...] = ()
+        self._grew_in = NO_TERM
+        """The term of the latest change of the voters, if this server was the only one before."""
+        is_new_folder = self.record.floor is None
+        self._has_lost = is_new_folder and self._store.member_of is not None
+        self._must_be_added = self._has_lost or (
+            is_new_folder and self._store.member_file.is_joining
+        )
+        self._is_stopping = False
         self._has_refused_vote = False
         self._reported: dict[ServerID | None, str] = {}
 
@@ -88,10 +95,14 @@ class Standing:
         if is_founder:
             self._store.save(FOUNDER)
         core = self._server.core_status()
+        self._grew_in = admission.term_of_growth(self._server.folder)
         record = admission.record_at_start(self._store, core, self._server.folder.stable.load())
         if identity.was_always_alone(core) and record.floor == NO_FLOOR:
             record = self._as_leader(record, core)
-        self._store.save(record)
+        if (
+            record.floor is not None
+        ):  # An earlier admission stays: it shows that no folder was lost.
+            self._store.save(record)
         self.record = record
 
     # -- this server
@@ -133,6 +144,10 @@ class Standing:
         if core.role is Role.LEADER:
             self._added_in.update(dict.fromkeys(others - self.members, core.term))
         self.members = others
+        if core.configuration.voters != self._voters:
+            has_grown = core.role is Role.LEADER and self._voters == (core.server_id,)
+            self._voters = core.configuration.voters
+            self._grew_in = core.term if has_grown else NO_TERM
 
     async def confirm_removal(self, members: Collection[str]) -> None:
         """Let any leader admit this server, which is not among the committed ``members``."""
@@ -182,11 +197,19 @@ class Standing:
             has_lost_state=bool(self.loss),
             uptime_s=trio.current_time() - self._started_at,
             lists_you=peer in self.members,
-            lists_only_you=self.members == {peer} and self.is_caught_up,
+            lists_only_you=self._is_second_voter(peer, core),
             counts_your_vote=core.configuration.is_voter(peer) and log_end(core) > FIRST_ENTRY,
             log_end=log_end(core) if admits else None,
             takes_you_as_new=admits and self.is_new(peer),
         )
+
+    def _is_second_voter(self, peer: ServerID, core: CoreStatus) -> bool:
+        """Return whether this server was the only voter until it added ``peer``, who has not led since.
+
+        A configuration of two is not enough. It may be outdated, or it may never have been committed.
+        """
+        are_two = set(core.configuration.voters) == {core.server_id, peer}
+        return are_two and self._grew_in == core.last_log_term and self.is_caught_up
 
     def is_new(self, peer: ServerID) -> bool:
         """Return whether this leader relies on no entry and no vote of ``peer``."""
@@ -268,7 +291,10 @@ class Standing:
             not greeting.counts_your_vote or greeting.cluster_id == self.record.cluster_id
         ):
             return False
-        if self._is_trusted(peer) and identity.was_always_alone(self._server.core_status()):
+        is_credible = self._is_trusted(peer) or (
+            greeting is not None and is_created_with(greeting.cluster_id, self._key)
+        )
+        if is_credible and identity.was_always_alone(self._server.core_status()):
             return True  # No other server can have this log.
         return (
             greeting is not None
@@ -283,6 +309,9 @@ class Standing:
         return trusted is None or peer in trusted or peer in self.members
 
     async def _stop(self, peer: ServerID) -> None:
+        if self._is_stopping:  # Two errors would reach the caller as an exception group.
+            await trio.sleep_forever()
+        self._is_stopping = True
         await self._update(lambda record: replace(record, claimed_by=peer))
         raise admission.second_cluster(self._store, peer)
 
@@ -328,7 +357,7 @@ class Standing:
         end = LogPosition(request.last_log_term, request.last_log_index)
         if self.record.floor is not None:
             return end >= self.record.floor
-        has_run = any(
+        has_run = self._store.record.floor is not None or any(
             greeting.is_settled and greeting.counts_your_vote and self._is_trusted(peer)
             for peer, greeting in self.greetings.items()
         )
@@ -342,6 +371,8 @@ class Standing:
         if self._may_elect(request):
             return await self._admit(FOUNDER) if isinstance(request, RequestVoteRequest) else ""
         if peer in self.greetings and self.greetings[peer].lists_only_you:
+            return ""
+        if self._server.folder.stable.load().vote == peer:  # The exception has applied before.
             return ""
         self._has_refused_vote = True
         return self._report(None, _BEHIND)

@@ -17,6 +17,7 @@ from raft_over_libp2p.addresses import addresses_of, founding_configuration
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.ready import Alarm, Role
 from raft_over_libp2p.errors import RaftError
+from raft_over_libp2p.gate.identity import was_always_alone
 from raft_over_libp2p.raft.driver import Driver, run_driver
 from raft_over_libp2p.raft.founding import Founding
 from raft_over_libp2p.raft.observers import Observer
@@ -107,7 +108,7 @@ def _explain_membership(driver: Driver, founders: Configuration) -> None:
         _log.warning("%s", driver.standing.loss)
     elif not driver.members and not founders.has(own_id):
         _log.warning("%s is not a founder, and waits until the leader calls join", own_id)
-    elif driver.members == {own_id} != set(founders.ids):
+    elif was_always_alone(driver.core_status()) and founders.ids != (own_id,):
         _log.warning(
             "%s contains a cluster of one, so the other founders are no members; add them with join, "
             "or delete the folder and its file %s.member",

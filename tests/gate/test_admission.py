@@ -164,6 +164,62 @@ async def test_second_voter_that_starts_after_its_addition_elects_the_first(auto
         assert {"first": 1} == await read(await cluster.add_server())
 
 
+@pytest.mark.parametrize("has_snapshot", [False, True])
+async def test_second_voter_elects_the_first_beside_a_learner_and_after_restarts(
+    autojump_clock, has_snapshot
+) -> None:
+    async with grown(1, config=RaftConfig(trailing_logs=0)) as (cluster, a):
+        await a.raft.add_nonvoter("n3")
+        if has_snapshot:
+            await a.raft.snapshot()
+        with suppress(OutcomeUnknown):
+            await a.raft.add_voter("n2")
+        await cluster.restart(a)
+        b = await cluster.add_server()
+        await a.raft.wait_for_leader()
+        await cluster.restart(a)  # Its log ends in a later term now.
+        assert 0 == b.raft.last_index
+
+        assert {"first": 1} == await read(b)
+
+
+async def test_wiped_voter_does_not_elect_a_server_that_missed_the_third_voter(
+    autojump_clock, nursery
+) -> None:
+    async with grown(1) as (cluster, c):
+        a, b = await cluster.add_server(), await cluster.add_server()
+        await c.raft.join(a.server_id)
+        await c.raft.leadership_transfer(a.server_id)
+        nursery.start_soon(a.raft.add_voter, b.server_id)
+        while not a.raft.is_member(b.server_id):
+            await a.raft.changed()
+        cluster.isolate(c)
+        await a.raft.propose(Put("acknowledged", 1))
+        await cluster.stop(b)
+        await wipe(cluster, a, keeps_member_file=False)
+        await cluster.start(a)
+        cluster.heal()
+        assert 2 == len(c.raft.configuration().voters)
+
+        with pytest.raises(NoLeader, match="does not vote"):
+            await a.raft.wait_for_leader(timeout_s=20)
+
+
+async def test_restarts_between_admission_and_the_first_entry_are_no_loss(autojump_clock) -> None:
+    async with grown(2) as (cluster, a, _):
+        new = await cluster.add_server()
+        new.stores.log.failure = DiskFull
+        await a.raft.add_voter(new.server_id)
+        await cluster.wait_until(lambda: new.stores.cluster.record.floor is not None)
+        new.stores.cluster.member_of = ""
+        for _ in range(2):
+            await cluster.restart(new)
+            assert (0, False) == (new.raft.last_index, new.raft.status().has_lost_state)
+        new.stores.log.failure = None
+
+        assert {"first": 1} == await read(new)
+
+
 async def test_two_wiped_founders_elect_nobody_beside_the_third(autojump_clock) -> None:
     async with grown(founders=3) as (cluster, a, b, c):
         for server in (b, c):

@@ -17,8 +17,9 @@ from raft_over_libp2p import (
     recover_cluster,
 )
 from raft_over_libp2p.raft.recover_cluster import restore_cluster
+from raft_over_libp2p.raft.serving import _explain_membership
 from raft_over_libp2p.replicated import Dictionary, Put
-from raft_over_libp2p.storage.cluster_store import NO_FLOOR, ClusterRecord
+from raft_over_libp2p.storage.cluster_store import FOUNDER, NO_FLOOR, ClusterRecord
 from tests.gate.clusters import downgrade, grown, ids, read, wipe
 
 
@@ -125,17 +126,21 @@ async def test_member_on_the_folder_of_another_cluster_with_the_same_members_is_
         assert {b.server_id: "belongs to another cluster"} == a.raft.status().unusable
 
 
-@pytest.mark.parametrize("old_cluster", ["trusted", "untrusted", "go"])
+@pytest.mark.parametrize("old_cluster", ["trusted", "untrusted", "unsettled", "go"])
 async def test_sole_founder_with_only_its_key_stops_when_its_old_cluster_calls(
     autojump_clock, old_cluster
 ) -> None:
     founder = []
 
     async def run() -> None:
-        config = RaftConfig(trusted_peers=frozenset({"n1"}) if old_cluster == "untrusted" else None)
+        has_secret = old_cluster in {"trusted", "go"}
+        config = RaftConfig(trusted_peers=None if has_secret else frozenset({"n1"}))
         async with grown(config=config) as (cluster, a, b, c):
             cluster.isolate(a)
             await wipe(cluster, a, keeps_member_file=False)
+            for server in (b, c) if old_cluster == "unsettled" else ():
+                server.stores.cluster.save(replace(server.stores.cluster.record, is_settled=False))
+                await cluster.restart(server)
             for server in (b, c) if old_cluster == "go" else ():
                 cluster.network.speak_only_go(server.server_id)
             await cluster.start(a)
@@ -153,6 +158,51 @@ async def test_sole_founder_with_only_its_key_stops_when_its_old_cluster_calls(
     for attempt in (run, run_again):
         with pytest.raises(StateLost, match=r"voter of another cluster.*remove_server"):
             await attempt()
+
+
+async def test_founder_that_several_members_claim_at_once_raises_one_error(autojump_clock) -> None:
+    async def slow_disk(work) -> None:
+        with trio.CancelScope(shield=True):  # like a thread
+            await trio.sleep(3)
+        work()
+
+    async def run() -> None:
+        async with grown() as (cluster, a, b, _):
+            await a.raft.leadership_transfer(b.server_id)
+            cluster.network.speak_only_go(b.server_id)  # It sends requests, and the third greets.
+            cluster.isolate(a)
+            await wipe(cluster, a, keeps_member_file=False)
+            await cluster.start(a)
+            a.raft._driver.standing._run_on_disk = slow_disk
+            cluster.heal()
+            await trio.sleep(20)
+
+    with pytest.raises(StateLost):
+        await run()
+
+
+async def test_founder_that_was_removed_before_it_got_the_id_joins_again(autojump_clock) -> None:
+    async with grown(founders=3) as (cluster, a, b, _):
+        await cluster.stop(b)
+        b.stores.cluster.save(FOUNDER)
+        await a.raft.remove_server(b.server_id)
+        await cluster.start(b)
+
+        await a.raft.join(b.server_id)
+
+        await trio.sleep(3)
+        assert ids([a]) == ids([b])
+
+
+async def test_last_founder_of_a_cluster_that_shrank_is_not_told_to_delete_its_folder(
+    autojump_clock, caplog
+) -> None:
+    async with grown(2, founders=2) as (_, a, b):
+        await a.raft.remove_server(b.server_id)
+
+        _explain_membership(a.raft._driver, a.initial_configuration)
+
+        assert "delete" not in caplog.text
 
 
 async def test_stranger_cannot_stop_a_founder_by_counting_it_as_a_voter(autojump_clock) -> None:
