@@ -7,7 +7,7 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-all docs check lint format types imports simulate mutants model crash-images interop interop-cluster chaos fuzz bench bench-embedding lock clean
+.PHONY: run test test-all docs check lint format types imports simulate simulate-server mutants model crash-images interop interop-cluster chaos fuzz bench bench-embedding lock clean
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
@@ -50,6 +50,11 @@ imports: $(VENV)/.dev
 SEEDS ?= 200
 simulate: $(VENV)/.dev
 	@$(BIN)/python -m tests.simulation $(if $(HOURS),--hours $(HOURS),--seeds $(SEEDS)) $(ARGS)
+
+# Whole servers through the public API, with lost folders; SEEDS as above.
+# Replay one: python -m tests.server_simulation --seed N.
+simulate-server: $(VENV)/.dev
+	@$(BIN)/python -m tests.server_simulation --seeds $(SEEDS) $(ARGS)
 
 # Raft in TLA+, within bounds and then at random; FULL=1: larger ones. Needs java and mvn.
 model: $(VENV)/.dev

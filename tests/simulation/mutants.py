@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from raft_over_libp2p.errors import InvariantViolation
 from tests.scenarios.commands import BadCommand
 from tests.scenarios.transcript import FOLDER, replayed
+from tests.server_simulation import faults as server_faults
 from tests.simulation import outside_faults as outside
 from tests.simulation import rule_scenarios as rules
 from tests.simulation import scenarios
@@ -95,6 +96,16 @@ def _dice(number: int, name: str) -> Mutant:
         caught_by=fault.caught_by,
         is_by_dice=True,
     )
+
+
+def _served(number: int, fault: Fault) -> Mutant:
+    """Return a mutant that the simulation of whole servers must catch."""
+
+    def run() -> Caught:
+        checker, seed = server_faults.search(fault)
+        return Caught(checker, f"{seed - fault.first_seed + 1} seeds of whole servers")
+
+    return Mutant(number=number, fault=fault, run=run, caught_by=fault.caught_by)
 
 
 def _played(number: int, fault: Fault, play: Callable[[], object], checker: str) -> Mutant:
@@ -298,6 +309,7 @@ MUTANTS = (
     _dice(76, "how far to catch up is forgotten on restart"),
     _transcript(76, "how far to catch up is forgotten on restart", "founder_added_again"),
     _dice(77, "a restored snapshot covers what a later leader writes below it"),
+    *(_served(number, fault) for number, fault in enumerate(server_faults.FAULTS, 78)),
 )
 
 OTHERS = tuple(

@@ -1,0 +1,1 @@
+"""A seeded simulation of whole servers, through the public API (docs/testing.md)."""

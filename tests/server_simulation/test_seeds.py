@@ -1,0 +1,59 @@
+"""Fixed seeds of the server simulation. ``tests/simulation/test_faults.py`` runs its seeded faults."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from tests.server_simulation.seeds import run_seed, try_seed
+
+
+@pytest.mark.parametrize("seed", range(14))
+def test_whole_servers_pass_all_checks(seed: int) -> None:
+    assert "" == try_seed(seed)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+def test_more_seeds_pass_and_reach_every_kind_of_fault() -> None:
+    events: Counter[str] = Counter()
+    for seed in range(14, 134):
+        journal = run_seed(seed)
+        assert journal.violation is None, try_seed(seed)
+        events += journal.events
+
+    expected = {
+        *(
+            f"loses {what} of a {kind}"
+            for what in ("the folder", "all files")
+            for kind in ("sole founder", "joint founder", "joined server")
+        ),
+        *(f"gets a foreign folder {when} member" for when in ("as", "as no")),
+        *(f"ends with {error}" for error in ("StateLost", "ClusterExists", "DiskFull")),
+        *(f"{call} done" for call in ("remove_server", "snapshot", "leadership_transfer")),
+        "brings back folders of the earlier release",
+        "join PeerNotAdded",
+        "propose OutcomeUnknown",
+    }
+    assert set() == expected - set(events)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_seed_gives_the_same_run_in_another_process(seed: int) -> None:
+    replay = subprocess.run(
+        [sys.executable, "-m", "tests.server_simulation", "--seed", str(seed), "--messages"],
+        cwd=Path(__file__).parents[2],
+        env=os.environ | {"PYTHONHASHSEED": str(seed)},
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+
+    lines = run_seed(seed, has_messages=True).lines
+    assert [*lines, "server: 1 seeds, 0 violations"] == replay.stdout.splitlines()
