@@ -3,17 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import astuple
 from typing import Any
 
+from raft_over_libp2p import limits
+from raft_over_libp2p.cluster_id import is_created_with
 from raft_over_libp2p.core.messages import (
     ErrorResponse,
     ForwardRequest,
     ForwardResponse,
+    Greeting,
     ReadIndexRequest,
     ReadIndexResponse,
     Response,
 )
-from raft_over_libp2p.errors import MalformedMessage, ProposalRefused, RemoteProtocolError
+from raft_over_libp2p.errors import (
+    FrameTooLarge,
+    MalformedMessage,
+    ProposalRefused,
+    RemoteProtocolError,
+)
 from raft_over_libp2p.raft.request_ids import (
     RequestID,
     frame_request,
@@ -21,8 +30,8 @@ from raft_over_libp2p.raft.request_ids import (
     split_extensions,
 )
 from raft_over_libp2p.storage.peers_json import parse_peers_json
-from raft_over_libp2p.types import Index, ServerID, Term
-from raft_over_libp2p.wire.protocols import FORWARD, encode_any_request
+from raft_over_libp2p.types import Index, LogPosition, ServerID, Term
+from raft_over_libp2p.wire.protocols import FORWARD, GREETING, encode_any_request
 from raft_over_libp2p.wire.read_index import (
     ReadIndexRequestReader,
     ReadIndexResponseReader,
@@ -121,6 +130,55 @@ def forward_response(data: bytes) -> None:
     assert all(isinstance(each.response, ForwardResponse) for each in reader.feed(data))
 
 
+def _read_greetings(
+    pieces: Iterable[bytes], *, are_responses: bool
+) -> tuple[list[Greeting], RemoteProtocolError | None]:
+    """Return the requests, or at most three responses, and the failure."""
+    reader: Any = GREETING.new_response_reader() if are_responses else GREETING.new_request_reader()
+    for _ in range(3 if are_responses else 0):
+        reader.expect(Greeting())
+    found: list[Greeting] = []
+    try:
+        for piece in pieces:
+            found += [d.response if are_responses else d.request for d in reader.feed(piece)]
+            assert reader.failure or reader.buffered_bytes <= limits.MAX_GREETING_BYTES
+    except RemoteProtocolError as error:
+        return found, error
+    return found, reader.failure
+
+
+def greetings(data: bytes, *, are_responses: bool) -> None:
+    """Greetings do not depend on how the stream is cut, and the gate can use their values."""
+    whole, failure = _read_greetings([data], are_responses=are_responses)
+    pieces, pieces_failure = _read_greetings(cuts(data), are_responses=are_responses)
+    # The comparison of greetings leaves out some fields.
+    assert list(map(astuple, whole)) == list(map(astuple, pieces))
+    assert type(failure) is type(pieces_failure)
+    for greeting in whole:
+        encoded = encode_any_request(greeting, _US)
+        [again], none = _read_greetings([encoded], are_responses=are_responses)
+        assert (astuple(greeting), None) == (astuple(again), none)
+        assert not is_created_with(greeting.cluster_id, b"another key")
+        if end := greeting.log_end:
+            assert all(0 <= number < 2**64 for number in (end.term, end.index))
+    if failure is not None:
+        raise failure
+
+
+def _greeting_seeds() -> list[bytes]:
+    leader = Greeting(
+        cluster_id="5a" * 16 + "-0123abcd",
+        is_settled=True,
+        uptime_s=1.5e300,
+        log_end=LogPosition(Term(3), Index(2**64 - 1)),
+    )
+    return [
+        encode_any_request(leader, _US) + encode_any_request(Greeting(), _US),
+        b'{"of a later release":[{"a":null}]}\n',
+        b"{}".ljust(limits.MAX_GREETING_BYTES - 1) + b"\n",
+    ]
+
+
 def request_id(data: bytes) -> None:
     """Extensions contain the caller's data, with or without a request ID before it."""
     request, rest = split_extensions(data)
@@ -165,6 +223,18 @@ TARGETS = (
         forward_response,
         lambda: [b"\xa0\xc0", b"\xa2no\x01"],
         (RemoteProtocolError,),
+    ),
+    Target(
+        "greeting-requests",
+        lambda data: greetings(data, are_responses=False),
+        _greeting_seeds,
+        (MalformedMessage, FrameTooLarge),
+    ),
+    Target(
+        "greeting-responses",
+        lambda data: greetings(data, are_responses=True),
+        _greeting_seeds,
+        (MalformedMessage, FrameTooLarge),
     ),
     Target("peers-json", peers_json, _peers_files, (ProposalRefused,)),
 )
