@@ -11,6 +11,7 @@ from typing import Final
 
 import trio
 
+from tests.chaos.lost_folder import bring_back, waits_for_operator
 from tests.chaos.network import Network
 from tests.chaos.partitions import SHAPES, between
 from tests.chaos.peers import GoPeer, Member, Peer, PythonPeer, Standing
@@ -25,6 +26,8 @@ _CHANGE_PAUSE_S: Final = 0.5
 _FULL_LOG_BYTES: Final = 64 * 1024
 """A log segment reaches this size after some hundred entries. Vote, snapshots and output are smaller."""
 _SUPERVISION_S: Final = 0.5
+_LATE_REMOVAL_S: Final = 10.0
+"""How long a request for a removal may be on its way after its caller has given up."""
 
 
 class Nemesis:
@@ -45,6 +48,14 @@ class Nemesis:
         """Daemons that ended by themselves. :meth:`supervise` starts them again."""
         self.not_started: list[str] = []
         """Daemons that ended during their start because of a full disk, which is allowed."""
+        self.wipes: list[str] = []
+        """Each lost folder, and the steps that brought its peer back."""
+        self._wiping = trio.Semaphore(1)
+        """Held from the preparation of a wipe until its peer has caught up."""
+        self._wiped, self._to_bring_back = trio.open_memory_channel[PythonPeer](1)
+        self._removals = 0
+        """The number of running faults of kind ``removal``."""
+        self._no_wipe_before = 0.0
         self._network = network
         self._peers = {peer.number: peer for peer in peers}
         self._python = [peer for peer in peers if isinstance(peer, PythonPeer)]
@@ -56,14 +67,31 @@ class Nemesis:
         async with trio.open_nursery() as nursery:
             for fault in schedule.faults:
                 await trio.sleep_until(start + fault.at_s)
-                nursery.start_soon(self._strike, fault)
+                if fault.kind == "wipe" and not self.wipes:
+                    await self._strike(fault)  # Later faults could delay it until the end.
+                else:
+                    nursery.start_soon(self._strike, fault)
 
     async def supervise(self) -> None:
-        """Restart daemons that ended by themselves, as an init system does. Runs until it is cancelled."""
+        """Do the work of an init system and of an operator. Runs until it is cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._restart_ended)
+            async for peer in self._to_bring_back:
+                since = trio.current_time()
+                steps = await bring_back(peer, [p for p in self._python if p is not peer], self)
+                self.wipes[-1] += f": {steps} after {trio.current_time() - since:.0f} s"
+                self._wiping.release()
+
+    async def wait_for_wiped(self) -> None:
+        """Return when no wiped peer is on its way back."""
+        while any(peer.is_wiped for peer in self._python):  # noqa: ASYNC110 - a short wait
+            await trio.sleep(_SUPERVISION_S)
+
+    async def _restart_ended(self) -> None:
         while True:
             await trio.sleep(_SUPERVISION_S)
             for peer in self._python:
-                if peer.is_meant_to_run and not peer.is_up:
+                if peer.is_meant_to_run and not peer.is_up and not waits_for_operator(peer):
                     end = f"{peer.member.name} ended by itself with exit code {peer.exit_code}"
                     is_excused = peer.had_full_disk and not peer.has_answered
                     (self.not_started if is_excused else self.ended).append(end)
@@ -201,6 +229,41 @@ class Nemesis:
         finally:
             peer.limit_files(-1)
 
+    async def _wipe(self, fault: Fault, victims: Sequence[Peer]) -> None:
+        """Delete a peer's state as soon as the cluster tolerates that, and start the peer as usual."""
+        if len(self._python) < 2 or len(self._peers) < 3:
+            return
+        peer = next(p for p in victims if isinstance(p, PythonPeer))
+        await self._wiping.acquire()
+        while not await self._tolerates_wipe():  # noqa: ASYNC110 - only the peers can tell
+            await trio.sleep(_CHANGE_PAUSE_S)
+        go = next((p for p in victims if isinstance(p, GoPeer)), None)
+        if go is not None:
+            python = next(p for p in self._python if p is not peer)
+            await self.transfer_to(go if fault.settings["go_leads"] else python)
+        async with peer.process_lock:
+            await peer.kill()
+            peer.wipe(only_key_survives=fault.kind == "wipe-to-key")
+            others = [other.member for other in self._peers.values() if other is not peer]
+            peer.set_origin(others, joins=fault.settings["joins"])
+            self._note(fault, [peer])
+            origin = "joined peer" if peer.joins else "founder"
+            self.wipes.append(f"{fault.kind} of the {origin} {peer.member.name}")
+            self._wiped.send_nowait(peer)
+            await peer.start()
+
+    async def _tolerates_wipe(self) -> bool:
+        """Return whether all peers are voters and stay so. Two voters could not remove one of them."""
+        if self._removals or trio.current_time() < self._no_wipe_before:
+            return False
+        everyone = {peer.peer_id for peer in self._peers.values()}
+        for peer in self._peers.values():
+            await self.add(peer)
+            standing = await peer.standing()
+            if standing is None or standing.voters != everyone:
+                return False
+        return True
+
     async def _clock_jump(self, fault: Fault, victims: Sequence[Peer]) -> None:
         if not self._has_clocks:
             return
@@ -228,22 +291,27 @@ class Nemesis:
         return False
 
     async def _remove(self, fault: Fault, victims: Sequence[Peer]) -> None:
+        async with self._wiping:  # Removals may overlap each other, but not a wipe.
+            self._removals += 1
         peer, *others = victims
         for attempt in range(_REMOVAL_ATTEMPTS):
             asked = others[attempt % len(others)]
-            if await self._is_done("remove", peer, asked, asked.remove):
+            if await self.ask_to_remove(peer, asked):
                 self._note(fault, [peer])
                 await trio.sleep(fault.lasts_s / 2)
                 break
             await trio.sleep(_CHANGE_PAUSE_S)
         with trio.move_on_after(fault.lasts_s):
             await self.add(peer)
+        self._removals -= 1
 
     async def add(self, peer: Peer) -> None:
         """Ask the other peers to add ``peer`` until it is a voter.
 
         An earlier removal may take effect later, after its caller has given up.
         """
+        if isinstance(peer, PythonPeer) and peer.is_wiped:
+            return  # `supervise` adds it.
         for attempt in range(_CHANGE_ATTEMPTS):
             found = await self.leader()
             if found is not None and peer.peer_id in found[1].voters:
@@ -251,8 +319,17 @@ class Nemesis:
             others = [other for other in self._peers.values() if other is not peer and other.is_up]
             if others:
                 asked = others[attempt % len(others)]
-                await self._is_done("add", peer, asked, asked.add)
+                await self.ask_to_add(peer, asked)
             await trio.sleep(_CHANGE_PAUSE_S)
+
+    async def ask_to_add(self, peer: Peer, asked: Peer) -> bool:
+        return await self._is_done("add", peer, asked, asked.add)
+
+    async def ask_to_remove(self, peer: Peer, asked: Peer) -> bool:
+        is_done = await self._is_done("remove", peer, asked, asked.remove)
+        if not is_done:
+            self._no_wipe_before = trio.current_time() + _LATE_REMOVAL_S
+        return is_done
 
     async def _is_done(
         self, verb: str, peer: Peer, asked: Peer, ask: Callable[[Member], Awaitable[str | None]]
@@ -279,6 +356,8 @@ _STRIKES: Final = {
     "pause": Nemesis._pause,
     "full-disk": Nemesis._full_disk,
     "full-log": Nemesis._full_log,
+    "wipe": Nemesis._wipe,
+    "wipe-to-key": Nemesis._wipe,
     "clock-jump": Nemesis._clock_jump,
     "transfer": Nemesis._transfer,
     "removal": Nemesis._remove,

@@ -10,6 +10,7 @@ import contextlib
 import json
 import os
 import resource
+import shutil
 import signal
 import struct
 import subprocess
@@ -142,7 +143,14 @@ class PythonPeer(Peer):
 
     def __init__(self, member: Member, disk: Path, log: Path, clock: Path | None) -> None:
         super().__init__(member, disk)
+        self.is_wiped = False
+        """Whether the peer has lost its Raft folder, and has not caught up since."""
+        self.joins = False
+        """Whether the peer has the settings of ``init --join``, and not those of a founder."""
+        self.environment: dict[str, str] = {}
+        """Further variables for each start."""
         self._log = log
+        self._log_start = 0
         self._clock = clock
         self._offset = log.with_suffix(".clock")
         self._process: subprocess.Popen[bytes] | None = None
@@ -171,6 +179,33 @@ class PythonPeer(Peer):
             service.set(("consensus", "raft"), key, value)
         service.write()
 
+    def set_origin(self, others: Sequence[Member], *, joins: bool) -> None:
+        """Write the settings of a peer that joined ``others``, or founded the cluster with them."""
+        service = ServiceJSON.read(Folder(self.folder).service_json)
+        founders = [] if joins else [self.peer_id, *(other.peer_id for other in others)]
+        # The Go test peer lacks the method that a joining peer calls.
+        addresses = [other.multiaddr for other in others if joins and other.language == "python"]
+        service.set(("consensus", "raft"), "init_peerset", founders)
+        service.set(("consensus", "raft_node"), "bootstrap", not joins)
+        service.set(("consensus", "raft_node"), "join_multiaddresses", addresses)
+        service.write()
+        self.joins = joins
+
+    def wipe(self, *, only_key_survives: bool) -> None:
+        """Delete the Raft folder of the stopped peer, or everything but its key and its settings."""
+        folder = Folder(self.folder)
+        kept = {folder.identity_json, folder.service_json}
+        for path in set(self.folder.iterdir()) - kept if only_key_survives else {folder.raft}:
+            if path.is_dir():
+                shutil.rmtree(path)
+            else:
+                path.unlink()
+        self.is_wiped = True
+
+    def said(self) -> str:
+        """Return the daemon's output since its last start."""
+        return self._log.read_bytes()[self._log_start :].decode(errors="replace")
+
     @property
     def is_up(self) -> bool:
         return self._process is not None and self._process.poll() is None
@@ -192,7 +227,7 @@ class PythonPeer(Peer):
 
     def _spawn(self) -> subprocess.Popen[bytes]:
         """Start the process. Call this in the main thread: the process ends with its parent thread."""
-        environment = dict(os.environ)
+        environment = os.environ | self.environment
         if self._clock is not None:
             environment |= {"LD_PRELOAD": str(self._clock), "CHAOS_CLOCK": str(self._offset)}
         command = [
@@ -200,6 +235,7 @@ class PythonPeer(Peer):
             sys.executable, "-m", "node.cli.main", "-c", str(self.folder), "daemon",
         ]  # fmt: skip
         with self._log.open("ab") as log:
+            self._log_start = log.tell()
             return subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment
             )

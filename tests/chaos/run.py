@@ -148,7 +148,10 @@ async def _play(
             workload.end()
         healing_from = trio.current_time()
         await nemesis.heal()
-        final = await settle(peers, nemesis)
+        final = None
+        with trio.move_on_after(HEAL_S):
+            await nemesis.wait_for_wiped()
+            final = await settle(peers, nemesis)
         result.notes.append(f"healed in {trio.current_time() - healing_from:.1f} s")
         if final is None:
             result.violations.append(f"no common state {HEAL_S:g} s after the last fault")
@@ -204,6 +207,7 @@ def _tell(plan: Plan, nemesis: Nemesis, counts: Counts, result: Result) -> None:
     result.faults = nemesis.struck.total()
     struck = ", ".join(f"{kind} {number}" for kind, number in sorted(nemesis.struck.items()))
     result.notes.append(f"faults: {struck}")
+    result.notes += nemesis.wipes
     result.notes.append(f"packets: {', '.join(f'{k} {v}' for k, v in asdict(counts).items())}")
     result.notes += [f"at its start, its disk full, {end}" for end in nemesis.not_started]
     if plan.clock is None:

@@ -16,7 +16,8 @@ from typing import Any, Final
 
 KINDS: Final = (
     "loss", "delay", "duplication", "one-way", "isolation", "split", "bridge", "ring", "swizzle",
-    "kill", "kill-all", "pause", "full-disk", "full-log", "clock-jump", "transfer", "removal",
+    "kill", "kill-all", "pause", "full-disk", "full-log", "wipe", "wipe-to-key", "clock-jump",
+    "transfer", "removal",
 )  # fmt: skip
 """Faults of the network, of processes, of disks, of clocks and of the cluster, in this order."""
 
@@ -76,6 +77,8 @@ def _round(
     storm_at = start + seconds * (1 - _STORM_PART)
     end = start + seconds
     left = dice.sample(kinds, len(kinds))
+    # These two wait for each other. With the first turns, even a short round has time for both.
+    left.sort(key=lambda kind: (kind == "removal", kind == "wipe"))
     faults: list[Fault] = []
     at = start
     while left:
@@ -114,6 +117,8 @@ def _fault(
             settings = {"duplication": round(dice.uniform(0.05, 0.5), 3), "jitter_s": 0.005}
         case "pause":
             lasts_s = min(dice.uniform(0.1, 10.0), lasts_s * 1.5)
+        case "wipe" | "wipe-to-key":
+            settings = {"joins": dice.random() < 0.5, "go_leads": dice.random() < 0.6}
         case "clock-jump":
             seconds = dice.choice((3600, 86_400, 400 * 86_400)) * dice.choice((-1, 1))
             settings = {"jump_s": seconds}

@@ -57,4 +57,6 @@ def test_clusters_under_faults_stay_linearisable_and_lose_nothing(tmp_path: Path
     # Two shared cores reach about 4 500 operations and 40 faults. Far fewer would test nothing.
     assert operations > 200, run.stdout
     assert faults > 20, run.stdout
+    for report in run.stdout.split(" Go peers, seed ")[1:]:
+        assert re.search(r"wipe.* of the .*ready under", report), run.stdout
     assert not folder.exists()

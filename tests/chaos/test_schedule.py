@@ -28,6 +28,11 @@ def test_every_kind_strikes_within_the_time(seconds: float, seed: int) -> None:
     assert all(fault.at_s < seconds for fault in schedule.faults)
 
 
+@pytest.mark.parametrize("seed", range(5))
+def test_even_a_short_run_has_a_removal_and_a_wipe_before_its_storm(seed: int) -> None:
+    assert ["removal", "wipe"] == [fault.kind for fault in make_schedule(seed, 30, 3).faults[:2]]
+
+
 def test_a_round_begins_with_one_fault_at_a_time_and_ends_with_many() -> None:
     faults = make_schedule(1, 130, 5).faults
 
