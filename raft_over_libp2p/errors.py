@@ -57,7 +57,8 @@ GO_UNSUPPORTED_SNAPSHOT: Final = "unsupported snapshot version"
 
 REJOIN_ADVICE: Final = (
     "Remove this peer from its cluster, and add it again with an empty folder. Never use an old copy of "
-    "the folder: the peer could vote twice."
+    "the folder: the peer could vote twice. If it was the only member, start a new cluster from a snapshot "
+    "(raft-node snapshot restore)."
 )
 """What to do about a damaged folder."""
 
@@ -204,7 +205,7 @@ class ClusterExists(StorageError):
         super().__init__(
             f"{path} is empty, but the founder {peer} already has a log. If the path is wrong, correct "
             f"it. To add this server with an empty folder: call remove_server({server_id!r}) on the "
-            "leader, start this server without itself in founders, and call join on the leader."
+            "leader, start this server with only other members as founders, and call join on the leader."
         )
 
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
+from node.config.folder import Folder
 from node.errors import FolderError
 from node.migration.go_settings import settings_for_go
 from node.migration.peer_folder import PeerFolder
@@ -21,6 +23,7 @@ from node.migration.steps import (
 )
 from node.migration.summary import FolderSummary, summarise
 from raft_over_libp2p import limits
+from raft_over_libp2p.storage.cluster_store import MemberFile
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.filesystem import FileSystem
 from raft_over_libp2p.storage.go.convert import export_to_go
@@ -79,9 +82,12 @@ def migrate_to_go(
 
 @contextmanager
 def _open(fs: FileSystem, peer: PeerFolder, segment_bytes: int) -> Iterator[DataFolder]:
+    member_file = MemberFile(str(Folder(Path(peer.base)).member_file))
     with ExitStack() as stack:
         folder = stack.enter_context(
-            DataFolder.open(peer.raft, peer.peer_id, fs=fs, segment_bytes=segment_bytes)
+            DataFolder.open(
+                peer.raft, peer.peer_id, fs=fs, segment_bytes=segment_bytes, member_file=member_file
+            )
         )
         if parent_of(peer.raft) != peer.base:
             # DataFolder locks the data folder's parent. Go locks the folder with service.json.

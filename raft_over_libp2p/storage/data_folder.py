@@ -35,7 +35,7 @@ from raft_over_libp2p.storage.bootstrap import (
 from raft_over_libp2p.storage.cluster_store import ClusterFiles, MemberFile
 from raft_over_libp2p.storage.filesystem import FileSystem, RealFileSystem, read_file, replace_file
 from raft_over_libp2p.storage.log_store import SegmentedLog
-from raft_over_libp2p.storage.segment import FOLDER_ID_BYTES
+from raft_over_libp2p.storage.segment import FOLDER_ID_BYTES, segment_number
 from raft_over_libp2p.storage.snapshot_store import SNAPSHOTS_RETAINED, FileSnapshotStore
 from raft_over_libp2p.storage.vote_store import VoteStore
 from raft_over_libp2p.types import Configuration, ServerID
@@ -127,6 +127,7 @@ class DataFolder:
             if folder_id is None:
                 folder_id = entropy(FOLDER_ID_BYTES)
                 _make(fs, path, server_id, folder_id)
+            _check_complete(fs, path)
             log = SegmentedLog(fs, f"{path}/log", folder_id, segment_bytes=segment_bytes)
             held.callback(log.close)
             stable = VoteStore(fs, path, lambda: log.last_batch)
@@ -181,6 +182,17 @@ def _check_directory(fs: FileSystem, path: str) -> None:
             f"{path} contains raft.db, the log of a Go peer. To convert it, stop the Go peer and run: "
             "raft-node migrate from-go"
         )
+
+
+def _check_complete(fs: FileSystem, path: str) -> None:
+    """Refuse a folder without its vote or its log. A snapshot alone lacks acknowledged entries."""
+    for name in ("vote", "log"):
+        if not fs.exists(f"{path}/{name}"):
+            raise CorruptLog(f"{path}/{name}", 0, "it is missing")
+    # The first segment is durable before these files are created.
+    was_opened = fs.exists(f"{path}/snapshots") or fs.exists(f"{path}/CLUSTER")
+    if was_opened and all(segment_number(name) is None for name in fs.listdir(f"{path}/log")):
+        raise CorruptLog(f"{path}/log", 0, "all segments are missing")
 
 
 def _read_format(fs: FileSystem, path: str, server_id: ServerID) -> bytes | None:

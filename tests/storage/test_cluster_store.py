@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from dataclasses import replace
 
 import pytest
 
@@ -16,7 +17,10 @@ from raft_over_libp2p import (
     bootstrap_cluster,
 )
 from raft_over_libp2p.replicated import Add, Counters
+from raft_over_libp2p.storage.filesystem import RealFileSystem
+from raft_over_libp2p.storage.go.convert import export_to_go
 from raft_over_libp2p.testing import MemoryNetwork
+from raft_over_libp2p.types import LogPosition
 
 
 async def run(path, server_id="a", **options) -> tuple[str, int]:
@@ -92,3 +96,32 @@ async def test_damaged_record_is_refused(autojump_clock, tmp_path, data) -> None
 
     with pytest.raises(StorageError, match=r"CLUSTER is damaged.*Never use an old copy"):
         await run(tmp_path / "raft")
+
+
+@pytest.mark.parametrize("lost", ["log/*", "vote"])
+def test_folder_that_lost_a_part_is_refused(tmp_path, lost) -> None:
+    DataFolder.open(tmp_path / "raft", "a").close()  # Its vote names no batch, as after a join.
+    for file in (tmp_path / "raft").glob(lost):
+        file.unlink()
+
+    with pytest.raises(StorageError, match=r"missing.*add it again with an empty folder"):
+        DataFolder.open(tmp_path / "raft", "a")
+
+
+async def test_joined_peer_is_converted_for_go_only_when_it_has_caught_up(
+    autojump_clock, tmp_path
+) -> None:
+    await run(tmp_path / "raft")
+    with DataFolder.open(tmp_path / "raft", "a") as folder:
+        folder.stable.save(replace(folder.stable.load(), vote=None, catch_up_to=LogPosition(2, 3)))
+        export_to_go(RealFileSystem(), folder, f"{tmp_path}/caught-up")
+        folder.cluster.save(replace(folder.cluster.record, floor=LogPosition(2, 4)))
+        with pytest.raises(StorageError, match="has not caught up"):
+            export_to_go(RealFileSystem(), folder, f"{tmp_path}/behind")
+    shutil.rmtree(tmp_path / "raft")
+
+    with (
+        DataFolder.open(tmp_path / "raft", "a") as folder,
+        pytest.raises(StorageError, match="has lost"),
+    ):
+        export_to_go(RealFileSystem(), folder, f"{tmp_path}/lost")

@@ -9,13 +9,16 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from itertools import zip_longest
 from typing import Final
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.interfaces import InitialState
+from raft_over_libp2p.core.log import Log
 from raft_over_libp2p.core.ready import HardState
 from raft_over_libp2p.errors import StorageError, invariant
+from raft_over_libp2p.storage.cluster_store import NO_FLOOR
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.filesystem import FileSystem, write_file
 from raft_over_libp2p.storage.go.bolt_writer import write_bolt_file
@@ -31,7 +34,7 @@ from raft_over_libp2p.storage.go.raft_db import (
 from raft_over_libp2p.storage.interface import SnapshotReader
 from raft_over_libp2p.storage.recovery import load_initial_state
 from raft_over_libp2p.storage.snapshot_store import FileSnapshotStore
-from raft_over_libp2p.types import Index, LogEntry, ServerID
+from raft_over_libp2p.types import Index, LogEntry, LogPosition, ServerID
 from raft_over_libp2p.wire.configuration import GoConfigurationCodec
 
 _BATCH_ENTRIES: Final = 1024
@@ -91,11 +94,12 @@ def export_to_go(fs: FileSystem, folder: DataFolder, path: str) -> None:
 
     Raises:
         CorruptLog, CorruptSnapshot: ``folder`` is damaged.
-        StorageError: the new folder does not read back as a copy of ``folder``.
+        StorageError: ``folder`` was lost or has not caught up, or the copy differs from it.
         DiskFull, DurabilityLost: the copy is incomplete; remove it.
 
     """
     initial = load_initial_state(folder, GoConfigurationCodec())
+    _check_may_vote(folder, initial)
     fs.mkdir(path)
     snapshots = FileSnapshotStore(fs, path)
     newest = folder.snapshots.newest_restorable()
@@ -108,6 +112,23 @@ def export_to_go(fs: FileSystem, folder: DataFolder, path: str) -> None:
     write_bolt_file(fs, f"{path}/{GO_STORE_NAME}", buckets)
     fs.sync_directory(path)
     _verify_export(fs, folder, initial, path)
+
+
+def _check_may_vote(folder: DataFolder, initial: InitialState) -> None:
+    """Refuse a folder with which this server would not vote. A Go peer would."""
+    cluster, log = folder.cluster, Log(folder.log, initial.snapshot)
+    if cluster is None:
+        return
+    if not log.last_index and cluster.member_of is not None:
+        raise StorageError(
+            f"{cluster.loss} Nothing was changed. Start the peer to see how to continue."
+        )
+    floor = cluster.record.floor or initial.hard_state.catch_up_to or NO_FLOOR
+    if cluster.record.claimed_by or LogPosition(log.last_term, log.last_index) < floor:
+        raise StorageError(
+            f"{folder.path} has not caught up with its cluster. Nothing was changed. Run the peer until "
+            "it is ready."
+        )
 
 
 def copy_snapshot(snapshot: SnapshotReader, store: FileSnapshotStore) -> None:
@@ -197,7 +218,7 @@ def _verify_export(fs: FileSystem, folder: DataFolder, initial: InitialState, pa
         state = go.state
         snapshot = state.snapshot.meta if state.snapshot else None
         last = max(log.last_index(), initial.applied_index)
-        expected = (initial.hard_state, initial.snapshot, last)
+        expected = (replace(initial.hard_state, catch_up_to=None), initial.snapshot, last)
         found = (state.hard_state, snapshot, state.last_index)
         if expected != found or state.notes:
             raise StorageError(
