@@ -29,7 +29,7 @@ from node.http.server import APIServer
 from node.interpreter import tune_interpreter
 from node.ipfs.daemon import IPFSDaemon
 from node.join import Joiner
-from node.lost_state import check_may_found, member_file_of
+from node.lost_state import check_for_loss, member_file_of
 from node.member import Member
 from node.monitoring.events import Events
 from node.monitoring.log_output import LogOutput
@@ -138,7 +138,7 @@ def _read_peer(config: NodeConfig, environ: Mapping[str, str]) -> _Peer:
     own = str(identity.peer_id)
     configured = Peerstore.of(config.cluster.peer_addresses, source=folder.service_json)
     stored = Peerstore.read(config.cluster.peerstore)
-    check_may_found(config, own, stored)
+    check_for_loss(config, own, stored)
     secret_hex = config.cluster.secret_hex
     location = f'"secret" in {folder.service_json}'
     if "CLUSTER_SECRET" in environ:
@@ -234,7 +234,7 @@ async def _run(
                         secret_location=peer.secret_location,
                     )
                     background.start_soon(member.run)
-                    if config.join_multiaddrs and not consensus.peers():
+                    if not consensus.peers():
                         background.start_soon(
                             _join, peer, swarm, addresses, consensus, member.client, events
                         )
@@ -266,16 +266,19 @@ async def _join(
                 f"{member} is this peer itself, not a member of the cluster. Use the address that "
                 "a member's daemon prints: raft-node init --force --join ADDRESS",
             )
+    members = list(peer.config.join_multiaddrs)
+    if consensus.status().has_lost_state:  # The member that first added it may be gone.
+        members += peer.peerstore.without(str(consensus.peer_id)).lines()
     joiner = Joiner(
         swarm,
         client,
-        peer.config.join_multiaddrs,
+        list(dict.fromkeys(members)),
         addresses.own,
         consensus.status,
         partial(events.add, "info", "member"),
         consensus.raft.confirm_removal,
     )
-    await joiner.join()
+    await (joiner.join() if peer.config.join_multiaddrs else joiner.wait_for_removal())
 
 
 def _reloader(

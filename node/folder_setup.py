@@ -96,15 +96,18 @@ def _check_unused(folder: Folder, peer: NewPeer) -> None:
                 "Choose another folder with -c, or replace the configuration with --force, "
                 "which keeps the identity and the secret."
             )
-    if folder.raft.exists() and not _is_fresh(folder):
+    data = folder.raft
+    with suppress(ConfigError):
+        data = load_config(folder, {}).data_folder
+    if data.exists() and not _is_fresh(folder, data):
         raise FolderError(
-            f"{folder.raft} holds the log of a cluster that this peer is or was part of. Nothing "
+            f"{data} holds the log of a cluster that this peer is or was part of. Nothing "
             f"was changed. Choose another folder with -c. Or remove the peer from that cluster, "
-            f"unless it is the only member, and move {folder.raft} away."
+            f"unless it is the only member, and move {data} away."
         )
 
 
-def _is_fresh(folder: Folder) -> bool:
+def _is_fresh(folder: Folder, path: Path) -> bool:
     """Tell whether the peer in ``folder`` was never a member of a cluster."""
     from raft_over_libp2p.errors import StorageError
     from raft_over_libp2p.storage.data_folder import DataFolder
@@ -114,7 +117,7 @@ def _is_fresh(folder: Folder) -> bool:
         return False
     own = ServerID(str(folder.load_identity().peer_id))
     try:
-        with DataFolder.open(folder.raft, own) as data:
+        with DataFolder.open(path, own) as data:
             return data.is_fresh
     except StorageError as error:
         raise FolderError(f"{error} Nothing was changed.") from error

@@ -9,6 +9,7 @@ A peer that has lost its Raft state waits until its removal is committed, and th
 
 from __future__ import annotations
 
+import itertools
 import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
@@ -101,9 +102,31 @@ class Joiner:
             nursery.cancel_scope.cancel()
         self._report(f"votes after {trio.current_time() - started:.1f} s")
 
+    async def wait_for_removal(self) -> None:
+        """Return when this peer, if it has lost its state, knows that its removal is committed."""
+        reported: set[str] = set()
+        for member in itertools.cycle(self._members):
+            if not self._status().has_lost_state:
+                return
+            try:
+                description = await self._visit(member)
+            except _AttemptFailed as error:
+                if member not in reported:
+                    reported.add(member)
+                    self._report(f"cannot ask whether this peer was removed: {error}")
+            else:
+                if await self._is_removed(description):
+                    await self._confirm(description)
+                    self._report("the removal of this peer is committed, so it can be added again")
+                    return
+            await trio.sleep(_FIRST_PAUSE_S)
+
     async def _ask_until_member(self, started: float) -> None:
         pause_s = _FIRST_PAUSE_S
         while True:
+            if self._status().has_lost_state:  # The operator may need any time to remove it.
+                await self.wait_for_removal()
+                started, pause_s = trio.current_time(), _FIRST_PAUSE_S
             failures = []
             for member in self._members:
                 try:
@@ -112,10 +135,6 @@ class Joiner:
                     failures.append(str(error))
                 if self._is_member():
                     return
-            if self._status().has_lost_state:  # The operator may need any time to remove it.
-                started = trio.current_time()
-                await trio.sleep(_FIRST_PAUSE_S)
-                continue
             reason = "; ".join(failures) or "the leader has not contacted this peer yet"
             if trio.current_time() - started > limits.JOIN_GIVE_UP_S:
                 raise NodeError(
@@ -127,8 +146,8 @@ class Joiner:
             await trio.sleep(pause_s)
             pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
 
-    async def _ask(self, member: str) -> None:
-        """Ask one member to add this peer, unless it is a member already."""
+    async def _visit(self, member: str) -> PeerDescription:
+        """Connect to ``member``, and return its description of the cluster."""
         peer_text, address = split_peer_address(member)
         peer = PeerID.parse(peer_text)
         try:
@@ -138,13 +157,23 @@ class Joiner:
         description = await self._describe(peer)
         for line in description.cluster_peers_addresses:
             self._remember(line)
-        if self._status().has_lost_state and not await self._is_removed(description):
-            return
+        return description
+
+    async def _confirm(self, description: PeerDescription) -> None:
+        if self._confirm_removal is not None and description.cluster_peers:
+            await self._confirm_removal(description.cluster_peers)
+
+    async def _ask(self, member: str) -> None:
+        """Ask one member to add this peer, unless it is a member already."""
+        peer_text, address = split_peer_address(member)
+        peer = PeerID.parse(peer_text)
+        description = await self._visit(member)
+        if self._status().has_lost_state:
+            raise _AttemptFailed("this peer has lost its Raft state")
         if str(self._own_id) in description.cluster_peers:
             self._report(f"this peer is already a member, says {peer}")
             return
-        if self._confirm_removal is not None and description.cluster_peers:
-            await self._confirm_removal(description.cluster_peers)
+        await self._confirm(description)
         own = best_address(self._own, towards=address)
         self._report(f"asking {peer} to add {own}/p2p/{self._own_id}")
         if own is None or not await self._ask_python_member(peer, own):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from node.addresses import Peerstore
 from node.config import NodeConfig
 from node.errors import FolderError
@@ -21,6 +23,8 @@ def member_file_of(config: NodeConfig, own: str) -> MemberFile:
         then = "This peer then joins again by itself."
     else:
         then = "Then add it again with `raft-node peers add`."
+    if not config.join_multiaddrs:
+        then += " Among Go peers only, use `raft-node init --force --join ADDRESS` instead."
     return MemberFile(
         str(config.folder.member_file),
         advice=f"To continue, run `raft-node peers rm {own}` on a member. {then} If the other voters are "
@@ -29,14 +33,19 @@ def member_file_of(config: NodeConfig, own: str) -> MemberFile:
     )
 
 
-def check_may_found(config: NodeConfig, own: str, stored: Peerstore) -> None:
-    """Raise ``FolderError`` if a founder has no Raft data, although the log once had its address.
+def check_for_loss(config: NodeConfig, own: str, stored: Peerstore) -> None:
+    """Notice that the peer has no Raft data, although the log once had its address.
 
     This also covers a folder of an earlier release, which has no member file.
+
+    Raises:
+        FolderError: the peer would found a second cluster.
+
     """
     data = config.data_folder
-    has_data = data.is_dir() and any(data.iterdir())
-    if config.is_bootstrapped and own in stored.addresses and not has_data:
+    if own not in stored.addresses or (data.is_dir() and any(data.iterdir())):
+        return
+    if config.is_bootstrapped:
         raise FolderError(
             f"this peer has lost its Raft state: {data} is empty, but {config.cluster.peerstore} says "
             f"that it was a member of a cluster. If the path or a mount is wrong, correct it. "
@@ -44,3 +53,5 @@ def check_may_found(config: NodeConfig, own: str, stored: Peerstore) -> None:
             "with `raft-node snapshot restore FILE`, or an empty one with `raft-node init --force`. "
             f"First move {config.folder.ipfs_pins} away, or the peer unpins what the new cluster lacks."
         )
+    with suppress(OSError):  # The library warns if it cannot write there.
+        config.folder.member_file.touch(0o600)

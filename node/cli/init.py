@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from node.cli.console import print_fields, print_json
+from node.cli.console import print_fields, print_json, warn
 from node.cli.options import Options, folder_options
 
 if TYPE_CHECKING:
@@ -110,7 +110,13 @@ def init_command(
         ipfs_multiaddr="" if ipfs == "none" else ipfs,
         is_rewritten=force,
     )
+    was_member = folder.member_file.exists()
     made = create_folder(folder, peer)
+    if was_member and made.members:
+        warn(
+            "this peer was a member of a cluster, and will found a new one. If the old one still "
+            "exists, run this command again with --join or --wait."
+        )
     if options.is_json:
         print_json({"id": made.peer_id, "folder": str(folder.path), "cluster_peers": made.members})
         return

@@ -227,7 +227,7 @@ class Overview:
         ipfs, ipfs_error = self._ipfs(peer, report) if is_told else (None, "")
         problem = ""
         if unusable:
-            problem = f"{unusable}; remove it with `raft-node peers rm`"
+            problem = f"{unusable}; {_advice(status)}"
         elif not is_reachable:
             link = status.peers.get(server.id)
             cause = f": {link.last_error}" if link and link.last_error else ""
@@ -285,6 +285,14 @@ class Overview:
         )
 
 
+def _advice(status: RaftStatus) -> str:
+    """Return what to do about a member with a lost or a wrong folder."""
+    configuration = status.core.configuration
+    if len(set(configuration.voters) - status.unusable.keys()) >= configuration.quorum():
+        return "remove it with `raft-node peers rm`"
+    return "no majority is left: see `recover-cluster`"
+
+
 def problems_of(body: OverviewBody, *, is_removed: bool, is_excluded: bool) -> list[str]:
     """Return one sentence for each problem, the most likely cause first.
 
@@ -297,8 +305,10 @@ def problems_of(body: OverviewBody, *, is_removed: bool, is_excluded: bool) -> l
     if is_removed or (not is_member and body["leader"] is None):
         return ["this peer was removed; to add it again, run `raft-node peers add` on a member"]
     if is_excluded:
-        text = "the other members removed this peer, or recovered the cluster without it. Empty its folder"
-        return [f"{text} (`raft-node init --force --wait`), and add it again"]
+        return [
+            "the other members removed this peer, or recovered the cluster without it",
+            "move raft/ away, run `raft-node init --force --wait`, and add the peer again",
+        ]
     members = [each for each in body["members"] if each["problem"]]
     members.sort(key=lambda each: (each["is_reachable"], each["disk"] != "full"))
     problems = [f"{each['name']}: {each['problem']}" for each in members]

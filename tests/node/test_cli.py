@@ -207,8 +207,9 @@ def test_init_force_forgets_the_membership_only_to_found_a_cluster(
     run("init")
     (tmp_path / "peer/raft.member").touch()
 
-    assert 0 == run("init", "--force", *flags).code
+    ran = run("init", "--force", *flags)
 
+    assert (0, not is_kept) == (ran.code, "will found a new one" in ran.err)
     assert is_kept == (tmp_path / "peer/raft.member").exists()
 
 
@@ -227,6 +228,19 @@ def test_init_force_is_refused_after_the_peer_was_in_a_cluster(run: Run, tmp_pat
 
     assert ran.code == 2
     assert f"{tmp_path / 'peer/raft'} holds the log of a cluster" in ran.err
+
+
+def test_init_force_finds_the_log_in_a_configured_data_folder(run: Run, tmp_path: Path) -> None:
+    run("init")
+    with _raft_data(tmp_path / "peer") as data:
+        bootstrap_cluster(data, Configuration.of_voters(data.server_id))
+    path = tmp_path / "peer/service.json"
+    service = json.loads(path.read_text())
+    moved = (tmp_path / "peer/raft").rename(tmp_path / "disk")
+    service["consensus"]["raft"]["data_folder"] = str(moved)
+    path.write_text(json.dumps(service))
+
+    assert f"{moved} holds the log of a cluster" in run("init", "--force").err
 
 
 def test_init_force_changes_the_member_that_a_new_peer_asks(

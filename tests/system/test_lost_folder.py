@@ -85,10 +85,29 @@ def test_founder_stops_and_returns_as_its_message_says(
         assert 0 == member.command("peers", "rm", lost.peer_id).returncode
         lost.environment = dict(re.findall(r"(CLUSTER_RAFT\w+)=(\w*)", said))
         lost.start()
-        lost.wait_until(lambda status: status["has_lost_state"])
+        lost.wait_until(lambda status: status["standing"] == "waiting")
         assert 0 == member.command("peers", "add", lost.multiaddr).returncode
         lost.stop()
         lost.environment = {}
         lost.start()
 
         lost.wait_until(lambda status: (status["standing"], status["pins"]) == ("voter", 1))
+
+
+def test_peer_of_an_earlier_release_notices_its_loss_and_returns_without_its_first_member(
+    tmp_path: Path,
+) -> None:
+    with made_peers(tmp_path, 3, founders=1) as daemons:
+        start_with_a_pin(daemons, joins=True)
+        first, second, lost = daemons
+        lost.wait_until(lambda _: len((lost.folder / "peerstore").read_text().split()) == 3)
+        lose(lost, only_key_survives=False)
+        (lost.folder / "raft.member").unlink()
+        for gone in (lost, first):
+            assert 0 == first.command("peers", "rm", gone.peer_id).returncode
+        first.stop()
+        lost.start()
+
+        lost.wait_for("votes after")
+        assert "the removal of this peer is committed" in lost.said()
+        assert {CID_V0} == pins_of(lost) == pins_of(second)
