@@ -3,7 +3,8 @@
 The ID cannot be in the log: Go's snapshots would drop it. So two leaders of one cluster may each create
 one, if the first failed before it told the second. These rules make that harmless:
 
-1. A leader without an ID creates one. A new member takes the ID of the leader that admits it.
+1. A leader without an ID creates one, unless it removes itself. A new member takes the ID of the leader
+   that admits it.
 2. Two servers that list each other as members take the settled ID of the two, or else the smaller one.
 3. The leader settles its ID when every other member has it, or is known not to support IDs.
 

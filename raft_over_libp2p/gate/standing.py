@@ -276,6 +276,8 @@ class Standing:
     def _as_leader(self, record: ClusterRecord, core: CoreStatus) -> ClusterRecord:
         if record.is_settled or not self._keeps_id:
             return record
+        if not core.configuration.has(core.server_id):
+            return record  # Members that have its removal would not take its ID.
         own = record.cluster_id or new_cluster_id(token_bytes(NONCE_BYTES), self._key)
         now = trio.current_time()
         unsupported_for_s = {peer: now - at for peer, at in self._unsupported_at.items()}
@@ -364,13 +366,18 @@ class Standing:
         return end <= FIRST_ENTRY and not has_run
 
     async def _check_candidate(self, peer: ServerID, request: VoteRequest) -> str:
+        is_second_voter = peer in self.greetings and self.greetings[peer].lists_only_you
         if not self.is_admitted and not self._is_trusted(peer):
-            return f"{peer} is neither a member nor trusted"
+            why = (
+                f"{peer} is neither a member nor trusted; if it is a member, add it to trusted_peers, "
+                "or to the founders of Raft.serve"
+            )
+            return self._report(peer, why) if is_second_voter else why
         if not self.is_admitted and self._must_be_added:
             return self._note_loss()
         if self._may_elect(request):
             return await self._admit(FOUNDER) if isinstance(request, RequestVoteRequest) else ""
-        if peer in self.greetings and self.greetings[peer].lists_only_you:
+        if is_second_voter:
             return ""
         if self._server.folder.stable.load().vote == peer:  # The exception has applied before.
             return ""

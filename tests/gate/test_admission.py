@@ -17,6 +17,7 @@ from raft_over_libp2p import (
     RaftConfig,
     bootstrap_cluster,
 )
+from raft_over_libp2p.core.ready import Alarm
 from raft_over_libp2p.replicated import Dictionary, Put
 from raft_over_libp2p.testing import memory_cluster
 from tests.gate.clusters import grown, ids, read, wipe
@@ -218,6 +219,16 @@ async def test_restarts_between_admission_and_the_first_entry_are_no_loss(autoju
         new.stores.log.failure = None
 
         assert {"first": 1} == await read(new)
+
+
+async def test_second_voter_that_does_not_trust_the_first_says_so(autojump_clock) -> None:
+    async with grown(1, config=RaftConfig(trusted_peers=frozenset())) as (cluster, a):
+        with suppress(OutcomeUnknown):
+            await a.raft.add_voter("n2")
+        b = await cluster.add_server()
+
+        with b.raft.observe(lambda seen: isinstance(seen, Alarm)) as alarms, trio.fail_after(10):
+            assert "add it to trusted_peers" in (await anext(alarms)).message
 
 
 async def test_two_wiped_founders_elect_nobody_beside_the_third(autojump_clock) -> None:

@@ -10,6 +10,8 @@ import trio
 from raft_over_libp2p import (
     Configuration,
     DecodingFSM,
+    DiskFull,
+    OutcomeUnknown,
     PeerNotAdded,
     RaftConfig,
     StateLost,
@@ -203,6 +205,20 @@ async def test_last_founder_of_a_cluster_that_shrank_is_not_told_to_delete_its_f
         _explain_membership(a.raft._driver, a.initial_configuration)
 
         assert "delete" not in caplog.text
+
+
+async def test_leader_that_only_commits_its_own_removal_creates_no_id(autojump_clock) -> None:
+    async with grown(2) as (cluster, a, b):
+        b.stores.log.failure = DiskFull
+        with pytest.raises(OutcomeUnknown):
+            await a.raft.remove_server(a.server_id)
+        await downgrade(cluster)
+        await cluster.start(a)
+        await cluster.start(b)
+        await cluster.wait_until(lambda: a.raft.is_leader)
+        await trio.sleep(2)
+
+        assert {""} == ids([a, b])
 
 
 async def test_stranger_cannot_stop_a_founder_by_counting_it_as_a_voter(autojump_clock) -> None:
