@@ -26,6 +26,15 @@ def _must_stop(server: Server, leader: Server) -> bool:
     )
 
 
+def _is_estranged(server: Server, other: Server) -> bool:
+    """Return whether ``server`` left with an unsettled ID, and ``other`` has a different one.
+
+    Nothing tells such a folder from that of another cluster.
+    """
+    own = server.record().cluster_id
+    return server.was_retired_early and own not in {"", other.record().cluster_id}
+
+
 class Administrator:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -65,6 +74,10 @@ class Administrator:
             server.crash()
 
     def _check_mismatch(self, server: Server, peer: Server, since: float) -> None:
+        for one, other in [(server, peer), (peer, server)]:
+            if _is_estranged(one, other):
+                one.foreign_until = max(one.foreign_until, trio.current_time())
+                return
         message = f"{server.id} says that {peer.id} {_FOREIGN}"
         self._journal.check(peer.foreign_until >= since - 1, "no false mismatch", message)
 
@@ -82,6 +95,7 @@ class Administrator:
         elif server is self.to_retire:
             self.to_retire = None
             if self._cluster.has_majority(set(configuration.voters) - {server.id}):
+                server.was_retired_early = not server.record().is_settled
                 await self._remove(leader, server)
 
     def _empty(self, server: Server) -> None:
@@ -97,13 +111,15 @@ class Administrator:
     async def _add(self, leader: Server, server: Server) -> None:
         cluster, begun = self._cluster, trio.current_time()
         voters = {*leader.raft.configuration().voters, server.id}
+        if _is_estranged(server, leader):
+            server.has_lost, server.is_whole = True, False
         is_safe = cluster.has_majority(voters) or (len(voters) == 2 and not server.has_lost)
         is_direct = is_safe and cluster.rng.random() < cluster.profile.adds_directly
         was_foreign = server.is_foreign and not leader.raft.is_member(server.id)
         outcome = await self._change(leader, "add_voter" if is_direct else "join", server, voters)
         if isinstance(outcome, PeerNotAdded) and _FOREIGN in str(outcome):
             self._check_mismatch(leader, server, begun)
-            if server.is_foreign:
+            if server.is_foreign or _is_estranged(server, leader):
                 self._empty(server)
         elif isinstance(outcome, int) and not is_direct and was_foreign:
             self._journal.check(not server.is_foreign, "clusters stay apart", f"{server.id} joined")

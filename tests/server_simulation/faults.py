@@ -103,9 +103,9 @@ FAULTS = (
     ),
     _fault(
         "a founder does not recognise the ID that its key created",
-        "gate.identity:is_older_cluster",
-        "is_created_with(other.cluster_id, key)",
-        "False",
+        "gate.standing:Standing._is_claim",
+        "if greeting is not None and (",
+        "if not self._is_trusted(peer) or greeting is not None and (",
         "a second cluster stops",
         world=_world("wipe", **_KEY_ONLY, is_private=False),
     ),
@@ -190,6 +190,8 @@ FAULTS = (
         "requests.find(request_id) is None",
         "True",
         "no write is doubled",
+        first_seed=39,
+        within_seeds=300,
         world=_world("partition", pause_s=1.5),
     ),
     _fault(

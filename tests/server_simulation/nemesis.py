@@ -8,7 +8,7 @@ from dataclasses import replace
 import trio
 
 from raft_over_libp2p import ProposalRefused, RaftConfig
-from raft_over_libp2p.storage.cluster_store import ClusterFiles, ClusterRecord
+from raft_over_libp2p.storage.cluster_store import ClusterRecord
 from tests.server_simulation.administrator import Administrator
 from tests.server_simulation.clients import write
 from tests.server_simulation.cluster import Cluster
@@ -104,7 +104,7 @@ class Nemesis:
     def _records(self) -> list[ClusterRecord]:
         """Return the records of all servers that have a log of this cluster."""
         return [
-            ClusterFiles(server.files, FOLDER, server.id, None).record
+            server.record()
             for server in self._cluster.servers
             if not server.is_foreign and (server.is_whole or server.configuration().index)
         ]

@@ -10,6 +10,7 @@ import trio
 
 from raft_over_libp2p import ClusterExists, Configuration, DiskFull, Raft, ServerID
 from raft_over_libp2p.core.membership import PlacedConfiguration
+from raft_over_libp2p.storage.cluster_store import ClusterFiles, ClusterRecord
 from raft_over_libp2p.storage.filesystem import read_file, replace_file
 from tests.server_simulation.history import History, Ledger
 from tests.server_simulation.seams import CURRENT_HOST, Host
@@ -109,6 +110,8 @@ class Server:
         """The history of the cluster to which the folder belongs."""
         self.foreign_until = -math.inf
         self.is_second_cluster = False
+        self.was_retired_early = False
+        """Whether it was removed before its cluster ID was settled."""
         self.has_lost = False
         """Whether it lost a folder, and has acknowledged no write of its cluster since."""
         self.is_whole = server_id in founders
@@ -122,6 +125,9 @@ class Server:
     @property
     def is_foreign(self) -> bool:
         return self.history is not self.cluster.history
+
+    def record(self) -> ClusterRecord:
+        return ClusterFiles(self.files, FOLDER, self.id, None).record
 
     def configuration(self) -> PlacedConfiguration:
         return self.raft.get_configuration() if self.raft else self._configuration
