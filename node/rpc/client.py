@@ -144,6 +144,8 @@ class RpcClient:
         self, peer: PeerID, slots: trio.Semaphore, timeout_s: float
     ) -> AsyncIterator[RaftStream]:
         """Wait for one of ``slots``, and yield a stream to ``peer``."""
+        if timeout_s <= 0:
+            raise CallNotSent(f"no time was left to call {peer}")
         has_slot, stream = False, None
         try:
             # This scope must not include the exchange: after the first byte was sent, a timeout

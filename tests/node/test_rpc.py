@@ -53,6 +53,11 @@ async def test_a_call_returns_the_reply(client: RpcClient) -> None:
     assert b"\xa3abc" == await client.call(SERVER, ECHO, b"\xa3abc", timeout_s=1)
 
 
+async def test_call_after_its_deadline_is_not_sent(client: RpcClient) -> None:
+    with pytest.raises(CallNotSent, match="no time was left"):
+        await client.call(SERVER, ECHO, b"\x80", timeout_s=-0.001)
+
+
 async def test_rpc_error_arrives_with_its_text(client: RpcClient) -> None:
     with pytest.raises(RemoteError, match="it failed") as caught:
         await client.call(SERVER, ServiceID("Test", "Fail"), b"\x80", timeout_s=1)
