@@ -172,6 +172,7 @@ class Joiner:
             raise _AttemptFailed("this peer has lost its Raft state")
         if str(self._own_id) in description.cluster_peers:
             self._report(f"this peer is already a member, says {peer}")
+            await self._connect_to_all(description)  # A Go leader may not find this peer otherwise.
             return
         await self._confirm(description)
         own = best_address(self._own, towards=address)

@@ -61,11 +61,13 @@ def test_wiped_joined_peer_takes_nothing_from_a_go_leader_until_it_is_removed(
     tmp_path: Path, cluster_daemon: Path
 ) -> None:
     with made_peers(tmp_path, 3, founders=2) as [*go, lost]:
+        _start_go(go, cluster_daemon)
+        # The peer knows only the follower, and the leader may not know the peer's address.
+        [follower] = [each for each in go if f"Raft Leader: {each.peer_id}" not in go[0].said()]
         path = lost.folder / "service.json"
         service = json.loads(path.read_text())
-        service["consensus"]["raft_node"]["join_multiaddresses"] = [go[0].multiaddr]
+        service["consensus"]["raft_node"]["join_multiaddresses"] = [follower.multiaddr]
         path.write_text(json.dumps(service))
-        _start_go(go, cluster_daemon)
         _pin(go[0], 3)
         lost.start()
         assert 3 == _pins_when_ready(lost)
