@@ -186,6 +186,7 @@ class Greeting:
     lists_you: bool = False
     """Whether the receiver is a member of the sender's cluster."""
     lists_only_you: bool = False
+    """Whether the sender was the only voter until it added the receiver."""
     counts_your_vote: bool = False
     """Whether the receiver is a voter there, and that cluster has had a leader."""
     uptime_s: float = field(default=0.0, compare=False)

@@ -86,7 +86,8 @@ def second_cluster(store: ClusterStore, peer: str) -> StateLost:
     """Return the error of a founder that ``peer`` counts as a voter of another cluster."""
     return StateLost(
         f"{store.server_id} founded a cluster in {store.path}, but {peer} counts it as a voter of "
-        "another cluster. It has probably lost the folder of that cluster. The writes since the founding "
+        "another cluster. It has lost the folder of that cluster, or was added to it by mistake. "
+        "The writes since the founding "
         f"are only in the new cluster. Move {store.path} away. {store.advice} To keep the new cluster "
         "instead, recover it with its own members."
     )
@@ -95,8 +96,8 @@ def second_cluster(store: ClusterStore, peer: str) -> StateLost:
 def floor_of(request: LeaderRequest) -> LogPosition | None:
     """Return the floor that the request of a leader without greetings shows. A heartbeat shows none.
 
-    A log with an entry of the leader's term has all commits of earlier terms. And a leader never sends
-    entries from before those that it counts as acknowledged.
+    A log with an entry of the leader's term has all commits of earlier terms. And a leader sends nothing from
+    before the entries that it counts as acknowledged, until this server has reported a mismatch.
     """
     if isinstance(request, InstallSnapshotRequest):
         return LogPosition(request.term, request.last_log_index)

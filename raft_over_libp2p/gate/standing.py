@@ -99,9 +99,8 @@ class Standing:
         record = admission.record_at_start(self._store, core, self._server.folder.stable.load())
         if identity.was_always_alone(core) and record.floor == NO_FLOOR:
             record = self._as_leader(record, core)
-        if (
-            record.floor is not None
-        ):  # An earlier admission stays: it shows that no folder was lost.
+        # An earlier admission stays on disk: it shows that no folder was lost.
+        if record.floor is not None:
             self._store.save(record)
         self.record = record
 
@@ -157,6 +156,9 @@ class Standing:
             await self._admit(ClusterRecord(floor=NO_FLOOR))
 
     async def _admit(self, record: ClusterRecord) -> str:
+        """Admit this server, with at least the floor of an admission before its restart."""
+        floor = max(record.floor or NO_FLOOR, self._store.record.floor or NO_FLOOR)
+        record = replace(record, floor=floor)
         return await self._update(lambda old: old if self.is_admitted else record)
 
     async def _update(self, change: Callable[[ClusterRecord], ClusterRecord]) -> str:
@@ -251,7 +253,7 @@ class Standing:
             return ""
         return (
             f"{peer} belongs to another cluster ({greeting.cluster_id}) than {self._store.server_id} "
-            f"({own.cluster_id}); a server can join a cluster only with an empty folder"
+            f"({own.cluster_id}); one of the two runs on the wrong folder"
         )
 
     async def agree(self) -> None:

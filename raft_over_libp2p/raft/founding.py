@@ -67,6 +67,8 @@ class Founding:
             return True
         if stage is Stage.BLANK and (cluster := cluster_store_of(driver.folder)) is not None:
             cluster.check_may_found()
+        if stage is Stage.BOOTSTRAPPED and not driver.standing.is_admitted:
+            driver.standing.load(is_founder=True)  # A crash interrupted ``Driver.bootstrap``.
         answers = await self._ask_all()
         for peer, answer in answers.items():
             if answer is Stage.ACTIVE:

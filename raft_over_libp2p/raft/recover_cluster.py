@@ -172,7 +172,9 @@ def restore_cluster(stores: Stores, fsm: FSM[Any, Any], restored: SnapshotMeta) 
 def _record_recovery(stores: Stores, configuration: Configuration) -> None:
     if (cluster := cluster_store_of(stores)) is not None and cluster.record.floor:
         old = cluster.record
-        new_id = old.cluster_id and recovered_id(old.cluster_id, configuration.ids)
+        # A sole survivor has to agree with nobody, so each of its recoveries can have a new ID.
+        salt = token_bytes(NONCE_BYTES).hex() if len(configuration.ids) == 1 else ""
+        new_id = old.cluster_id and recovered_id(old.cluster_id, [*configuration.ids, salt])
         cluster.save(ClusterRecord(floor=NO_FLOOR, cluster_id=new_id, is_settled=old.is_settled))
 
 

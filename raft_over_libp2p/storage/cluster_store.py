@@ -103,7 +103,7 @@ class ClusterStore:
         """The steps that return this server to its cluster with an empty folder."""
         return self.member_file.advice or (
             f"To continue, call remove_server({self.server_id!r}) on the leader, start this server "
-            "without itself in founders, and call join on the leader. If the other voters are no "
+            "with the other members as founders, and call join on the leader. If the other voters are no "
             "majority, call recover_cluster on them instead of remove_server."
         )
 

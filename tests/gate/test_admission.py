@@ -19,7 +19,9 @@ from raft_over_libp2p import (
 )
 from raft_over_libp2p.core.ready import Alarm
 from raft_over_libp2p.replicated import Dictionary, Put
+from raft_over_libp2p.storage.cluster_store import ClusterRecord
 from raft_over_libp2p.testing import memory_cluster
+from raft_over_libp2p.types import LogPosition
 from tests.gate.clusters import grown, ids, read, wipe
 
 
@@ -242,3 +244,14 @@ async def test_two_wiped_founders_elect_nobody_beside_the_third(autojump_clock) 
 
         assert [1, 1] == [server.raft.last_index for server in (b, c)]
         assert a.raft.leader() is None
+
+
+async def test_second_admission_after_a_restart_does_not_lower_the_floor(autojump_clock) -> None:
+    async with grown() as (cluster, a, b, _):
+        await wipe(cluster, b, keeps_member_file=False)
+        floor = LogPosition(a.raft.current_term, a.raft.last_index + 5)
+        b.stores.cluster.save(ClusterRecord(floor=floor))
+        await cluster.start(b)
+        await cluster.catch_up()
+
+        assert floor == b.stores.cluster.record.floor

@@ -277,3 +277,15 @@ async def test_stores_of_an_application_without_a_record_are_never_a_mismatch(
         await a.raft.leadership_transfer(b.server_id)
 
         assert ({"first": 1}, {""}) == (await read(a), ids([b]))
+
+
+async def test_each_recovery_of_a_sole_survivor_has_a_new_id(autojump_clock) -> None:
+    async with grown(1) as (cluster, a):
+        found = ids([a])
+        for _ in range(2):
+            await cluster.stop(a)
+            recover_cluster(a.stores, DecodingFSM(Dictionary()), Configuration.of_voters("n1"))
+            await cluster.start(a)
+            found |= ids([a])
+
+    assert 3 == len(found)

@@ -8,6 +8,7 @@ from raft_over_libp2p import ClusterExists, Configuration, DecodingFSM, MemorySt
 from raft_over_libp2p.raft.driver import Driver
 from raft_over_libp2p.raft.founding import Founding
 from raft_over_libp2p.replicated import Counters
+from raft_over_libp2p.storage.cluster_store import ClusterRecord
 from raft_over_libp2p.testing import MemoryNetwork
 from raft_over_libp2p.transport.founders import FounderReport, Stage
 
@@ -58,3 +59,14 @@ async def test_blank_founder_refuses_to_bootstrap_beside_an_active_one() -> None
         await founding.advance()
 
     assert BLANK is founding.report().stage
+
+
+async def test_founder_that_crashed_before_it_wrote_its_record_may_vote() -> None:
+    founding = founder(BOOTSTRAPPED, ACTIVE, ACTIVE)
+    driver = founding._driver
+    driver.folder.cluster.save(ClusterRecord())
+    driver.standing.load()
+
+    await founding.advance()
+
+    assert driver.standing.is_caught_up
