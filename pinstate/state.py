@@ -61,6 +61,11 @@ class PinState:
         for cid in sorted(self._pins):
             yield decode_pin(self._pins[cid], cid)
 
+    def unordered(self) -> Iterator[Pin]:
+        """Yield all pins in no fixed order. Unlike :meth:`list`, this begins without sorting them."""
+        for cid, value in self._pins.items():
+            yield decode_pin(value, cid)
+
     def outlines(self) -> Iterator[tuple[bytes, int | None, Sequence[bytes]]]:
         """Yield the CID, expiry and allocations of each pin, in no fixed order.
 
