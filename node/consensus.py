@@ -18,18 +18,18 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from keys.peer_id import PeerID
+from node import conditional
 from node.addresses import NoAddresses, Peerstore, SwarmAddresses
 from node.consensus_config import ConsensusConfig
-from node.forwarding import Forwarder, RemoteCall
+from node.forwarding import Forwarder, call_to_commit
+from node.history import History, history_of
 from node.membership import ClusterMembership
 from node.readiness import Readiness
 from node.rpc.client import RpcClient
-from node.rpc.methods import LOG_PIN, LOG_UNPIN
 from node.swarm.plain_host import PlainHost
 from node.swarm.stream_host import SwarmStreams
-from pinstate.log_op import LogOp, LogOpType, OpCodec
+from pinstate.log_op import LogOp, OpCodec
 from pinstate.pin import Pin
-from pinstate.pin_msgpack import encode_pin
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.core.status import CoreStatus
@@ -44,6 +44,7 @@ from raft_over_libp2p.raft.metrics import RaftMetrics
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.status import RaftStatus
+from raft_over_libp2p.storage.cluster_store import ClusterStore, MemberFile
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.transport.interface import Transport
 from raft_over_libp2p.transport.libp2p_transport import Libp2pTransport
@@ -54,7 +55,6 @@ from raft_over_libp2p.wire.configuration import GoConfigurationCodec
 if TYPE_CHECKING:
     from libp2p.abc import IHost
 
-    from raft_over_libp2p.storage.cluster_store import MemberFile
     from raft_over_libp2p.storage.filesystem import FileSystem
     from raft_over_libp2p.storage.interface import SnapshotReader
     from raft_over_libp2p.transport.streams import Dial
@@ -177,6 +177,8 @@ class Consensus:
         self._forwarder = Forwarder(config)
         self._membership = ClusterMembership(self._running_oplog, self._forwarder, addresses)
         self._oplog: OpLog[PinState, LogOp] | None = None
+        self._cluster_store = ClusterStore("", ServerID(str(peer_id)))
+        self._opened_index = 0
         self._stop = trio.Event()
         self._stopped = trio.Event()
         self._is_ready = False
@@ -200,6 +202,9 @@ class Consensus:
             with DataFolder.open(
                 data_folder, server_id, fs=fs, snapshots_retained=snapshots, member_file=member_file
             ) as folder:
+                self._cluster_store = folder.cluster or self._cluster_store
+                covered = [info.meta.index for info in folder.snapshots.list()]
+                self._opened_index = max([folder.log.last_index(), *covered])
                 if folder.is_fresh and cluster_peers is not None:
                     first = first_configuration(cluster_peers, self.peer_id)
                     folder.bootstrap(first, GoConfigurationCodec())
@@ -294,6 +299,43 @@ class Consensus:
         Arguments and errors are those of :meth:`log_pin`.
         """
         await self._commit(LogOp.unpin(pin), timeout_s, forwarded_by)
+
+    async def log_if_unchanged(
+        self, changes: Sequence[tuple[Pin | None, Pin | None]], *, timeout_s: float | None = None
+    ) -> list[bool]:
+        """Commit each change whose pin is still the expected one, and return which were committed.
+
+        The leader decides, so this peer need not be in sync. Under a Go leader, or one of an earlier
+        release, this peer gets in sync and compares by itself; a concurrent write may be overwritten
+        then. On return :meth:`state` shows the changes, unless this peer lags or its disk is full.
+
+        Args:
+            changes: pairs of the expected pin (None: absent) and the new pin (None: remove it). Pins are
+                compared as they are stored: with whole seconds, and without user allocations.
+            timeout_s: for all changes together; the default is that of :meth:`log_pin`.
+
+        Raises:
+            NoLeader, ProposalRefused, ValueError: no change was applied.
+            OutcomeUnknown: some or all changes may be applied.
+
+        """
+        timeout_s = self._forwarder.default_timeout_s if timeout_s is None else timeout_s
+        oplog = self._running_oplog()
+        return await conditional.log_if_unchanged(oplog, self._forwarder, changes, timeout_s)
+
+    async def serve_log_if_unchanged(self, argument: bytes, *, timeout_s: float) -> bytes:
+        """Serve the RPC with which a follower forwards :meth:`log_if_unchanged`.
+
+        :meta private:
+        """
+        return await conditional.serve_request(self._running_oplog(), argument, timeout_s)
+
+    def history(self) -> History:
+        """Return the history that this peer's pinset belongs to.
+
+        :meta private:
+        """
+        return history_of(self._cluster_store, self._opened_index)
 
     def state(self) -> PinState:
         """Return the latest committed pinset on this peer. It may be older than the leader's.
@@ -547,20 +589,10 @@ class Consensus:
         await self._forwarder.run_at_leader(
             raft,
             lambda left_s: oplog.commit_op(op, timeout_s=left_s),
-            _remote_call(op),
+            call_to_commit(op),
             timeout_s=deadline - trio.current_time(),
             forwarded_by=forwarded_by,
         )
-
-
-def _remote_call(op: LogOp) -> RemoteCall:
-    """Return the gorpc call that asks the leader to commit ``op``, a pin or an unpin."""
-    pin = op.subject
-    if op.type == LogOpType.UNPIN:
-        return RemoteCall(LOG_UNPIN, encode_pin(pin))
-    # In the log of a Go leader, a pin without an expiry gets that of an earlier pin. IPFS Cluster
-    # takes the year 1970 for no expiry.
-    return RemoteCall(LOG_PIN, encode_pin(pin.replace(expire_at=pin.expire_at or 0)))
 
 
 def is_in_sync(core: CoreStatus, last_index: Index) -> bool:

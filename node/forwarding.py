@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import TypeAlias, TypeVar
 
 import trio
 
@@ -18,7 +18,10 @@ from node import limits
 from node.consensus_config import ConsensusConfig
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.error_codes import decode_error
+from node.rpc.methods import LOG_PIN, LOG_UNPIN
 from node.rpc.wire import ErrorType, ServiceID
+from pinstate.log_op import LogOp, LogOpType
+from pinstate.pin_msgpack import encode_pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import (
     NoLeader,
@@ -29,9 +32,11 @@ from raft_over_libp2p.errors import (
 )
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.single_error import single_error
-from raft_over_libp2p.types import ServerID
+from raft_over_libp2p.types import ServerID, Term
 
-RunAtGoLeader: TypeAlias = Callable[[PeerID, float], Awaitable[None]]
+T = TypeVar("T")
+
+RunAtGoLeader: TypeAlias = Callable[[PeerID, float], Awaitable[T]]
 """Runs an operation for which a Go leader has no method. Takes its ID and the seconds left."""
 
 
@@ -43,12 +48,22 @@ class RemoteCall:
     argument: bytes
 
 
+def call_to_commit(op: LogOp) -> RemoteCall:
+    """Return the gorpc call that asks the leader to commit ``op``, a pin or an unpin."""
+    pin = op.subject
+    if op.type == LogOpType.UNPIN:
+        return RemoteCall(LOG_UNPIN, encode_pin(pin))
+    # In the log of a Go leader, a pin without an expiry gets that of an earlier pin. IPFS Cluster
+    # takes the year 1970 for no expiry.
+    return RemoteCall(LOG_PIN, encode_pin(pin.replace(expire_at=pin.expire_at or 0)))
+
+
 class _LeaderUnavailable(NoLeader):
     """The peer that was taken for the leader does not answer or does not lead. Retry."""
 
 
 class _NoSuchMethod(ProposalRefused):
-    """The leader does not have the method, so it is a Go peer."""
+    """The leader does not have the method, so it is a Go peer or runs an earlier release."""
 
 
 class Forwarder:
@@ -58,6 +73,8 @@ class Forwarder:
         self.default_timeout_s = config.leader_timeout_s + config.network_timeout_s
         self._config = config
         self._client: RpcClient | None = None
+        self._missing_in: dict[ServiceID, Term] = {}
+        """The last term whose leader lacked each method. A Go peer logs an error for each such call."""
 
     @property
     def client(self) -> RpcClient:
@@ -80,17 +97,18 @@ class Forwarder:
     async def run_at_leader(
         self,
         raft: Raft[bytes, PinState],
-        local: Callable[[float], Awaitable[None]],
+        local: Callable[[float], Awaitable[T]],
         remote: RemoteCall,
         *,
-        at_go_leader: RunAtGoLeader | None = None,
+        at_go_leader: RunAtGoLeader[T] | None = None,
         timeout_s: float | None,
         forwarded_by: PeerID | None,
-    ) -> None:
+    ) -> T | bytes:
         """Run ``local(seconds left)`` if this peer leads, otherwise call ``remote`` on the leader.
 
         If the leader does not have the method, run ``at_go_leader``. An operation that came from
-        ``forwarded_by`` is not forwarded back to it.
+        ``forwarded_by`` is not forwarded back to it. Returns the result of the function that ran, or the
+        encoded reply of the leader.
 
         Raises:
             NoLeader, ProposalRefused: the operation was definitely not done.
@@ -100,7 +118,9 @@ class Forwarder:
         raft.check_caller()
         timeout_s = self.default_timeout_s if timeout_s is None else timeout_s
         deadline = trio.current_time() + timeout_s
-        for attempt in range(1, self._config.commit_retries + 1):
+        attempt = 0
+        while True:
+            attempt += 1
             leader = raft.leader()
             try:
                 return await self._try(raft, local, remote, at_go_leader, deadline, forwarded_by)
@@ -109,14 +129,13 @@ class Forwarder:
                     raise  # That peer tries again by itself. This one may stop after the transfer.
                 left_s = deadline - trio.current_time()
                 if (
-                    attempt == self._config.commit_retries
+                    attempt >= self._config.commit_retries
                     or left_s <= self._config.commit_retry_delay_s
                 ):
                     raise raft.no_leader(str(error)) from error
                 await self._wait_for_other_leader(raft, leader, deadline)
                 if trio.current_time() >= deadline:
                     raise raft.no_leader(str(error)) from error
-        return None
 
     async def _wait_for_other_leader(
         self, raft: Raft[bytes, PinState], leader: ServerID | None, deadline: float
@@ -131,36 +150,36 @@ class Forwarder:
     async def _try(
         self,
         raft: Raft[bytes, PinState],
-        local: Callable[[float], Awaitable[None]],
+        local: Callable[[float], Awaitable[T]],
         remote: RemoteCall,
-        at_go_leader: RunAtGoLeader | None,
+        at_go_leader: RunAtGoLeader[T] | None,
         deadline: float,
         forwarded_by: PeerID | None,
-    ) -> None:
+    ) -> T | bytes:
         left_s = deadline - trio.current_time()
         leader = raft.leader() or await raft.wait_for_leader(
             timeout_s=min(left_s, self._config.leader_timeout_s)
         )
         left_s = deadline - trio.current_time()
         if leader == raft.server_id:
-            await local(left_s)
-            return
+            return await local(left_s)
         peer = PeerID.parse(leader)
         if peer == forwarded_by:
             # Either that peer has just lost its leadership, or this peer does not know the new one.
             raise NotLeader(None)
-        try:
-            await self._call_while_it_leads(raft, leader, remote, left_s)
-        except _NoSuchMethod:
-            if at_go_leader is None:
-                raise
-            await at_go_leader(peer, deadline - trio.current_time())
+        if at_go_leader is None:
+            return await self._call_while_it_leads(raft, leader, remote, left_s)
+        if self._missing_in.get(remote.service_id) != (term := raft.current_term):
+            with suppress(_NoSuchMethod):
+                return await self._call_while_it_leads(raft, leader, remote, left_s)
+            self._missing_in[remote.service_id] = term
+        return await at_go_leader(peer, deadline - trio.current_time())
 
     async def _call_while_it_leads(
         self, raft: Raft[bytes, PinState], leader: ServerID, remote: RemoteCall, timeout_s: float
-    ) -> None:
+    ) -> bytes:
         """Call ``leader``, which may hang, until ``REPLACED_LEADER_ANSWER_S`` after it was replaced."""
-        is_sent, is_answered = trio.Event(), False
+        is_sent, reply = trio.Event(), None
 
         async def stop_if_replaced() -> None:
             with suppress(ProposalRefused):  # This peer stops. The leader may still answer.
@@ -172,11 +191,12 @@ class Forwarder:
         with single_error():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(stop_if_replaced)
-                await self.call(PeerID.parse(leader), remote, timeout_s=timeout_s, is_sent=is_sent)
-                is_answered = True
+                reply = await self.call(
+                    PeerID.parse(leader), remote, timeout_s=timeout_s, is_sent=is_sent
+                )
                 nursery.cancel_scope.cancel()
-        if is_answered:
-            return
+        if reply is not None:
+            return reply
         text = f"{leader} did not answer, and another peer leads now"
         if is_sent.is_set():
             raise OutcomeUnknown(f"the operation may be applied: {text}")
@@ -189,8 +209,8 @@ class Forwarder:
         *,
         timeout_s: float,
         is_sent: trio.Event | None = None,
-    ) -> None:
-        """Make one call to ``leader``, within ``timeout_s`` and the network timeout.
+    ) -> bytes:
+        """Return the reply to one call to ``leader``, within ``timeout_s`` and the network timeout.
 
         ``is_sent`` is that of ``RpcClient.call``.
 
@@ -201,7 +221,7 @@ class Forwarder:
         """
         timeout_s = min(timeout_s, self._config.network_timeout_s)
         try:
-            await self.client.call(
+            return await self.client.call(
                 leader, call.service_id, call.argument, timeout_s=timeout_s, is_sent=is_sent
             )
         except CallNotSent as error:

@@ -15,7 +15,7 @@ from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.interfaces import Random
 from raft_over_libp2p.deprecation import warn_deprecated
-from raft_over_libp2p.errors import InconsistentState, NoState
+from raft_over_libp2p.errors import InconsistentState, NoState, ProposalRefused
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.state_machine import OpCodec
 from raft_over_libp2p.storage.interface import Stores
@@ -211,6 +211,28 @@ class OpLog(Generic[StateT, OpT]):
         """Commit ``ops`` in order. After an error, read the state to find out which were applied."""
         encode = self._codec.encode
         await self.raft.apply_many([encode(op) for op in ops], timeout_s=timeout_s)
+
+    async def commit_chosen(
+        self, choose: Callable[[StateT], Sequence[OpT]], *, timeout_s: float
+    ) -> None:
+        """Commit the operations that ``choose`` returns for the state that they will be applied to.
+
+        Requires the leader. The state includes the entries that are not committed yet; on return they
+        are. ``choose`` is called at most once, and must not block. Raises the errors of
+        :meth:`commit_ops`.
+        """
+
+        def encoded(unapplied: Sequence[LogEntry]) -> list[bytes]:
+            ahead = OpFSM(self._fsm.state, self._codec)
+            ahead.inconsistent_since = self._fsm.inconsistent_since
+            ahead.apply(unapplied)
+            if (since := ahead.inconsistent_since) is not None:
+                raise ProposalRefused(
+                    f"nothing was proposed: the state is not consistent since entry {since}"
+                )
+            return [self._codec.encode(op) for op in choose(ahead.state)]
+
+        await self.raft.apply_chosen(encoded, timeout_s=timeout_s)
 
     async def rollback(self, payload: bytes, *, timeout_s: float) -> None:
         """Commit a rollback entry (go-libp2p-consensus ``Rollback``). Requires the leader.

@@ -34,6 +34,8 @@ LOG_RM_PEER: Final = ServiceID("Consensus", "LogRmPeer")
 """Remove a peer, and its address from the log."""
 LOG_PEER_ADDRESS: Final = ServiceID("Consensus", "LogPeerAddress")
 """Log the calling member's address. Unlike ``LogAddPeer`` it never adds a peer."""
+LOG_IF_UNCHANGED: Final = ServiceID("Consensus", "LogIfUnchanged")
+"""Commit each pin or unpin whose CID has the expected pin (``node.conditional``)."""
 TRANSFER_LEADERSHIP: Final = ServiceID("Consensus", "TransferLeadership")
 """Transfer leadership to the given peer, or to the best one."""
 CONNECT_TO: Final = ServiceID("Cluster", "ConnectTo")

@@ -14,6 +14,7 @@ from node.rpc.methods import (
     CLUSTER_PEER_REMOVE,
     CLUSTER_VERSION,
     LOG_ADD_PEER,
+    LOG_IF_UNCHANGED,
     LOG_PIN,
     LOG_RM_PEER,
     LOG_UNPIN,
@@ -43,6 +44,7 @@ def consensus_methods(consensus: Consensus) -> dict[str, Method]:
     """Return the ``Consensus`` methods that change the pinset or the members.
 
     A follower forwards the call to the leader, as a Go peer does, unless the leader is the caller.
+    Only the leader serves ``LogIfUnchanged``.
     """
 
     async def rm_peer(
@@ -52,7 +54,11 @@ def consensus_methods(consensus: Consensus) -> dict[str, Method]:
         with suppress(NotAMember):
             await consensus.rm_peer(peer, timeout_s=timeout_s, forwarded_by=forwarded_by)
 
+    async def log_if_unchanged(_caller: PeerID, argument: bytes) -> bytes:
+        return await consensus.serve_log_if_unchanged(argument, timeout_s=SERVED_S)
+
     return {
+        str(LOG_IF_UNCHANGED): log_if_unchanged,
         str(LOG_PIN): _method(consensus.log_pin, _pin),
         str(LOG_UNPIN): _method(consensus.log_unpin, _pin),
         str(ADD_PEER): _method(consensus.add_peer, _peer),

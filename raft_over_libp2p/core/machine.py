@@ -87,6 +87,7 @@ from raft_over_libp2p.types import (
     ZERO_GO_TIME,
     CallID,
     Index,
+    LogEntry,
     LogType,
     ServerID,
     Term,
@@ -678,6 +679,14 @@ class Machine:
             transfer_target=None if state.transfer is None else state.transfer.target,
             peers=tuple(peer.status(now) for peer in peers if not peer.is_leaving),
         )
+
+    def entries_after(self, index: Index) -> list[LogEntry]:
+        """Return all entries after the applied ``index``, also those that are not durable yet."""
+        log = self._state.log
+        found: list[LogEntry] = []
+        while (low := Index(index + len(found) + 1)) <= log.last_index:
+            found += log.entries(low, limits.MAX_APPEND_ENTRIES, limits.MAX_FRAME_SENT_BYTES)[0]
+        return found
 
     @property
     def leader_commit_index(self) -> Index:

@@ -291,6 +291,14 @@ class Driver:
             raise ProposalRefused("the disk is full; free some space on this peer or ask another")
         return self._proposals.propose(proposal, self.wake, timeout_s=timeout_s)
 
+    async def append(self, proposal: Proposal, deadline: float) -> list[Any]:
+        """As :meth:`propose`, but append before the first checkpoint, ahead of queued proposals."""
+        self._check_core()
+        now = trio.current_time()
+        index, term = self.core.propose(proposal.data, now, appended_at=go_time(self._clock_ns()))
+        self.wake()
+        return await self._proposals.await_appended(proposal, index, term, timeout_s=deadline - now)
+
     def check_running(self) -> None:
         """Raise ``ProposalRefused`` if the driver has ended."""
         if self.end_reason:
@@ -317,7 +325,9 @@ class Driver:
             raise ProposalRefused("no time was left to change the members; nothing was changed")
         self._check_core()
         index, term = self.core.change_membership(change, now, prev_index=prev_index)
-        await self._proposals.await_entry(index, term, self.wake, timeout_s=deadline - now)
+        self.wake()
+        entry = Proposal((b"",), LogType.CONFIGURATION, b"")
+        await self._proposals.await_appended(entry, index, term, timeout_s=deadline - now)
         return index
 
     async def transfer_leadership(self, target: ServerID | None) -> ServerID:

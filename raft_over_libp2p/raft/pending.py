@@ -227,22 +227,19 @@ class PendingProposals:
         new, self._new = self._new, {}
         return [proposal for proposal in new if proposal.is_awaited]
 
-    async def await_entry(
-        self, index: Index, term: Term, wake: Callable[[], None], *, timeout_s: float
-    ) -> None:
-        """Wait until the entry that the core appended at ``index`` in ``term`` is applied.
+    async def await_appended(
+        self, proposal: Proposal, index: Index, term: Term, *, timeout_s: float
+    ) -> list[Any]:
+        """Return the results of ``proposal``, which the core appended at ``index`` in ``term``.
 
-        Call this immediately after the core appended the entry. Raises the errors of
+        Call this immediately after the core appended it. Raises the errors of
         :meth:`propose`.
         """
-        proposal = Proposal((b"",), LogType.CONFIGURATION, b"")
-        proposal.first = proposal.last = index
+        proposal.first, proposal.last = index, Index(index + len(proposal.data) - 1)
         proposal.term, proposal.timeout_s = term, timeout_s
         self._in_log.append(proposal)
-        wake()
-        with trio.move_on_after(timeout_s):
-            await proposal.wait()
-            return
+        with trio.move_on_after(max(timeout_s, 0)):
+            return await proposal.wait()
         raise proposal.timeout_error()
 
     def take_forwardable(self) -> list[Proposal]:

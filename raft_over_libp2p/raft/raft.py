@@ -38,7 +38,7 @@ from raft_over_libp2p.errors import (
     ProposalRefused,
 )
 from raft_over_libp2p.limits import CALL_TIMEOUT_S
-from raft_over_libp2p.raft import deprecated_calls, joining, syncing, waiting
+from raft_over_libp2p.raft import choosing, deprecated_calls, joining, syncing, waiting
 from raft_over_libp2p.raft.driver import Driver, run_driver
 from raft_over_libp2p.raft.metrics import RaftMetrics
 from raft_over_libp2p.raft.observers import Observed, Observer
@@ -56,7 +56,7 @@ from raft_over_libp2p.raft.state_machine import (
 from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.storage.interface import SnapshotReader, Stores
 from raft_over_libp2p.transport.interface import Transport
-from raft_over_libp2p.types import NO_INDEX, Configuration, Index, LogType, ServerID, Term
+from raft_over_libp2p.types import NO_INDEX, Configuration, Index, LogEntry, LogType, ServerID, Term
 
 if TYPE_CHECKING:
     from multiaddr import Multiaddr
@@ -300,6 +300,23 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
             return []
         data = tuple([encode_op(self._codec, op) for op in ops])
         return await self._propose(Proposal(data, LogType.COMMAND, extensions), timeout_s)
+
+    async def apply_chosen(
+        self, choose: Callable[[Sequence[LogEntry]], Sequence[Op]], *, timeout_s: float
+    ) -> list[Result]:
+        """Commit the operations that ``choose`` returns, directly after the entries that it saw.
+
+        ``choose`` gets the commands in the leader's log that the state machine has not applied yet. It
+        is called at most once, and must not block. Raises the errors of :meth:`apply_many`.
+
+        :meta private:
+        """
+        self._check_open()
+
+        def encoded(entries: Sequence[LogEntry]) -> tuple[bytes, ...]:
+            return tuple([encode_op(self._codec, op) for op in choose(entries)])
+
+        return await choosing.apply_chosen(self._driver, encoded, timeout_s)
 
     async def barrier(self, *, timeout_s: float = CALL_TIMEOUT_S) -> Index:
         """Wait until this leader has applied all earlier entries, and return an index (``Barrier``).

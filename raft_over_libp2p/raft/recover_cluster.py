@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 import warnings
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from secrets import token_bytes
@@ -65,7 +66,7 @@ def recover_cluster(
 
     ``fsm`` must be new and unused. This function rebuilds the state in it, and writes a snapshot of
     it with ``configuration``. Then it discards the log. If it crashes before the snapshot is
-    durable, nothing has changed; call it again after any failure. With ``is_rehearsal`` it does
+    durable, the state is unchanged; call it again after any failure. With ``is_rehearsal`` it does
     not write the snapshot, and changes only what every start of the server would change.
 
     ``codec`` is deprecated. Servers always store configurations in Go's format.
@@ -119,14 +120,7 @@ def recover_cluster(
             f"cannot write a snapshot of the state in {stores.path}: {error}"
         ) from error
     if not is_rehearsal:
-        unix_ms = time.time_ns() // 1_000_000
-        if stored := stores.snapshots.list():
-            # Of two snapshots at the same entry, the one with the later time is used.
-            unix_ms = max(unix_ms, _taken_at_unix_ms(stored[0].snapshot_id) + 1)
-        write_snapshot(stores.snapshots, meta, chunks, unix_ms)
-        # The server is recovered even if a full disk prevents this: the snapshot covers the log.
-        with suppress(DiskFull):
-            stores.log.reset(Index(last + 1))
+        _replace_log(stores, meta, chunks)
         _record_recovery(stores, configuration)
     return RecoveredCluster(
         snapshot=meta, previous=previous, entries_applied=last - initial.applied_index
@@ -164,9 +158,23 @@ def restore_cluster(stores: Stores, fsm: FSM[Any, Any], restored: SnapshotMeta) 
         configuration_index=_CONFIGURATION_INDEX,
     )
     if (cluster := cluster_store_of(stores)) is not None:
+        cluster.begin_history()
         new_id = new_cluster_id(token_bytes(NONCE_BYTES), key=b"")
         cluster.save(ClusterRecord(floor=NO_FLOOR, cluster_id=new_id, is_settled=True))
     write_snapshot(stores.snapshots, meta, fsm.snapshot(), time.time_ns() // 1_000_000)
+
+
+def _replace_log(stores: Stores, meta: SnapshotMeta, chunks: Iterator[bytes]) -> None:
+    unix_ms = time.time_ns() // 1_000_000
+    if stored := stores.snapshots.list():
+        # Of two snapshots at the same entry, the one with the later time is used.
+        unix_ms = max(unix_ms, _taken_at_unix_ms(stored[0].snapshot_id) + 1)
+    if (cluster := cluster_store_of(stores)) is not None:
+        cluster.begin_history()
+    write_snapshot(stores.snapshots, meta, chunks, unix_ms)
+    # The server is recovered even if a full disk prevents this: the snapshot covers the log.
+    with suppress(DiskFull):
+        stores.log.reset(Index(meta.index + 1))
 
 
 def _record_recovery(stores: Stores, configuration: Configuration) -> None:

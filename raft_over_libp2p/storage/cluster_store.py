@@ -3,17 +3,19 @@
 ::
 
     raft/CLUSTER   JSON: the ``ClusterRecord``
+    raft/HISTORY   JSON: the ``LogIdentity``; only after a recovery or a restore
     raft.member    JSON: the peer ID and the settled cluster ID
 
 The member file survives the loss of the folder. It is written after ``CLUSTER``, and both are durable
-before the server votes or takes an entry. A folder without these files gets them at its next start.
+before the server votes or takes an entry. A folder without these two gets them at its next start.
 """
 
 from __future__ import annotations
 
 import logging
 from dataclasses import dataclass
-from typing import Annotated, Final
+from secrets import token_hex
+from typing import Annotated, Final, TypeVar
 
 import msgspec
 
@@ -36,6 +38,7 @@ NO_FLOOR: Final = LogPosition(NO_TERM, NO_INDEX)
 
 _MAX_FILE_BYTES: Final = 4 * limits.KIB
 
+_T = TypeVar("_T")
 _log = logging.getLogger(__name__)
 
 
@@ -55,6 +58,16 @@ class ClusterRecord:
 
 
 FOUNDER: Final = ClusterRecord(floor=NO_FLOOR, is_founder=True)
+
+
+@dataclass(frozen=True, slots=True)
+class LogIdentity:
+    """Tells a server's log from its earlier ones, which may have had other committed entries."""
+
+    log_id: str
+    """Random. It is the ID of the folder until a recovery or a restore replaces it."""
+    ended_cluster_id: str = ""
+    """The cluster of the previous log. The record still names it after an interrupted recovery."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +98,7 @@ class ClusterStore:
         self.server_id = server_id
         self.member_file = member_file or MemberFile(f"{path}.member")
         self.record = ClusterRecord()
+        self.log_identity = LogIdentity("")
         self.member_of: str | None = None
         """The cluster ID in the member file, which may be empty. None if there is no such file."""
 
@@ -97,6 +111,10 @@ class ClusterStore:
 
         """
         self.record = record
+
+    def begin_history(self) -> None:
+        """Give the log a new ID, before it is replaced. Durable on return; raises as :meth:`save`."""
+        self.log_identity = LogIdentity(token_hex(16), self.record.cluster_id)
 
     @property
     def advice(self) -> str:
@@ -134,23 +152,32 @@ class ClusterFiles(ClusterStore):
     """
 
     def __init__(
-        self, fs: FileSystem, path: str, server_id: ServerID, member_file: MemberFile | None
+        self,
+        fs: FileSystem,
+        path: str,
+        server_id: ServerID,
+        member_file: MemberFile | None,
+        folder_id: bytes = b"",
     ) -> None:
         super().__init__(path, server_id, member_file)
         self._fs = fs
         self._record_path = f"{path}/CLUSTER"
         if fs.exists(self._record_path):
-            self.record = self._read_record()
+            self.record = self._read(self._record_path, ClusterRecord)
+        self._history_path = f"{path}/HISTORY"
+        self.log_identity = LogIdentity(folder_id.hex())
+        if fs.exists(self._history_path):
+            self.log_identity = self._read(self._history_path, LogIdentity)
         if fs.exists(self.member_file.path):
             self.member_of = self._read_member_file()
 
-    def _read_record(self) -> ClusterRecord:
-        data = read_file(self._fs, self._record_path, _MAX_FILE_BYTES)
+    def _read(self, path: str, kind: type[_T]) -> _T:
+        data = read_file(self._fs, path, _MAX_FILE_BYTES)
         try:
-            return msgspec.json.decode(data, type=ClusterRecord)
+            return msgspec.json.decode(data, type=kind)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise StorageError(
-                f"{self._record_path} is damaged ({error}). Nothing was changed. {REJOIN_ADVICE}"
+                f"{path} is damaged ({error}). Nothing was changed. {REJOIN_ADVICE}"
             ) from error
 
     def _read_member_file(self) -> str | None:
@@ -168,6 +195,10 @@ class ClusterFiles(ClusterStore):
         if record.floor is not None and member_of != self.member_of:
             self._write_member_file(member_of)
         self.record = record
+
+    def begin_history(self) -> None:
+        super().begin_history()
+        replace_file(self._fs, self._history_path, msgspec.json.encode(self.log_identity) + b"\n")
 
     def _write_member_file(self, cluster_id: str) -> None:
         data = msgspec.json.encode(_Membership(self.server_id, cluster_id)) + b"\n"

@@ -8,6 +8,7 @@
       LOCK             held while the folder is open; also prevents this process from opening it twice
       FORMAT           JSON: format version, peer ID, random ID of the folder
       CLUSTER          the ID of the cluster, and when this server may vote
+      HISTORY          the ID of the log after a recovery or a restore
       vote             term and vote (see ``vote_store``)
       log/             segments (see ``segment``)
       snapshots/       in Go's layout (see ``snapshot_store``)
@@ -140,7 +141,7 @@ class DataFolder:
                 )
             finish_bootstrap(log, stable)
             snapshots = FileSnapshotStore(fs, path, retain=snapshots_retained)
-            cluster = ClusterFiles(fs, path, server_id, member_file)
+            cluster = ClusterFiles(fs, path, server_id, member_file, folder_id)
             return cls(path, server_id, log, stable, snapshots, held.pop_all(), cluster)
 
     @property

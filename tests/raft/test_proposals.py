@@ -14,13 +14,13 @@ from tests.raft.cluster import running
 
 
 async def test_what_became_of_an_entry_that_a_snapshot_covers_is_unknown(autojump_clock) -> None:
-    proposals = PendingProposals()
+    proposals, proposal = PendingProposals(), Proposal((b"",), LogType.CONFIGURATION, b"")
 
     async with trio.open_nursery() as nursery:
 
         async def await_it() -> None:
             with pytest.raises(OutcomeUnknown, match="entry 5 may still be applied: a snapshot"):
-                await proposals.await_entry(Index(5), Term(1), lambda: None, timeout_s=5)
+                await proposals.await_appended(proposal, Index(5), Term(1), timeout_s=5)
 
         nursery.start_soon(await_it)
         await trio.testing.wait_all_tasks_blocked()

@@ -178,7 +178,7 @@ def test_recovery_is_done_when_the_disk_is_full_for_the_empty_log() -> None:
     fs = new_disk()
     folder = open_folder(fs)
     fill(folder)
-    fs.full_writes = {fs.writes + 3}
+    fs.full_writes = {fs.writes + 4}
 
     recover_cluster(folder, ListFSM(), ALONE)
 
@@ -186,12 +186,13 @@ def test_recovery_is_done_when_the_disk_is_full_for_the_empty_log() -> None:
     assert ALONE == start_of(folder)[1]
 
 
-def test_a_full_disk_changes_nothing() -> None:
+@pytest.mark.parametrize("write", [1, 2, 3])
+def test_a_full_disk_changes_nothing(write: int) -> None:
     fs = new_disk()
     folder = open_folder(fs)
     fill(folder)
     before = start_of(folder)
-    fs.full_writes = {fs.writes + 1}
+    fs.full_writes = {fs.writes + write}
     with pytest.raises(DiskFull):
         recover_cluster(folder, ListFSM(), ALONE)
     assert before == start_of(folder)

@@ -1,0 +1,215 @@
+"""Changes pins only if they are still what the caller has read (``Consensus.log_if_unchanged``).
+
+The log has no conditional entry, because Go peers could not apply one. So the leader checks the
+condition, and appends an ordinary pin or unpin.
+
+Invariants
+----------
+- The leader compares with the pinset at the end of its log, and appends in the same step
+  (``OpLog.commit_chosen``). So if the entry is ever committed, the expected pin directly precedes it.
+  A write that is still queued comes later in the log, and so it prevails.
+- True means that the change is committed. False means that nothing was appended for it, and that the
+  committed pin differed at some time during the call.
+- A request is repeated only if none of its changes can be applied. After one change was done, every
+  failure of the call is ``OutcomeUnknown``.
+
+A Go leader, or a Python leader of an earlier release, checks nothing. Then the caller gets in sync,
+compares with its own pinset, and writes at once. That overwrites a write which reached the leader
+since the sync began.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from itertools import compress
+from typing import Annotated, Final, TypeAlias
+
+import msgspec
+import trio
+
+from keys.peer_id import PeerID
+from node.forwarding import Forwarder, RemoteCall, call_to_commit
+from node.rpc.limits import MAX_RPC_MESSAGE_BYTES
+from node.rpc.methods import LOG_IF_UNCHANGED
+from pinstate.log_op import LogOp, LogOpType, OpCodec
+from pinstate.pin import Pin
+from pinstate.pin_protobuf import decode_pin, encode_pin
+from pinstate.state import PinState
+from raft_over_libp2p.errors import (
+    InconsistentState,
+    NoLeader,
+    NoState,
+    NotLeader,
+    OutcomeUnknown,
+    ProposalRefused,
+    RaftError,
+)
+from raft_over_libp2p.oplog import OpLog
+
+MAX_REQUEST_CHANGES: Final = 64
+"""Changes in one request. A Go leader gets one call for each, and takes so many at the same time."""
+MAX_REQUEST_BYTES: Final = MAX_RPC_MESSAGE_BYTES - 8 * 1024
+"""Log entries in one request. The rest of the message is for its header and the digests."""
+OWN_STATE_S: Final = 2.0
+"""For a follower to apply the changes after the leader has responded."""
+
+PinChange: TypeAlias = tuple[Pin | None, Pin | None]
+"""The expected pin, or None if it must be absent; and the new pin, or None to remove it."""
+_PinLog: TypeAlias = OpLog[PinState, LogOp]
+_Request: TypeAlias = Annotated[
+    list[tuple[bytes, bytes]], msgspec.Meta(max_length=MAX_REQUEST_CHANGES)
+]
+"""The argument of ``LogIfUnchanged``: expected digests with log entries. The reply is a list of booleans."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Write:
+    expected_digest: bytes
+    op: LogOp
+    entry: bytes
+
+    def is_allowed_in(self, state: PinState) -> bool:
+        return _digest(state.get(self.op.subject.cid)) == self.expected_digest
+
+
+async def log_if_unchanged(
+    oplog: _PinLog, forwarder: Forwarder, changes: Sequence[PinChange], timeout_s: float
+) -> list[bool]:
+    """Send ``changes`` to the leader, in as many requests as they need."""
+    raft = oplog.raft
+    raft.check_caller()
+    deadline = trio.current_time() + timeout_s
+    done: list[bool] = []
+    for writes in _split([_write_of(*change) for change in changes]):
+        try:
+            done += await _request(oplog, forwarder, writes, deadline - trio.current_time())
+        except (NoLeader, ProposalRefused) as error:
+            if any(done):
+                raise _partly_done(error) from error
+            raise
+    if done and not raft.is_leader and not raft.is_disk_full:
+        with suppress(NoLeader, ProposalRefused):  # The outcome is known all the same.
+            await raft.wait_for_sync(timeout_s=min(OWN_STATE_S, deadline - trio.current_time()))
+    return done
+
+
+async def serve_request(oplog: _PinLog, argument: bytes, timeout_s: float) -> bytes:
+    """Commit the request of a follower on the leader, and return the encoded reply."""
+    try:
+        request = msgspec.msgpack.decode(argument, type=_Request)
+    except msgspec.DecodeError as error:
+        raise ValueError(f"the argument is not a list of changes: {error}") from error
+    writes = [_Write(digest, LogOp.decode(entry), entry) for digest, entry in request]
+    cids = {w.op.subject.cid for w in writes if w.op.type in {LogOpType.PIN, LogOpType.UNPIN}}
+    if len(cids) != len(writes):
+        raise ValueError("the changes must be pins and unpins of different CIDs")
+    return msgspec.msgpack.encode(await _commit_as_leader(oplog, writes, timeout_s))
+
+
+def _digest(stored: Pin | None) -> bytes:
+    return b"" if stored is None else hashlib.sha256(encode_pin(stored)).digest()
+
+
+def _write_of(expected: Pin | None, new: Pin | None) -> _Write:
+    subject = new or expected
+    if subject is None or not subject.cid or (expected and expected.cid != subject.cid):
+        raise ValueError("a change needs an expected pin, a new pin, or both with the same CID")
+    op = LogOp.unpin(subject) if new is None else LogOp.pin(new)
+    stored = None if expected is None else decode_pin(encode_pin(expected), expected.cid)
+    return _Write(_digest(stored), op, OpCodec().encode(op))
+
+
+def _split(writes: Iterable[_Write]) -> Iterator[list[_Write]]:
+    """Divide ``writes`` into requests that are within the limits, and name no CID twice."""
+    part: dict[bytes, _Write] = {}
+    size_bytes = 0
+    for write in writes:
+        cid = write.op.subject.cid
+        size_bytes += len(write.entry)
+        is_full = len(part) == MAX_REQUEST_CHANGES or size_bytes > MAX_REQUEST_BYTES
+        if part and (is_full or cid in part):
+            yield list(part.values())
+            part, size_bytes = {}, len(write.entry)
+        part[cid] = write
+    if part:
+        yield list(part.values())
+
+
+async def _request(
+    oplog: _PinLog, forwarder: Forwarder, writes: Sequence[_Write], timeout_s: float
+) -> list[bool]:
+    if len(writes[0].entry) > MAX_REQUEST_BYTES and not oplog.raft.is_leader:
+        raise ProposalRefused(
+            f"the pin {writes[0].op.subject.cid_text} has more than {MAX_REQUEST_BYTES} bytes, so "
+            "only the leader can change it"
+        )
+    argument = msgspec.msgpack.encode([(write.expected_digest, write.entry) for write in writes])
+    reply = await forwarder.run_at_leader(
+        oplog.raft,
+        partial(_commit_as_leader, oplog, writes),
+        RemoteCall(LOG_IF_UNCHANGED, argument),
+        at_go_leader=partial(_compare_and_send, oplog, forwarder, writes),
+        timeout_s=timeout_s,
+        forwarded_by=None,
+    )
+    if not isinstance(reply, bytes):
+        return reply
+    with suppress(msgspec.DecodeError):
+        if len(done := msgspec.msgpack.decode(reply, type=list[bool])) == len(writes):
+            return done
+    raise OutcomeUnknown("the changes may be applied: the reply of the leader is malformed")
+
+
+async def _commit_as_leader(
+    oplog: _PinLog, writes: Sequence[_Write], timeout_s: float
+) -> list[bool]:
+    allowed: list[bool] = []
+
+    def choose(state: PinState) -> list[LogOp]:
+        allowed.extend(write.is_allowed_in(state) for write in writes)
+        return [write.op for write in compress(writes, allowed)]
+
+    await oplog.commit_chosen(choose, timeout_s=timeout_s)
+    return allowed
+
+
+async def _compare_and_send(
+    oplog: _PinLog, forwarder: Forwarder, writes: Sequence[_Write], leader: PeerID, timeout_s: float
+) -> list[bool]:
+    """Check the conditions on this peer, for a ``leader`` that cannot."""
+    deadline = trio.current_time() + timeout_s
+    await oplog.raft.wait_for_sync(timeout_s=timeout_s)
+    if oplog.raft.leader() != str(leader):
+        raise NotLeader(oplog.raft.leader())
+    try:
+        state = oplog.log_head()
+    except NoState:
+        state = oplog.local_state
+    except InconsistentState as error:
+        raise ProposalRefused(f"nothing was proposed: {error}") from error
+    allowed = [write.is_allowed_in(state) for write in writes]
+    errors: list[RaftError] = []
+
+    async def send(op: LogOp) -> None:
+        try:
+            left_s = deadline - trio.current_time()
+            await forwarder.call(leader, call_to_commit(op), timeout_s=left_s)
+        except RaftError as error:
+            errors.append(error)
+
+    async with trio.open_nursery() as nursery:
+        for write in compress(writes, allowed):
+            nursery.start_soon(send, write.op)
+    if not errors:
+        return allowed
+    if len(errors) < sum(allowed) or any(isinstance(error, OutcomeUnknown) for error in errors):
+        raise _partly_done(errors[0]) from errors[0]
+    raise errors[0]
+
+
+def _partly_done(error: RaftError) -> OutcomeUnknown:
+    return OutcomeUnknown(f"some of the changes may be applied; one failed: {error}")
