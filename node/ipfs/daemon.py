@@ -249,6 +249,18 @@ class IPFSDaemon:
             "add", options, body, content_type, timeout_s=self._request_timeout_s
         )
 
+    async def links(self, cid: bytes, *, is_offline: bool) -> list[bytes]:
+        """Return the CIDs that the block ``cid`` links to. Unless ``is_offline``, fetch the block."""
+        query = {"arg": cid_text(cid), "offline": str(is_offline).lower()}
+        links = []
+        async with self._http.post("refs", query, timeout_s=self._request_timeout_s) as answers:
+            async for answer in answers:
+                if answer.get("Err"):
+                    raise IPFSError(str(answer["Err"]))
+                with _checked("refs", answer):
+                    links.append(parse_cid(answer["Ref"]))
+        return links
+
     async def resolve(self, path: str) -> bytes:
         """Return the CID that ``path`` leads to, such as ``/ipfs/<cid>/a/b`` or ``/ipns/<name>``.
 

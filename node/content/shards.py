@@ -1,0 +1,109 @@
+"""Finds the pins that make up a sharded file, which only Go peers create.
+
+The meta pin of such a file refers to its cluster DAG, a block that links to the shards. The cluster
+DAG and each shard have a pin of their own. With more than ``MAX_LINKS`` shards the cluster DAG is
+indirect: its root links to blocks without a pin, and these link to the shards.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Container
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from node.errors import IPFSError, IPFSUnavailable
+from pinstate.cid import cid_text
+from pinstate.pin import Pin, PinType
+from pinstate.state import PinState
+
+if TYPE_CHECKING:
+    from node.ipfs.daemon import IPFSDaemon
+
+MAX_LINKS: Final = 5984
+"""Links in one block of a cluster DAG (``sharding.MaxLinks`` in IPFS Cluster)."""
+READ_BLOCK_S: Final = 10.0
+"""How long the IPFS daemon may search for a block of a cluster DAG."""
+_BATCH_PINS: Final = 500
+"""Pins that are decoded before other tasks run."""
+_SHARD_NAME: Final = re.compile(r"(?P<file>.*)-shard-(?P<number>[0-9]{1,18})", re.DOTALL)
+
+
+async def parts_of(meta_pin: Pin, state: PinState, ipfs: IPFSDaemon) -> list[Pin]:
+    """Return the pins of ``state`` that only the file of ``meta_pin`` needs: shards, then cluster DAG.
+
+    Remove them in this order, and ``meta_pin`` last. Then a removal that was interrupted can be
+    repeated. A file that was added with several shard sizes has a cluster DAG for each.
+
+    This reads the whole pinset, because no pin says which other files contain a shard.
+
+    Raises:
+        IPFSError: the cluster DAG of this or another file cannot be read.
+
+    """
+    dags, indirect_names = await _find_cluster_dags(state)
+    own = [dag for dag in dags if dag.reference == meta_pin.cid or dag.cid == meta_pin.reference]
+    shards: dict[bytes, Pin] = {}
+    for dag in own:
+        shards |= await _shards_of(dag, state, ipfs, indirect_names)
+    for dag in dags:
+        if shards and dag not in own:
+            for shared in await _shards_of(dag, state, ipfs, indirect_names):
+                shards.pop(shared, None)
+    return [*sorted(shards.values(), key=lambda shard: _place_of(shard)[1]), *own]
+
+
+async def _find_cluster_dags(state: PinState) -> tuple[list[Pin], set[str]]:
+    """Return the pins of all cluster DAGs, and the names of those that are known to be indirect."""
+    dags, indirect_names = [], set()
+    for count, pin in enumerate(state.unordered()):
+        if count % _BATCH_PINS == 0:
+            await trio.lowlevel.checkpoint()
+        if pin.type == PinType.CLUSTER_DAG:
+            dags.append(pin)
+        elif pin.type == PinType.SHARD:
+            file, number = _place_of(pin)
+            if number >= MAX_LINKS:
+                indirect_names.add(f"{file}-clusterDAG")
+    return dags, indirect_names
+
+
+def _place_of(shard: Pin) -> tuple[str, int]:
+    """Return the name of the file that ``shard`` was made for, and its number in that file."""
+    name = _SHARD_NAME.fullmatch(shard.name)
+    return (name["file"], int(name["number"])) if name else ("", 0)
+
+
+async def _shards_of(
+    dag: Pin, state: PinState, ipfs: IPFSDaemon, indirect_names: Container[str]
+) -> dict[bytes, Pin]:
+    links = await _links_of(dag.cid, dag, ipfs, is_needed=True)
+    if any(link in state for link in links):
+        return _shards_among(links, state)
+    # Either the DAG is indirect, or all its shards were removed, and their blocks may be gone.
+    shards: dict[bytes, Pin] = {}
+    for link in links:
+        below = await _links_of(link, dag, ipfs, is_needed=dag.name in indirect_names)
+        shards |= _shards_among(below, state)
+    return shards
+
+
+def _shards_among(cids: list[bytes], state: PinState) -> dict[bytes, Pin]:
+    return {pin.cid: pin for pin in map(state.get, cids) if pin and pin.type == PinType.SHARD}
+
+
+async def _links_of(cid: bytes, dag: Pin, ipfs: IPFSDaemon, *, is_needed: bool) -> list[bytes]:
+    """Return the links of a block of ``dag``. Only a needed block is fetched from other peers."""
+    file = cid_text(dag.reference or dag.cid)
+    problem = f"cannot read block {cid_text(cid)}, which lists the shards of {file}"
+    try:
+        with trio.move_on_after(READ_BLOCK_S):
+            return await ipfs.links(cid, is_offline=not is_needed)
+    except IPFSUnavailable as error:
+        raise IPFSUnavailable(f"{problem}: {error}") from error
+    except IPFSError as error:
+        if not is_needed:
+            return []
+        raise IPFSError(f"{problem}: {error}") from error
+    raise IPFSError(f"{problem}: no IPFS peer provided it in {READ_BLOCK_S:g} s")
