@@ -26,7 +26,10 @@ PinStatus: TypeAlias = dict[str, Any]
 _FIRST_POLL_S: Final = 0.05
 _APPLIED_S: Final = 0.5
 """Within this time, all members have usually applied a change of the pinset."""
+_LAG_S: Final = 30.0
+"""For a member that lags to apply a change of the pinset."""
 _UNPINNING: Final = "unpinning,unpin_queued,unpin_error"
+_FAILED: Final = frozenset({"cluster_error", "pin_error", "unpin_error", "unexpectedly_unpinned"})
 _LOCAL = click.option("--local", is_flag=True, help="Only on the contacted peer.")
 
 
@@ -100,11 +103,14 @@ def wait_until(
             status = client.get(pin_path(cid))
             states = [peer["status"] for peer in _holders(status)]
             needed = min(limit, len(states)) if limit and limit > 0 else len(states)
-            if states.count(wanted) >= max(needed, 1):
+            if states.count(wanted) >= max(needed, 1) or "sharded" in states:
                 return status
             progress = f"{cid}  {describe(status, wanted)}"
-            alive = sum("error" not in state for state in states)
-            has_failed = alive < max(needed, 1) and time.monotonic() > started + _APPLIED_S
+            waited_s = time.monotonic() - started
+            # A peer that still says "unpinned" is cut off, or somebody removed the pin.
+            hopeless = _FAILED | {"unpinned"} if waited_s > _LAG_S else _FAILED
+            alive = sum(state == wanted or state not in hopeless for state in states)
+            has_failed = alive < max(needed, 1) and waited_s > _APPLIED_S
             if has_failed or time.monotonic() > deadline:
                 raise NodeError(f"{progress}. See `raft-node pin status {cid}`")
             shown.update(progress)
@@ -113,34 +119,52 @@ def wait_until(
 
 
 def wait_until_removed(client: APIClient, cids: Iterable[str], timeout_s: float | None) -> None:
-    """Wait until no peer that answers has to remove the content of ``cids`` any more.
+    """Wait until all members report that their IPFS daemons do not pin ``cids``.
 
     Raises:
-        NodeError: a peer cannot remove it, or ``timeout_s`` is over.
+        NodeError: a pin stays, a member cannot tell, or ``timeout_s`` is over.
 
     """
     started = time.monotonic()
     deadline = started + (timeout_s or math.inf)
-    left, pause_s = set(cids), _FIRST_POLL_S
+    left, pause_s = list(cids), _FIRST_POLL_S
     while True:
-        busy = [
-            status
+        waited_s = time.monotonic() - started
+        # A Go daemon calls a removed CID unpinned without asking the members. Only its list asks them.
+        listed = {
+            status["cid"]: status
             for status in client.stream("/pins", {"filter": _UNPINNING})
             if status["cid"] in left
+        }
+        remaining = [
+            (cid, peer_id, peer)
+            for cid in left
+            for peer_id, peer in (listed.get(cid) or client.get(pin_path(cid)))["peer_map"].items()
+            if peer["status"] != "unpinned" or peer["error"]
         ]
-        if not busy and time.monotonic() > started + _APPLIED_S:
-            return
-        if not busy:
-            time.sleep(_APPLIED_S)
-            continue
-        text = f"{busy[0]['cid']}  {describe(busy[0], 'unpinned')}"
-        has_failed = any(
-            peer["status"] == "unpin_error" for each in busy for peer in each["peer_map"].values()
-        )
-        if has_failed or time.monotonic() > deadline:
-            raise NodeError(f"{text}. See `raft-node pin status --filter {_UNPINNING}`")
+        if waited_s > _APPLIED_S:
+            left = list(dict.fromkeys(cid for cid, _, _ in remaining))
+            if not left:
+                return
+        is_final = not any(_may_still_unpin(peer, waited_s) for _, _, peer in remaining)
+        if remaining and (is_final or time.monotonic() > deadline):
+            raise NodeError("\n".join(_why_not_removed(*each) for each in remaining))
         time.sleep(pause_s)
         pause_s = min(2 * pause_s, limits.CLIENT_POLL_S)
+
+
+def _may_still_unpin(peer: dict[str, Any], waited_s: float) -> bool:
+    if peer["error"] or peer["status"] in _FAILED:
+        return waited_s <= _APPLIED_S
+    return peer["status"] in {"unpin_queued", "unpinning"} or waited_s <= _LAG_S
+
+
+def _why_not_removed(cid: str, peer_id: str, peer: dict[str, Any]) -> str:
+    status = peer["status"]
+    fate = "stays pinned" if status == "unpinned" else "may still be pinned"
+    lags = "its pinset still has the pin; it lags, or the CID was pinned again"
+    reason = peer["error"] or (status if status.startswith("unpin") else lags)
+    return escape_controls(f"{cid}  {fate} on {peer['peername'] or peer_id}: {reason}")
 
 
 def describe(status: PinStatus, wanted: str) -> str:
@@ -148,9 +172,21 @@ def describe(status: PinStatus, wanted: str) -> str:
     peers = _holders(status)
     if not peers:
         return "no peer has an IPFS daemon to store it"
+    if any(peer["status"] == "sharded" for peer in peers):
+        return "sharded; each part has a status of its own"
     reached = sum(peer["status"] == wanted for peer in peers)
-    reason = next((f"; {peer['peername']}: {peer['error']}" for peer in peers if peer["error"]), "")
+    reasons = (
+        f"; {peer['peername'] or peer_id}: {_reason(peer)}"
+        for peer_id, peer in status["peer_map"].items()
+        if peer["error"] and peer["status"] != "remote"
+    )
+    reason = escape_controls(next(reasons, ""))
     return f"{wanted} on {reached} of {len(peers)} peers{reason}"
+
+
+def _reason(peer: dict[str, Any]) -> str:
+    advice = "; run `raft-node pin recover`" if peer["status"] == "unexpectedly_unpinned" else ""
+    return f"{peer['error']}{advice}"
 
 
 def _holders(status: PinStatus) -> list[dict[str, Any]]:
@@ -175,8 +211,8 @@ def _lines(status: PinStatus) -> Iterator[str]:
         text = peer["status"]
         if text == "remote":
             continue
-        colour = "green" if text == "pinned" else "red" if "error" in text else "yellow"
+        colour = "green" if text == "pinned" else "red" if text in _FAILED else "yellow"
         attempts = f" (attempt {peer['attempt_count']})" if peer.get("attempt_count") else ""
         peername = escape_controls(peer["peername"]) or peer_id
         line = f"  {peername:<20}  {click.style(text, fg=colour)}{attempts}"
-        yield f"{line}  {escape_controls(peer['error'])}".rstrip()
+        yield f"{line}  {escape_controls(_reason(peer))}".rstrip()

@@ -3,15 +3,30 @@
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.pin_survey import CALL_FAILED, GlobalPinInfo, PinSurvey, is_holder, reason_of
+from node.content.member_trackers import (
+    FETCHING,
+    MemberTrackers,
+    first_pin_of,
+    has_no_tracker,
+    is_without_ipfs,
+)
+from node.content.orphans import Orphans
+from node.content.pin_survey import (
+    CALL_FAILED,
+    GlobalPinInfo,
+    PinSurvey,
+    reason_of,
+    status_without_asking,
+)
 from node.forwarding import RemoteCall
 from node.ipfs.repo_info import PeerGarbage, decode_garbage
 from node.rpc.client import RpcClient
@@ -36,6 +51,8 @@ if TYPE_CHECKING:
     from node.consensus import Consensus
     from node.directory import Directory
     from node.ipfs.daemon import IPFSDaemon
+
+_UNPINNING: Final = TrackerStatus.UNPIN_QUEUED | TrackerStatus.UNPINNING | TrackerStatus.UNPIN_ERROR
 
 
 class ClusterStatus:
@@ -71,7 +88,9 @@ class ClusterStatus:
     async def status(self, cid: bytes, *, is_local: bool = False) -> GlobalPinInfo:
         """Return what the members that hold ``cid`` do about it, or only this peer.
 
-        A member that does not answer gets the status CLUSTER_ERROR with the reason.
+        A member that does not answer gets the status CLUSTER_ERROR with the reason. So does a holder
+        that left the cluster or has no IPFS daemon. All members are asked about a CID that is not in the
+        pinset, because any of them may still hold it.
         """
         return await self._ask_holders(cid, PIN_TRACKER_STATUS, self._tracker.status, is_local)
 
@@ -83,14 +102,20 @@ class ClusterStatus:
         self, wanted: TrackerStatus | None = None, *, is_local: bool = False
     ) -> AsyncIterator[GlobalPinInfo]:
         """Iterate over the status of all pins, or of those with a ``wanted`` status on a member."""
-        call = RemoteCall(PIN_TRACKER_STATUS_ALL, go_msgpack.pack_int(wanted or 0))
-        return self._survey(call, self._tracker.status_all(wanted), wanted, is_local)
+        filters, ignored = [wanted or 0], 0
+        if wanted and wanted & TrackerStatus.UNEXPECTEDLY_UNPINNED:
+            # With this filter, a Go member gives that status to the unfinished pins that the filter leaves
+            # out. It also omits the CIDs that are not in the pinset.
+            ignored = (FETCHING | TrackerStatus.PIN_ERROR) & ~wanted
+            filters = [each for each in (wanted | ignored, wanted & _UNPINNING) if each]
+        calls = [RemoteCall(PIN_TRACKER_STATUS_ALL, go_msgpack.pack_int(each)) for each in filters]
+        return self._survey(calls, self._tracker.status_all(wanted), wanted, is_local, ignored)
 
     def recover_all(self, *, is_local: bool = False) -> AsyncIterator[GlobalPinInfo]:
         """Have all members retry failed operations, and iterate over the new status of these pins."""
         call = RemoteCall(RECOVER_ALL_LOCAL, b"")
         own = self._tracker.recover_all()
-        return self._survey(call, own, TrackerStatus.CLUSTER_ERROR, is_local)
+        return self._survey([call], own, TrackerStatus.CLUSTER_ERROR, is_local)
 
     async def collect_garbage(self, *, is_local: bool = False) -> list[PeerGarbage]:
         """Have the IPFS daemons of all members remove the blocks that no pin needs."""
@@ -130,9 +155,12 @@ class ClusterStatus:
         """Ask the holders of ``cid`` for its status. The other members need not be asked."""
         own = self._consensus.peer_id
         pin = self.find(cid)
-        status = TrackerStatus.REMOTE if pin else TrackerStatus.UNPINNED
         members = [own] if is_local else self._consensus.peers()
-        infos = {peer: self._info_of(peer, cid, status) for peer in members}
+        idle = {peer: pin and status_without_asking(peer, pin) for peer in members}
+        infos = {
+            peer: self._info_of(peer, cid, idle[peer] or TrackerStatus.UNPINNED) for peer in members
+        }
+        asked = [peer for peer in members if is_local or not idle[peer]]
 
         async def ask(peer: PeerID) -> None:
             try:
@@ -140,13 +168,18 @@ class ClusterStatus:
                     ask_self(cid) if peer == own else self._call_tracker(peer, method, cid)
                 )
             except CALL_FAILED as error:
-                failed = TrackerStatus.CLUSTER_ERROR
-                infos[peer] = self._info_of(peer, cid, failed, reason_of(error))
+                if pin or not has_no_tracker(error):
+                    infos[peer] = self._info_of(
+                        peer, cid, TrackerStatus.CLUSTER_ERROR, reason_of(error)
+                    )
 
         async with trio.open_nursery() as nursery:
-            for peer in members:
-                if is_local or (pin and is_holder(peer, pin)):
-                    nursery.start_soon(ask, peer)
+            for peer in asked:
+                nursery.start_soon(ask, peer)
+        if pin and not is_local:
+            without_ipfs = [peer for peer in asked if is_without_ipfs(infos[peer])]
+            for peer, reason in Orphans(own, members, without_ipfs).errors_of(pin).items():
+                infos[peer] = self._info_of(peer, cid, TrackerStatus.CLUSTER_ERROR, reason)
         return GlobalPinInfo(cid, pin or Pin(), infos)
 
     async def _call_tracker(self, peer: PeerID, method: ServiceID, cid: bytes) -> PinInfo:
@@ -156,21 +189,45 @@ class ClusterStatus:
 
     def _survey(
         self,
-        call: RemoteCall,
+        calls: Sequence[RemoteCall],
         own: AsyncIterator[PinInfo],
         wanted: TrackerStatus | None,
         is_local: bool,  # noqa: FBT001 - passed on from public methods
+        ignored: int = 0,
     ) -> PinSurvey:
         peer_id = self._consensus.peer_id
         members = [peer_id] if is_local else self._consensus.peers()
+        wants_errors = wanted is None or wanted & TrackerStatus.CLUSTER_ERROR
         return PinSurvey(
             self._client,
-            call,
+            calls[0],
             {peer_id: own},
             peers={peer: self._info_of(peer, b"", TrackerStatus.CLUSTER_ERROR) for peer in members},
             state=self._state,
             wanted=wanted,
+            more_calls=calls[1:],
+            ignored=ignored,
+            orphans=self._orphans if wants_errors and not is_local else None,
         )
+
+    async def _orphans(self, answering: Collection[PeerID]) -> Orphans:
+        """Find out which of the ``answering`` members have no IPFS daemon. They report no errors."""
+        own = self._consensus.peer_id
+        trackers = MemberTrackers(own, self._tracker, self._client)
+        without_ipfs = []
+
+        async def ask(peer: PeerID) -> None:
+            with suppress(*CALL_FAILED):
+                cid = await first_pin_of(peer, self._state)
+                if cid and is_without_ipfs(await trackers.status(peer, cid)):
+                    without_ipfs.append(peer)
+
+        async with trio.open_nursery() as nursery:
+            for peer in sorted(answering):
+                known = self._directory.latest(peer)
+                if known.error or known.ipfs.error:
+                    nursery.start_soon(ask, peer)
+        return Orphans(own, self._consensus.peers(), without_ipfs)
 
     def _info_of(self, peer: PeerID, cid: bytes, status: TrackerStatus, error: str = "") -> PinInfo:
         """Return a status that ``peer`` did not report itself."""

@@ -2,7 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from dataclasses import dataclass, replace
 from typing import Final, Self, TypeAlias, TypeVar
 
@@ -10,6 +18,8 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.content.member_trackers import silence_s
+from node.content.orphans import Orphans
 from node.errors import IPFSError
 from node.forwarding import RemoteCall
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
@@ -17,7 +27,7 @@ from node.rpc.iteration import closing
 from node.rpc.wire import ErrorType
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
-from pinstate.pin import Pin
+from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import MalformedMessage, RaftError
 
@@ -67,6 +77,9 @@ class PinSurvey:
         peers: Mapping[PeerID, PinInfo],
         state: Callable[[], PinState],
         wanted: TrackerStatus | None,
+        more_calls: Sequence[RemoteCall] = (),
+        ignored: int = 0,
+        orphans: Callable[[Collection[PeerID]], Awaitable[Orphans]] | None = None,
     ) -> None:
         """Ask the members by ``call``, and this peer by the iterator in ``own``.
 
@@ -77,52 +90,93 @@ class PinSurvey:
             peers: the members to ask, each with its name and IPFS daemon.
             state: returns the current pinset.
             wanted: the statuses to report for members that do not answer; None for all.
+            more_calls: are made after ``call``.
+            ignored: statuses that the calls return although nobody wants them.
+            orphans: takes the members that answered. Its result adds the errors that no member reports.
 
         """
         self._client = client
-        self._call = call
+        self._calls = (call, *more_calls)
+        self._ignored = ignored
+        self._find_orphans = orphans
+        self._orphans: Orphans | None = None
         self._own = own
         self._peers = dict(peers)
         self._read_state = state
         self._state = state()
         self._wanted = wanted
-        self._is_complete = False
+        self._since = max((info.since for info in peers.values()), default=0)
+        self._found: Iterator[GlobalPinInfo | None] | None = None
+        self._steps = 0
+        self._failures: dict[PeerID, str] = {}
+        """Why members did not tell all their statuses."""
         self._reports: dict[PeerID, dict[bytes, _Report]] = {peer: {} for peer in peers}
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> GlobalPinInfo:
-        if not self._is_complete:
+        if self._found is None:
             async with trio.open_nursery() as nursery:
                 for peer in self._peers:
                     nursery.start_soon(self._ask, peer)
             self._state = self._read_state()
-            self._is_complete = True
-        for peer, reports in self._reports.items():
-            if reports:
-                if len(reports) % limits.MAX_STREAM_CHUNK_PINS == 0:
-                    await trio.lowlevel.checkpoint()
-                cid, report = reports.popitem()
-                others = {p: r.pop(cid) for p, r in self._reports.items() if cid in r}
-                return self._global_info(cid, {peer: report, **others})
+            if self._find_orphans:
+                self._orphans = await self._find_orphans(self._peers.keys() - self._failures.keys())
+            self._found = self._merged()
+        for info in self._found:
+            self._steps += 1
+            if self._steps % limits.MAX_STREAM_CHUNK_PINS == 0:
+                await trio.lowlevel.checkpoint()
+            if info:
+                return info
         raise StopAsyncIteration
 
+    def _merged(self) -> Iterator[GlobalPinInfo | None]:
+        """Yield the statuses, and None for each pin that was checked without a result."""
+        if self._orphans or self._failures:
+            for pin in self._state.unordered():
+                reports = self._unanswered(pin) | self._take(pin.cid)
+                if self._orphans:
+                    for peer, reason in self._orphans.errors_of(pin).items():
+                        reports[peer] = self._report(TrackerStatus.CLUSTER_ERROR, reason)
+                yield self._global_info(pin.cid, reports) if reports else None
+        for peer, left in self._reports.items():
+            while left:
+                cid, report = left.popitem()
+                yield self._global_info(cid, {peer: report} | self._take(cid))
+
+    def _take(self, cid: bytes) -> dict[PeerID, _Report]:
+        return {peer: reports.pop(cid) for peer, reports in self._reports.items() if cid in reports}
+
+    def _unanswered(self, pin: Pin) -> dict[PeerID, _Report]:
+        """Return the status of ``pin`` on the members that did not answer."""
+        reports = {}
+        for peer, reason in self._failures.items():
+            idle = status_without_asking(peer, pin)
+            report = (
+                self._report(idle) if idle else self._report(TrackerStatus.CLUSTER_ERROR, reason)
+            )
+            if self._wanted is None or self._wanted & report[0]:
+                reports[peer] = report
+        return reports
+
+    def _report(self, status: TrackerStatus, reason: str = "") -> _Report:
+        return int(status), self._since, reason, 0, False
+
     async def _ask(self, peer: PeerID) -> None:
-        service_id, argument = self._call.service_id, self._call.argument
-        pause_s = limits.SURVEY_PAUSE_S
-        started = self._peers[peer].since
         try:
             with trio.fail_after(limits.SURVEY_S):
                 if peer in self._own:
                     await self._add(peer, self._own[peer], lambda info: info)
                     return
-                async with self._client.stream(
-                    peer, service_id, [argument], timeout_s=pause_s
-                ) as replies:
-                    await self._add(peer, replies, decode_pin_info)
+                for call in self._calls:
+                    async with self._client.stream(
+                        peer, call.service_id, [call.argument], timeout_s=silence_s(self._state)
+                    ) as replies:
+                        await self._add(peer, replies, decode_pin_info)
         except CALL_FAILED as error:
-            await self._add_failure(peer, started, reason_of(error))
+            self._failures[peer] = reason_of(error)
 
     async def _add(
         self, peer: PeerID, replies: AsyncIterator[_T], decode: Callable[[_T], PinInfo]
@@ -137,6 +191,8 @@ class PinSurvey:
                     await trio.lowlevel.checkpoint()
                 count += 1
                 info = decode(reply)
+                if info.status & self._ignored:
+                    continue
                 reports[info.cid] = (
                     int(info.status),
                     info.since,
@@ -146,23 +202,12 @@ class PinSurvey:
                 )
                 self._peers[peer] = info
 
-    async def _add_failure(self, peer: PeerID, since: int, reason: str) -> None:
-        """Report the pins of which ``peer`` did not tell the status."""
-        reports = self._reports[peer]
-        failed = int(TrackerStatus.CLUSTER_ERROR), since, reason, 0, False
-        remote = int(TrackerStatus.REMOTE), since, "", 0, False
-        for count, (cid, _, holders) in enumerate(self._state.outlines()):
-            if count % limits.MAX_STREAM_CHUNK_PINS == 0:
-                await trio.lowlevel.checkpoint()
-            report = remote if holders and peer.multihash not in holders else failed
-            if self._wanted is None or self._wanted & report[0]:
-                reports.setdefault(cid, report)
-
     def _global_info(self, cid: bytes, reports: Mapping[PeerID, _Report]) -> GlobalPinInfo:
         infos = {}
         for peer, (status, since, error, attempts, is_priority) in reports.items():
             infos[peer] = replace(
-                self._peers[peer],
+                self._peers.get(peer)
+                or PinInfo(cid=cid, status=TrackerStatus(0), since=0, peer=peer),
                 cid=cid,
                 status=TrackerStatus(status),
                 since=since,
@@ -178,6 +223,13 @@ class PinSurvey:
 def is_holder(peer: PeerID, pin: Pin) -> bool:
     """Tell whether ``peer`` is to hold the content of ``pin``."""
     return pin.is_everywhere or peer.multihash in (pin.allocations or ())
+
+
+def status_without_asking(peer: PeerID, pin: Pin) -> TrackerStatus | None:
+    """Return the status of ``pin`` on a ``peer`` that has nothing to store; None on a holder."""
+    if pin.type == PinType.META:
+        return TrackerStatus.SHARDED
+    return None if is_holder(peer, pin) else TrackerStatus.REMOTE
 
 
 def reason_of(error: Exception) -> str:

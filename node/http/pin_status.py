@@ -12,6 +12,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from node import limits
+from node.content.member_trackers import FAILED
 from node.content.pin_survey import GlobalPinInfo
 from node.http.backend import Backend
 from node.http.concurrent import call_each
@@ -19,13 +20,13 @@ from node.http.errors import APIError
 from node.http.json_objects import JSONObject, StreamResponse, in_batches, json_response
 from node.http.pin_options import cid_of
 from node.rpc.iteration import closing
-from node.tracker.interface import ANY_ERROR, QUEUED, PinInfo, TrackerStatus
+from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
 from pinstate.cid import cid_text
 from pinstate.pin_json import pin_to_json, time_text
 
 _FILTERS: Final = {
     **{status.name.lower(): status for status in TrackerStatus if status.name},
-    "error": ANY_ERROR,
+    "error": FAILED,
     "queued": QUEUED,
 }
 

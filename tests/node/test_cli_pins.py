@@ -134,6 +134,7 @@ def test_pin_rm_wait_returns_when_no_peer_has_to_remove_the_content(
     run: Run, daemon: FakeDaemon
 ) -> None:
     daemon.answers[f"DELETE /pins/{CID_V0}"] = ndjson(daemon.example("pin"))
+    daemon.answers[PINNED] = ndjson(status_with(daemon, "unpinned", "unpinned", "unpinned"))
     answers = [ndjson(status_with(daemon, "unpinned", "unpinning", "unpinned"))]
     daemon.answers["GET /pins"] = lambda _request: answers.pop(0) if answers else ndjson()
 

@@ -168,16 +168,6 @@ async def test_only_the_holders_of_a_cid_are_asked_for_its_status(autojump_clock
     assert f"node-{str(THIRD)[-4:]}" == found.peers[THIRD].peername
 
 
-async def test_unpinned_cid_is_unpinned_everywhere_without_asking() -> None:
-    member = _member()
-
-    found = await member.pins().status(CID)
-
-    assert {TrackerStatus.UNPINNED} == {info.status for info in found.peers.values()}
-    assert 3 == len(found.peers)
-    assert not member.client.calls
-
-
 @pytest.mark.parametrize(
     ("reply", "reason"),
     [

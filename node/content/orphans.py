@@ -1,0 +1,48 @@
+"""Finds the errors of a pin that no member reports, such as holders that left the cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+from typing import Final
+
+from keys.errors import InvalidPeerID
+from keys.peer_id import PeerID
+from pinstate.pin import Pin, PinType
+
+_REPAIR: Final = "run `raft-node pin repair`"
+_LEFT: Final = f"this holder is not a member of the cluster; {_REPAIR}"
+_NO_IPFS: Final = f"this holder has no IPFS daemon; give it one, or {_REPAIR}"
+_NOT_ALLOCATED: Final = f"the pin is allocated to no member; {_REPAIR}"
+_NO_IPFS_ANYWHERE: Final = (
+    "no member has an IPFS daemon to store the pin; set ipfs_connector.ipfshttp.node_multiaddress"
+)
+
+
+class Orphans:
+    """Compares the allocations of pins with the members."""
+
+    def __init__(
+        self, own: PeerID, members: Collection[PeerID], without_ipfs: Collection[PeerID]
+    ) -> None:
+        self._own = own
+        self._members = {peer.multihash for peer in members}
+        self._storing = self._members - {peer.multihash for peer in without_ipfs}
+
+    def errors_of(self, pin: Pin) -> dict[PeerID, str]:
+        """Return the reason for each holder that will never store ``pin``.
+
+        A status needs a peer, so this peer stands in if the pin has no holder.
+        """
+        if pin.type == PinType.META:
+            return {}
+        if pin.is_everywhere:
+            return {} if self._storing else {self._own: _NO_IPFS_ANYWHERE}
+        errors = {}
+        for holder in pin.allocations or ():
+            if holder not in self._storing:
+                with suppress(InvalidPeerID):
+                    errors[PeerID(holder)] = _NO_IPFS if holder in self._members else _LEFT
+        if not errors and self._storing.isdisjoint(pin.allocations or ()):
+            return {self._own: _NOT_ALLOCATED}
+        return errors

@@ -1,0 +1,110 @@
+"""The status of pins that no member holds, and of CIDs that are not in the pinset."""
+
+from __future__ import annotations
+
+import pytest
+
+from node.content.member_trackers import FAILED, FETCHING
+from node.peer_description import IPFSDescription
+from node.rpc.client import CallNotSent, RemoteError
+from node.rpc.wire import ErrorType
+from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
+from node.tracker.pin_info import encode_pin_info
+from pinstate import go_msgpack
+from pinstate.cid import raw_sha256_cid
+from pinstate.pin import Pin, PinType
+from pinstate.state import PinState
+from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member
+
+CID = raw_sha256_cid(b"content")
+STATUS, STATUS_ALL = "PinTracker.Status", "PinTracker.StatusAll"
+
+
+def _pin(*holders: bytes) -> Pin:
+    return Pin.of(CID, replication_factor_min=1, replication_factor_max=1, allocations=holders)
+
+
+def _reply(status: TrackerStatus, **fields: object) -> bytes:
+    return encode_pin_info(PinInfo(cid=CID, status=status, since=1, peer=OTHER, **fields))
+
+
+def _without_ipfs(pin: Pin) -> Member:
+    """Return one of two members that call ``pin`` remote."""
+    member = Member()
+    member.consensus.pins, member.consensus.members = PinState([pin]), [OWN, OTHER]
+    member.directory.ipfs = dict.fromkeys((OWN, OTHER), IPFSDescription(error="none"))
+    member.tracker.report(TrackerStatus.REMOTE, CID, pin=pin)
+    member.client.replies[OTHER, STATUS] = _reply(TrackerStatus.REMOTE, pin=pin)
+    return member
+
+
+@pytest.mark.parametrize(
+    ("pin", "peer", "reason"),
+    [
+        (_pin(THIRD.multihash), THIRD, "not a member of the cluster; run `raft-node pin repair`"),
+        (_pin(), OWN, "allocated to no member; run `raft-node pin repair`"),
+        (_pin(OTHER.multihash), OTHER, "this holder has no IPFS daemon"),
+        (Pin.of(CID), OWN, "no member has an IPFS daemon"),
+    ],
+)
+async def test_pin_that_no_member_holds_is_an_error(pin: Pin, peer: object, reason: str) -> None:
+    pins = _without_ipfs(pin).pins()
+
+    [listed] = [info async for info in pins.status_all()]
+    [filtered] = [info async for info in pins.status_all(ANY_ERROR)]
+
+    for found in (await pins.status(CID), listed, filtered):
+        assert [peer] == [each for each, info in found.peers.items() if info.status & ANY_ERROR]
+        assert reason in found.peers[peer].error
+
+
+async def test_new_holder_that_has_not_applied_the_move_is_no_error() -> None:
+    member = _without_ipfs(_pin(OTHER.multihash))
+    member.client.replies[OTHER, STATUS] = _reply(TrackerStatus.REMOTE, pin=_pin(OWN.multihash))
+
+    found = await member.pins().status(CID)
+
+    assert not found.peers[OTHER].status & ANY_ERROR
+
+
+@pytest.mark.parametrize("pin", [_pin(), Pin.of(CID)])
+async def test_meta_pin_is_no_error_even_if_a_member_is_down(pin: Pin) -> None:
+    member = _without_ipfs(pin.replace(type=PinType.META))
+    member.client.replies[OTHER, STATUS_ALL] = [CallNotSent("connection refused")]
+
+    found = await member.pins().status(CID)
+
+    assert {TrackerStatus.SHARDED} == {info.status for info in found.peers.values()}
+    assert [] == [info async for info in member.pins().status_all(FAILED)]
+
+
+@pytest.mark.parametrize(
+    ("reply", "status"),
+    [
+        (_reply(TrackerStatus.UNPINNING), TrackerStatus.UNPINNING),
+        (CallNotSent("connection refused"), TrackerStatus.CLUSTER_ERROR),
+        (RemoteError("can't find service PinTracker", ErrorType.SERVER), TrackerStatus.UNPINNED),
+    ],
+)
+async def test_members_are_asked_about_a_cid_that_is_not_in_the_pinset(
+    reply: object, status: TrackerStatus
+) -> None:
+    member = Member()
+    member.consensus.members = [OWN, OTHER]
+    member.tracker.report(TrackerStatus.UNPIN_QUEUED, CID)
+    member.client.replies[OTHER, STATUS] = reply
+
+    found = await member.pins().status(CID)
+
+    assert [TrackerStatus.UNPIN_QUEUED, status] == [info.status for info in found.peers.values()]
+
+
+async def test_filter_for_errors_makes_go_members_tell_queued_pins_and_failed_removals() -> None:
+    member = Member()
+    member.consensus.pins, member.consensus.members = PinState([Pin.of(CID)]), [OWN, OTHER]
+    member.client.replies[OTHER, STATUS_ALL] = [_reply(TrackerStatus.PIN_QUEUED)]
+
+    assert [] == [info async for info in member.pins().status_all(FAILED)]
+
+    filters = [go_msgpack.unpack_first(argument) for _, _, argument in member.client.calls]
+    assert [FAILED | FETCHING, TrackerStatus.UNPIN_ERROR] == filters
