@@ -1,0 +1,182 @@
+"""Answers "is my content safe?" with counts that are made in the background.
+
+A count makes each member compare all its pins with its IPFS daemon. So one member counts, and the others
+copy its result: the first by ID that answers and is in sync. The leader comes last, because it has the most
+work. If two members count for a while, that costs only time.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections import deque
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+import trio
+from msgspec.structs import replace
+
+from keys.peer_id import PeerID
+from node.content.census_round import CensusRound
+from node.content.copy_counts import CopyCounts, decode_counts, encode_counts
+from node.content.member_trackers import MemberTrackers
+from node.content.pin_survey import CALL_FAILED
+from node.rpc.client import RemoteError, RpcClient
+from node.rpc.server import Method
+from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID
+from node.tracker.interface import PinTracker
+from pinstate.log_op import LogOpType
+from pinstate.state import PinState
+from raft_over_libp2p.errors import NoState, ProposalRefused, RaftError
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+logger = logging.getLogger(__name__)
+
+COPY_COUNTS: Final = ServiceID("Cluster", "CopyCounts")
+"""Returns the latest counts. Go peers and earlier releases do not serve it."""
+PAUSE_FACTOR: Final = 20
+"""The pause after a count is this many times its cost."""
+IDLE_PAUSE_S: Final = 5.0
+"""The least pause while no pin is new and the pinset does not change."""
+_POLL_S: Final = 1.0
+_CALL_S: Final = 3.0
+"""For a member to send its counts, and for this peer to sync."""
+_UNSUPPORTED_S: Final = 60.0
+"""A member that does not serve the counts is not asked again for this time."""
+_LATEST_PINS: Final = 64
+"""Latest pins that are remembered, so that one of them is likely to be still in the pinset."""
+
+
+class Census:
+    """Keeps counts of the pins with all their copies, too few, or none."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        tracker: PinTracker,
+        client: RpcClient,
+        *,
+        clock: Callable[[], int] = time.time_ns,
+    ) -> None:
+        self._consensus = consensus
+        self._client = client
+        self._trackers = MemberTrackers(consensus.peer_id, tracker, client)
+        self._clock = clock
+        self._counts: CopyCounts | None = None
+        self._counted_at = 0.0
+        self._last_cost_s: float | None = None
+        self._obstacle = ""
+        """Why this peer could not count."""
+        self._latest: deque[bytes] = deque(maxlen=_LATEST_PINS)
+        self._skipped_until: dict[str, float] = {}
+
+    @property
+    def counts(self) -> CopyCounts | None:
+        """The latest counts with their present age; None before the first count."""
+        if self._counts is None:
+            return None
+        return replace(self._counts, age_s=trio.current_time() - self._counted_at)
+
+    def methods(self) -> dict[str, Method]:
+        """Return the RPC method that other members call."""
+
+        async def counts(_caller: PeerID, _argument: bytes) -> bytes:
+            if self._obstacle:
+                raise ProposalRefused(self._obstacle)
+            return encode_counts(self.counts)
+
+        return {str(COPY_COUNTS): counts}
+
+    async def run(self) -> None:
+        """Keep :attr:`counts` up to date until cancelled, or until ``consensus`` shuts down."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._keep_counting)
+            async for change in self._consensus.changes():
+                if change.ops is None:
+                    self._latest.clear()
+                self._latest.extend(
+                    op.subject.cid for op in change.ops or () if op.type == LogOpType.PIN
+                )
+            nursery.cancel_scope.cancel()
+
+    async def _keep_counting(self) -> None:
+        while True:
+            try:
+                if not await self._copy() and self._is_due():
+                    await self.count()
+                self._obstacle = ""
+            except RaftError as error:
+                logger.debug("the copies of the pins were not counted: %s", error)
+                self._obstacle = str(error)
+            await trio.sleep(_POLL_S)
+
+    async def count(self) -> CopyCounts:
+        """Count now, and return the new counts.
+
+        Raises:
+            RaftError: this peer is not in sync.
+
+        """
+        consensus = self._consensus
+        await consensus.wait_for_sync(timeout_s=_CALL_S)
+        started, index = trio.current_time(), consensus.raft.applied_index
+        counting = CensusRound(self._trackers, consensus.peers(), self._state, self._latest)
+        await counting.ask()
+        # An election must not undo the work of minutes.
+        await consensus.wait_for_sync(timeout_s=_CALL_S + counting.cost_s)
+        counts = await counting.tally(self._clock())
+        # One count that was slow by chance does not lengthen the pause.
+        cost_s = (
+            counting.cost_s
+            if self._last_cost_s is None
+            else min(counting.cost_s, self._last_cost_s)
+        )
+        self._last_cost_s = counting.cost_s
+        took_s = trio.current_time() - started
+        counts = replace(
+            counts, index=index, age_s=took_s, took_s=took_s, pause_s=PAUSE_FACTOR * cost_s
+        )
+        self._counts, self._counted_at = counts, started
+        return counts
+
+    def _state(self) -> PinState:
+        try:
+            return self._consensus.state()
+        except NoState:
+            return PinState()
+
+    def _is_due(self) -> bool:
+        counts = self.counts
+        if counts is None:
+            return True
+        is_idle = not counts.new and counts.index == self._consensus.raft.applied_index
+        return counts.age_s - counts.took_s >= max(counts.pause_s, IDLE_PAUSE_S if is_idle else 0)
+
+    async def _copy(self) -> bool:
+        """Take the counts of a member that comes before this peer, and tell whether one answered."""
+        status, now = self._consensus.status(), trio.current_time()
+        core = status.core
+        self._skipped_until = {peer: end for peer, end in self._skipped_until.items() if end > now}
+        for peer in sorted(core.configuration.ids, key=lambda peer: (peer == core.leader, peer)):
+            if peer == core.server_id:
+                break
+            link = status.links.get(peer)
+            if peer in self._skipped_until or (link and not link.is_connected):
+                continue
+            asked_at = trio.current_time()
+            try:
+                counts = decode_counts(
+                    await self._client.call(
+                        PeerID.parse(peer), COPY_COUNTS, EMPTY_STRUCT, timeout_s=_CALL_S
+                    )
+                )
+            except CALL_FAILED as error:
+                if isinstance(error, RemoteError) and error.error_type is ErrorType.SERVER:
+                    self._skipped_until[peer] = now + _UNSUPPORTED_S
+                continue
+            if counts and (self._counts is None or asked_at - counts.age_s > self._counted_at):
+                self._counts, self._counted_at = counts, asked_at - counts.age_s
+            return True
+        return False

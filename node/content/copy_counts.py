@@ -1,0 +1,64 @@
+"""The result of counting the copies of all pins, and its encoding between members."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, TypeAlias
+
+import msgspec
+
+from node.rpc.wire import decode_bytes, encode_bytes
+from raft_over_libp2p.errors import MalformedMessage
+
+_GRACE_S: Final = 20.0
+"""Counts are stale if their successors are late by this time. An election or a silent member takes less."""
+
+_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=2**62)]
+_Seconds: TypeAlias = Annotated[float, msgspec.Meta(ge=0, le=1e9)]
+
+
+class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
+    """The number of pins in each condition. Each pin is in one, except the meta pins of sharded files."""
+
+    complete: _Count = 0
+    """Pins with all their copies."""
+    too_few: _Count = 0
+    none: _Count = 0
+    unknown: _Count = 0
+    """Pins whose condition depends on a member that did not tell."""
+    new: _Count = 0
+    """Recent pins whose holders are still fetching them, and pins that changed during the count."""
+    unknown_members: dict[str, str] = msgspec.field(default_factory=dict)
+    """Why members did not tell, by their IDs."""
+    members: tuple[str, ...] = ()
+    """The IDs of all members at the time of the count."""
+    index: _Count = 0
+    """The log index of the counted pinset."""
+    age_s: _Seconds = 0.0
+    """The time since the count began."""
+    took_s: _Seconds = 0.0
+    pause_s: _Seconds = 0.0
+    """The least time from the end of this count to the next one."""
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether newer counts are overdue, even if they take twice as long as these."""
+        return self.age_s > 3 * self.took_s + self.pause_s + _GRACE_S
+
+
+def encode_counts(counts: CopyCounts | None) -> bytes:
+    """Encode the reply of ``Cluster.CopyCounts``. None means that the first count is under way."""
+    return encode_bytes(msgspec.json.encode(counts))
+
+
+def decode_counts(data: bytes) -> CopyCounts | None:
+    """Decode the reply of ``Cluster.CopyCounts``. Unknown fields are ignored.
+
+    Raises:
+        MalformedMessage: ``data`` is something else.
+
+    """
+    try:
+        counts: CopyCounts | None = msgspec.json.decode(decode_bytes(data), type=CopyCounts | None)
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        raise MalformedMessage(f"malformed counts of copies: {error}") from error
+    return counts
