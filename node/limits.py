@@ -182,6 +182,27 @@ STALLED_PIN_S: Final = 3.0
 """A pin that received no block for this time makes room if others wait."""
 TRACKER_CHUNK_PINS: Final = 64
 """Pins that the tracker handles at once, in a few milliseconds."""
+RECORD_PAGE_PINS: Final = 256
+"""Entries of ``ipfs-pins.sqlite`` that are read or released together."""
+TRACKER_SYNC_S: Final = 10.0
+"""For one attempt of the tracker to get in sync."""
+UPLOAD_IN_DOUBT_S: Final = 300.0
+"""How long an upload stays pinned if its commit has an unknown outcome."""
+FIRST_BACKLOG_PAUSE_S: Final = 0.25
+"""Before holders are asked a second time whether they store a pin. Each pause is twice as long."""
+LONGEST_BACKLOG_PAUSE_S: Final = 30.0
+CONFIRM_S: Final = 5.0
+"""For a member to confirm that it stores a pin, or to tell its time."""
+QUICK_MOVE_S: Final = 1.0
+"""For a request to drop the surplus holders of its pin. Otherwise the duties do it."""
+HANDOVER_TURN_S: Final = 0.5
+"""From one member's first attempt to finish a move to that of the next one."""
+MAX_WATCHED_HANDOVERS: Final = 100_000
+"""Unfinished moves that a member keeps in memory, at about 300 bytes each."""
+CLOCK_TOLERANCE_S: Final = 10.0
+"""Clocks that differ by less agree. It exceeds ``CONFIRM_S``, which limits the error of a reading."""
+CLOCK_CHECK_S: Final = 10.0
+"""Between two comparisons of the members' clocks."""
 OVERVIEW_CALL_S: Final = 1.0
 """Time for a member to answer the peer that gathers the overview. After it, the values are unknown."""
 PINSET_LAG_S: Final = 10.0

@@ -16,7 +16,9 @@ from node.config import NodeConfig
 from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
 from node.content.duties import Duties
+from node.content.holders import Holders
 from node.content.informer import Informer
+from node.content.intake import Intake
 from node.content.metric_store import TOPIC, MetricStore
 from node.content.pinset_check import PINSET, PinsetCheck
 from node.directory import Directory
@@ -92,8 +94,15 @@ class Member:
         self._floodsub = Floodsub(streams, identity, TOPIC, consensus.peers)
         self._monitor = MetricStore(self._floodsub, consensus.peers, config.metrics)
         self._tracker = tracker or IPFSTracker(
-            consensus, ipfs, config.tracker, peername=peername, record=config.folder.ipfs_pins
+            consensus,
+            ipfs,
+            config.tracker,
+            peername=peername,
+            record=config.folder.ipfs_pins,
+            holders=Holders(consensus, self.client),
         )
+        custody = self._tracker.custody if isinstance(self._tracker, IPFSTracker) else None
+        self._intake = Intake(consensus.peer_id, self.client, config.folder.draining)
         self._informer = Informer(
             self._monitor,
             self._floodsub,
@@ -102,6 +111,7 @@ class Member:
             config.metrics,
             peer_id=consensus.peer_id,
             peername=peername,
+            is_draining=lambda: self._intake.is_draining,
         )
         self._pins = ClusterPins(
             consensus,
@@ -146,6 +156,8 @@ class Member:
             pins=self._pins,
             duties=self._duties,
             tracker=self._tracker,
+            custody=custody,
+            intake=self._intake,
             ipfs=ipfs,
             monitor=self._monitor,
             overview=self._overview,
@@ -161,6 +173,7 @@ class Member:
             cluster_methods(backend.directory.encoded_self, encode_version(_VERSION))
             | consensus_methods(backend.consensus)
             | content.methods()
+            | self._intake.methods()
             | self._leadership.methods()
             | self._overview.methods()
             | self._address_sync.methods()

@@ -58,6 +58,11 @@ class Folder:
         """The record of what the cluster pinned on this peer's IPFS daemon."""
         return self.path / "ipfs-pins.sqlite"
 
+    @property
+    def draining(self) -> Path:
+        """Exists while this peer accepts no new pins (``raft-node peers drain``)."""
+        return self.path / "draining"
+
     def load_identity(self) -> Identity:
         """Read ``identity.json``; raises FolderError if that fails."""
         try:

@@ -219,6 +219,7 @@ _IPFSHTTP: Final = Component(
         _duration("unpin_timeout", "3h0m0s", minimum=0.001),
         _duration("repogc_timeout", "24h0m0s", minimum=0.001),
         Setting("informer_trigger_interval", Kind.NUMBER, 0, minimum=0),
+        Setting("unpin_disable", Kind.FLAG, default=False, is_optional=True),
     ),
 )
 _STATELESS: Final = Component(

@@ -82,6 +82,8 @@ class IPFSConfig:
     """A pin fails after this time without progress."""
     unpin_timeout_s: float
     repogc_timeout_s: float
+    unpin_disable: bool = False
+    """Whether this peer never removes a pin from the daemon."""
 
     @property
     def summary(self) -> str:

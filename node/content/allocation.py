@@ -33,12 +33,17 @@ class NotEnoughPeers(CannotAllocate):
 
 
 def choose_allocations(
-    pin: Pin, current: Sequence[bytes], metrics: Metrics, *, excluded: Collection[bytes] = ()
+    pin: Pin,
+    current: Sequence[bytes],
+    metrics: Metrics,
+    *,
+    excluded: Collection[bytes] = (),
+    fill: bool = False,
 ) -> tuple[bytes, ...]:
     """Return the multihashes of the peers that are to hold the content of ``pin``.
 
     The result is empty if every peer is to hold it, and ``current`` if enough of these peers are
-    left. ``excluded`` peers get no content.
+    left. ``excluded`` peers get no content. With ``fill``, only ``replication_factor_max`` is enough.
 
     Raises:
         NotEnoughPeers: fewer peers than the pin needs can hold content.
@@ -52,7 +57,8 @@ def choose_allocations(
     if len(kept) > pin.replication_factor_max:
         kept.sort(key=lambda peer: peer not in wanted)
         return tuple(kept[: pin.replication_factor_max])
-    if len(kept) >= pin.replication_factor_min:
+    can_fill = fill and len(kept) < min(pin.replication_factor_max, len(able))
+    if len(kept) >= pin.replication_factor_min and not can_fill:
         return tuple(current)
     needed = pin.replication_factor_min - len(kept)
     missing = pin.replication_factor_max - len(kept)
@@ -63,7 +69,8 @@ def choose_allocations(
         raise NotEnoughPeers(
             f"not enough peers to allocate CID. Needed at least: {needed}. Wanted at most: {missing}. "
             f"Available candidates: {len(others)}. A candidate is a member with a working IPFS daemon "
-            f"that publishes {', '.join(metrics)} and does not hold the CID yet"
+            f"that publishes {', '.join(metrics)} and does not hold the CID yet. A member that is full or "
+            "drained is no candidate"
         )
     order = list(metrics.values())
     named = _best_first([peer for peer in others if peer in wanted], order)

@@ -1,29 +1,41 @@
-"""The pins of the whole cluster: adds, removes and moves them, and asks the members about them.
+"""The pins of the whole cluster: adds and removes them.
 
 ``ClusterPins`` does the same as the methods about pins of IPFS Cluster's ``Cluster`` object. The HTTP
-APIs use it, and ``node.content.duties``.
+APIs use it, and ``node.content.duties``. A peer that is not in sync decides no write from its own copy
+of the pinset. It waits, or lets the leader check that copy.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
 
 import trio
 
-from node.content.allocation import CannotAllocate, choose_allocations
+from node import limits
+from node.content.allocation import CannotAllocate
+from node.content.clocks import Clocks
 from node.content.cluster_status import ClusterStatus
+from node.content.holders import Holders
+from node.content.moves import Moves, has_surplus
+from node.content.replacing import marked, unmarked
+from node.content.shards import parts_of
 from node.rpc.client import RpcClient
 from node.tracker.interface import PinTracker
-from pinstate.pin import Pin, PinMode
-from raft_over_libp2p.errors import NoState, NotLeader
+from pinstate.pin import Pin, PinMode, PinType
+from pinstate.state import PinState
+from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused, RaftError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
     from node.content.metric_store import MetricStore
     from node.directory import Directory
     from node.ipfs.daemon import IPFSDaemon
+
+_PARTS: Final[dict[int, str]] = {PinType.SHARD: "shard", PinType.CLUSTER_DAG: "Cluster DAG"}
+_SHARDED: Final = frozenset({PinType.META, *_PARTS})
 
 
 class NotPinned(Exception):
@@ -34,7 +46,7 @@ class NotPinned(Exception):
 
 
 class PinConflict(Exception):
-    """The CID is pinned in a way that the new pin cannot replace."""
+    """The CID is pinned in a way that does not allow the change."""
 
 
 class ClusterPins(ClusterStatus):
@@ -57,16 +69,20 @@ class ClusterPins(ClusterStatus):
     ) -> None:
         """``allocate_by`` names the metrics that a peer needs to be allocated content."""
         super().__init__(consensus, directory, client, tracker, ipfs, clock=clock)
-        self._monitor = monitor
-        self._allocate_by = allocate_by
+        self.holders = Holders(consensus, client, tracker)
+        self.moves = Moves(consensus, monitor, self.holders, allocate_by)
+        self.clocks = Clocks(consensus, client, clock=clock)
 
-    # -- changing the pinset
+    def allocate(self, pin: Pin) -> tuple[bytes, ...]:
+        """Return the allocations that ``pin`` would get now. Raises ``CannotAllocate``."""
+        return self.moves.allocate(pin, self.find(pin.cid))
 
     async def pin(self, pin: Pin, *, timeout_s: float) -> Pin:
         """Choose the peers that hold ``pin``, commit it, and return it as it was committed.
 
         Allocations of ``pin``, or else those of the earlier pin of its CID, are kept if these peers
-        can hold content. With ``pin_update`` this does the same as :meth:`update`.
+        can hold content. Other holders of the earlier pin stay until the new ones have the content.
+        With ``pin_update`` this does the same as :meth:`update`.
 
         Raises:
             CannotAllocate, PinConflict, NotPinned: nothing was committed.
@@ -74,14 +90,32 @@ class ClusterPins(ClusterStatus):
         """
         if pin.pin_update and pin.pin_update != pin.cid:
             return await self.update(pin.pin_update, pin, timeout_s=timeout_s)
+        deadline = trio.current_time() + timeout_s
+        if pin.expire_at:
+            await self._check_clock(deadline)
         stored = self.find(pin.cid)
-        if stored and stored.mode == PinMode.RECURSIVE and pin.mode != PinMode.RECURSIVE:
-            raise PinConflict(
-                "cannot repin a CID which is already pinned in recursive mode (new pin is pinned as "
-                "direct). Unpin it first."  # the text of IPFS Cluster
+        # An old list of holders could take the pin away from the only one that is left.
+        if not self._consensus.raft.is_in_sync or (stored and not pin.is_everywhere):
+            await self._sync_for_write(deadline)
+            stored = self.find(pin.cid)
+        _check_repin(stored, pin)
+        return await self._commit(stored, pin, self.moves.allocate(pin, stored), deadline)
+
+    async def ensure(self, pin: Pin, *, timeout_s: float) -> Pin:
+        """Return the stored pin of the CID of ``pin``. If there is none, do as :meth:`pin`."""
+        deadline = trio.current_time() + timeout_s
+        if pin.expire_at:
+            await self._check_clock(deadline)
+        while True:
+            if self.find(pin.cid) or not self._consensus.raft.is_in_sync:
+                await self._sync(deadline)
+            stored = self.find(pin.cid)
+            new = unmarked(
+                stored or pin.replace(allocations=self.allocate(pin), timestamp=self._clock())
             )
-        current = pin.allocations or (stored.allocations if stored else None) or ()
-        return await self._commit(pin, self._choose(pin, current), timeout_s)
+            if new == stored or await self._log_if_unchanged(stored, new, deadline):
+                return new
+            await self._sync(deadline)
 
     async def update(self, old: bytes, pin: Pin, *, timeout_s: float) -> Pin:
         """Pin the CID of ``pin`` as a new version of the pinned CID ``old``, and return the new pin.
@@ -91,80 +125,153 @@ class ClusterPins(ClusterStatus):
 
         Raises:
             NotPinned: ``old`` is not pinned.
+            PinConflict: ``old`` is sharded, or the new CID is pinned in another way.
 
         """
         deadline = trio.current_time() + timeout_s
-        stored = await self._find_latest(old, timeout_s)
-        updated = stored.replace(
+        if pin.expire_at:
+            await self._check_clock(deadline)
+        await self._sync(deadline)
+        model, stored = self._get(old), self.find(pin.cid)
+        if model.type in _SHARDED:
+            raise PinConflict("this pin type cannot be updated")  # the text of IPFS Cluster
+        updated = model.replace(
             cid=pin.cid,
             pin_update=old,
-            name=pin.name or stored.name,
-            metadata=pin.metadata or stored.metadata,
-            expire_at=pin.expire_at or stored.expire_at,
-            origins=pin.origins or stored.origins,
+            name=pin.name or model.name,
+            metadata=pin.metadata or model.metadata,
+            expire_at=pin.expire_at or model.expire_at,
+            origins=pin.origins or model.origins,
         )
-        return await self._commit(updated, stored.allocations or (), deadline - trio.current_time())
+        _check_repin(stored, updated)
+        with suppress(CannotAllocate):  # Holders may have left, or may be drained.
+            updated = updated.replace(allocations=self.moves.allocate(updated, None))
+        return await self._commit(
+            stored, updated, self.moves.with_old_holders(updated, stored), deadline
+        )
+
+    async def replace(self, old: bytes, pin: Pin, *, timeout_s: float) -> Pin:
+        """Do as :meth:`update`, and have the duties remove ``old`` when the new pin is stored."""
+        deadline = trio.current_time() + timeout_s
+        new = await self.update(old, pin, timeout_s=timeout_s)
+        try:
+            while (stored := self.find(old)) and old != new.cid:
+                if await self._log_if_unchanged(stored, marked(stored, new.cid), deadline):
+                    break
+                await self._sync(deadline)
+        except RaftError as error:
+            raise OutcomeUnknown(
+                f"{new.cid_text} was added, but the old pin may stay: {error}"
+            ) from error
+        return new
 
     async def unpin(self, cid: bytes, *, timeout_s: float) -> Pin:
-        """Remove the pin of ``cid`` from the pinset, and return it.
+        """Remove the pin of ``cid`` from the pinset, with all parts if it is sharded, and return it.
 
         Raises:
             NotPinned: there is no such pin.
+            PinConflict: the pin is a part of a sharded file.
+            IPFSError: the parts of a sharded file cannot be read.
 
         """
         deadline = trio.current_time() + timeout_s
-        pin = await self._find_latest(cid, timeout_s)
-        await self._consensus.log_unpin(pin, timeout_s=deadline - trio.current_time())
+        if self.find(cid) is None:
+            await self._sync(deadline)
+        elif not self._consensus.raft.is_in_sync:
+            await self._sync_for_write(deadline)
+        pin = self._get(cid)
+        if pin.type in _PARTS:  # the text of IPFS Cluster
+            raise PinConflict(
+                f"cannot unpin a {_PARTS[pin.type]} directly. Unpin content root CID instead"
+            )
+        if pin.type == PinType.META:
+            await self._unpin_sharded(pin, deadline)
+        elif self._consensus.raft.is_disk_full:
+            await self._log_unsynced(pin, None, deadline)
+        else:
+            await self._consensus.log_unpin(pin, timeout_s=deadline - trio.current_time())
         return pin
 
-    async def reallocate(
-        self, pin: Pin, *, excluded: Collection[bytes] = (), timeout_s: float
-    ) -> bool:
-        """Choose other peers for a stored ``pin`` that lost holders, and tell whether it changed.
+    async def _unpin_sharded(self, root: Pin, deadline: float) -> None:
+        await self._sync(deadline)
+        for removed, pin in enumerate([*await parts_of(root, self._state(), self._ipfs), root]):
+            try:
+                await self._consensus.log_unpin(pin, timeout_s=deadline - trio.current_time())
+            except RaftError as error:
+                if not removed:
+                    raise
+                raise OutcomeUnknown(
+                    f"only {removed} parts were removed; repeat it: {error}"
+                ) from error
 
-        Removed members never stay allocated. ``excluded`` peers stay if enough others hold the pin.
-
-        Raises:
-            NotEnoughPeers: nothing was committed.
-
-        """
-        allocations = self._choose(pin, pin.allocations or (), excluded)
-        if allocations == pin.allocations:
-            return False
-        await self._commit(pin, allocations, timeout_s)
-        return True
-
-    def _choose(
-        self, pin: Pin, current: Sequence[bytes], excluded: Collection[bytes] = ()
-    ) -> tuple[bytes, ...]:
-        if pin.is_everywhere and not pin.user_allocations:
-            return ()
-        members = {peer.multihash for peer in self._consensus.peers()}
-        if not members.issuperset(pin.user_allocations or ()):
-            raise CannotAllocate("user-allocations names a peer that is not a member")
-        metrics = {
-            name: {peer.multihash: metric for peer, metric in self._monitor.latest(name).items()}
-            for name in self._allocate_by
-        }
-        remaining = [peer for peer in current if peer in members]
-        return choose_allocations(pin, remaining, metrics, excluded=excluded)
-
-    async def _commit(self, pin: Pin, allocations: tuple[bytes, ...], timeout_s: float) -> Pin:
-        pin = pin.replace(allocations=allocations, timestamp=self._clock())
-        await self._consensus.log_pin(pin, timeout_s=timeout_s)
+    async def _commit(
+        self, stored: Pin | None, pin: Pin, allocations: tuple[bytes, ...], deadline: float
+    ) -> Pin:
+        pin = unmarked(pin).replace(allocations=allocations, timestamp=self._clock())
+        if self._consensus.raft.is_disk_full:
+            await self._log_unsynced(stored, pin, deadline)
+            return pin
+        await self._consensus.log_pin(pin, timeout_s=deadline - trio.current_time())
+        if has_surplus(pin):
+            with suppress(RaftError), trio.move_on_after(limits.QUICK_MOVE_S):
+                return next(iter(await self.moves.finish([pin])), pin)
         return pin
+
+    async def _log_if_unchanged(self, stored: Pin | None, new: Pin | None, deadline: float) -> bool:
+        timeout_s = deadline - trio.current_time()
+        return all(await self._consensus.log_if_unchanged([(stored, new)], timeout_s=timeout_s))
+
+    async def _log_unsynced(self, stored: Pin | None, new: Pin | None, deadline: float) -> None:
+        if not await self._log_if_unchanged(stored, new, deadline):
+            raise ProposalRefused(
+                "this peer's disk is full, and its copy of the pin is out of date; ask another member"
+            )
+
+    async def _check_clock(self, deadline: float) -> None:
+        if not self._consensus.raft.is_in_sync:
+            await self._sync_for_write(deadline)
+        with trio.move_on_at(deadline):
+            return await self.clocks.check_own()
+        raise ProposalRefused("the clocks of the members could not be compared in time")
 
     # -- reading the pinset
 
-    async def _find_latest(self, cid: bytes, timeout_s: float) -> Pin:
-        """Return the pin of ``cid``, also if this peer has not applied it yet."""
+    async def latest_state(self, *, timeout_s: float = limits.DUTY_OPERATION_S) -> PinState:
+        """Return a pinset with all acknowledged writes, under any leader. Raises ``RaftError``."""
+        await self._sync(trio.current_time() + timeout_s)
+        return self._state()
+
+    def _get(self, cid: bytes) -> Pin:
         pin = self.find(cid)
-        if pin is None:
-            try:
-                pin = (await self._consensus.linearizable_state(timeout_s=timeout_s)).get(cid)
-            except (NotLeader, NoState):
-                # Go leaders confirm no reads. Use this peer's own copy, as Go followers do.
-                pin = self.find(cid)
         if pin is None:
             raise NotPinned
         return pin
+
+    async def _sync_for_write(self, deadline: float) -> None:
+        """Get in sync, unless the disk is full: then the leader checks the write."""
+        if not self._consensus.raft.is_disk_full:
+            await self._sync(deadline)
+
+    async def _sync(self, deadline: float) -> None:
+        with trio.move_on_at(
+            deadline
+        ):  # Without a timeout of its own, it obeys ``leader_timeout_s``.
+            return await self._consensus.wait_for_sync()
+        self._consensus.leader()
+        raise ProposalRefused("this peer is not in sync with the leader yet; repeat the request")
+
+
+def _check_repin(stored: Pin | None, pin: Pin) -> None:
+    """Raise ``PinConflict``, with the text of IPFS Cluster, if ``pin`` must not replace ``stored``."""
+    if stored is None:
+        return
+    if stored.type != pin.type and stored.type in _SHARDED:
+        raise PinConflict(
+            "cannot repin CID with different tracking method, clear state with pin rm to proceed. "
+            "It belongs to a sharded file"
+        )
+    if stored.mode == PinMode.RECURSIVE and pin.mode != PinMode.RECURSIVE:
+        raise PinConflict(
+            "cannot repin a CID which is already pinned in recursive mode (new pin is pinned as "
+            "direct). Unpin it first."
+        )

@@ -4,6 +4,7 @@ Each pin has a responsible member: the live member that ``nearest_peers`` names 
 pin when it expires. If re-pinning is enabled, it also replaces holders that do not respond or that
 were removed from the cluster. If it does not do this in time, the next nearest member does it instead.
 So a member that cannot do it, such as one with an earlier version, does not block anything.
+The time is that of a majority (``Clocks``), and each write depends on the pin being unchanged.
 
 Every member retries failed pins, and keeps its IPFS daemon connected to those of the other members.
 """
@@ -11,7 +12,6 @@ Every member retries failed pins, and keeps its IPFS daemon connected to those o
 from __future__ import annotations
 
 import logging
-import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -23,13 +23,14 @@ from node import limits
 from node.config.settings import ClusterConfig
 from node.content.allocation import NotEnoughPeers, nearest_peers
 from node.content.cluster_pins import ClusterPins
+from node.content.handovers import Handovers
+from node.content.shards import parts_of
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.interface import PinTracker
 from pinstate.cid import cid_text
-from pinstate.pin import NANOSECONDS_PER_S, Pin
-from pinstate.state import PinState
-from raft_over_libp2p.errors import RaftError, ReadIndexUnsupported
+from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
+from raft_over_libp2p.errors import RaftError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -38,8 +39,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-_IsDue: TypeAlias = Callable[[bytes, int | None, Sequence[bytes]], bool]
-"""Tells whether a pin needs work: takes its CID, expiry and allocations."""
+_IsDue: TypeAlias = Callable[[Pin], bool]
+_EXPIRES_WITH_ROOT: Final = frozenset({PinType.SHARD, PinType.CLUSTER_DAG})
 _FAILED: Final = "could not be moved or removed yet"
 
 
@@ -55,10 +56,7 @@ class Duties:
         tracker: PinTracker,
         ipfs: IPFSDaemon,
         config: ClusterConfig,
-        *,
-        clock: Callable[[], int] = time.time_ns,
     ) -> None:
-        """``clock`` returns nanoseconds since 1970 UTC."""
         self._consensus = consensus
         self._pins = pins
         self._directory = directory
@@ -66,17 +64,19 @@ class Duties:
         self._tracker = tracker
         self._ipfs = ipfs
         self._config = config
-        self._clock = clock
+        self._handovers = Handovers(consensus, pins)
 
     async def run(self) -> None:
         """Do all duties until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._check_pins)
+            nursery.start_soon(self._handovers.run)
+            nursery.start_soon(self._pins.clocks.run)
             nursery.start_soon(self._retry_pins)
             nursery.start_soon(self._connect_ipfs_daemons)
 
     async def vacate(self, peer: PeerID) -> None:
-        """Choose other holders for the pins of ``peer``, before it is removed from the cluster.
+        """Add other holders to the pins of ``peer``, before it is removed from the cluster.
 
         Does nothing if re-pinning is disabled. If this is cancelled or fails, the responsible members
         do the rest after the removal.
@@ -87,26 +87,27 @@ class Duties:
         """
         if not self._config.disable_repinning:
             leaving = peer.multihash
-            held = await self._search(lambda _cid, _expire_at, holders: leaving in holders)
-            await self._settle(held, leaving=frozenset({leaving}))
+            await self._search(lambda pin: leaving in (pin.allocations or ()), None, {leaving})
 
     # -- expired pins and lost holders
 
     async def _check_pins(self) -> None:
         """Check all pins regularly, and soon after a member is lost, removed or added."""
         interval_s = self._config.state_sync_interval_s
-        live, since = self._live_members(), self._clock()
+        live, since = self._live_members(), trio.current_time()
         due_at = trio.current_time() + interval_s
         while True:
             await trio.sleep(min(interval_s, limits.LIVE_MEMBERS_CHECK_S))
             latest = self._live_members()
             if latest != live:
-                live, since = latest, self._clock()
-            elif trio.current_time() < due_at:
+                live, since = latest, trio.current_time()
+            elif trio.current_time() < due_at and not self._handovers.needs_search:
                 continue
+            self._handovers.needs_search = False
             try:
-                is_done = await self._settle(await self._search(self._responsibility(live, since)))
-            except RaftError as error:
+                now = await self._pins.clocks.agreed_time()
+                is_done = await self._search(self._responsibility(live, since, now), now, set())
+            except (RaftError, ValueError) as error:
                 logger.debug("the pins were not checked: %s", error)
                 is_done = False
             wait_s = interval_s if is_done else min(interval_s, limits.DUTIES_RETRY_S)
@@ -120,83 +121,79 @@ class Duties:
         is_plausible = 2 * len(silent) < len(members)
         return frozenset(members - silent if is_plausible else members)
 
-    def _responsibility(self, live: frozenset[bytes], since: int) -> _IsDue:
-        """Return a function that finds the pins that this peer must remove or re-allocate now.
+    def _responsibility(self, live: frozenset[bytes], since: float, now: int | None) -> _IsDue:
+        """Return a function that finds the pins that this peer must remove or re-allocate ``now``.
 
-        ``live`` members have been the same ``since`` that time.
+        ``live`` members have been the same ``since`` that time of trio's clock.
         """
-        now, own = self._clock(), self._consensus.peer_id.multihash
-        patience = round(2 * self._config.state_sync_interval_s * NANOSECONDS_PER_S)
+        own, lost_s = self._consensus.peer_id.multihash, trio.current_time() - since
+        patience_s = 2 * self._config.state_sync_interval_s
 
-        def is_due(cid: bytes, expire_at: int | None, holders: Sequence[bytes]) -> bool:
-            if expire_at is not None and expire_at < now:
-                late = now - expire_at
-            elif self._lost(holders, live):
-                late = now - since
-            else:
+        def is_due(pin: Pin) -> bool:
+            expired_s = _expired_s(pin, now)
+            if not expired_s and not self._lost(pin, live):
                 return False
-            return own in nearest_peers(cid, live)[: 1 + late // patience]
+            return (
+                own in nearest_peers(pin.cid, live)[: 1 + int((expired_s or lost_s) / patience_s)]
+            )
 
         return is_due
 
-    def _lost(self, holders: Sequence[bytes], live: frozenset[bytes]) -> set[bytes]:
-        """Return the ``holders`` to replace."""
-        return set() if self._config.disable_repinning else set(holders).difference(live)
+    def _lost(self, pin: Pin, live: frozenset[bytes]) -> set[bytes]:
+        """Return the holders to replace."""
+        return set() if self._config.disable_repinning else set(pin.allocations or ()) - live
 
-    async def _search(self, is_due: _IsDue) -> list[bytes]:
-        """Return the CIDs of the pins that are due."""
-        due = []
-        state = await self._latest_state()
-        for count, (cid, expire_at, holders) in enumerate(state.outlines()):
-            if count % limits.MAX_STREAM_CHUNK_PINS == 0:
-                await trio.lowlevel.checkpoint()
-            if is_due(cid, expire_at, holders):
-                due.append(cid)
-        return due
-
-    async def _settle(
-        self, cids: Sequence[bytes], *, leaving: frozenset[bytes] = frozenset()
-    ) -> bool:
+    async def _search(self, is_due: _IsDue, now: int | None, leaving: set[bytes]) -> bool:
         """Remove or re-allocate pins, slowly enough for other operations. Tell whether all is done."""
         results: Counter[str] = Counter()
-        live = self._live_members()
-        for start in range(0, len(cids), limits.DUTIES_BATCH_PINS):
-            state = await self._latest_state()
-            if self._live_members() != live:
-                return False  # Other pins are due now.
-            async with trio.open_nursery() as nursery:
-                for cid in cids[start : start + limits.DUTIES_BATCH_PINS]:
-                    pin = state.get(cid)
-                    if pin is not None:
-                        nursery.start_soon(self._settle_pin, pin, live - leaving, results)
-            await trio.sleep(limits.DUTIES_PAUSE_S)
+        live, state, due = self._live_members(), await self._pins.latest_state(), []
+        for count, pin in enumerate(state.unordered(), 1):
+            self._handovers.notice(pin)
+            if is_due(pin):
+                due.append(pin)
+            if due and (len(due) == limits.DUTIES_BATCH_PINS or count == len(state)):
+                if self._live_members() != live:
+                    return False  # Other pins are due now.
+                await self._settle(due, live - leaving, now, results)
+                await trio.sleep(limits.DUTIES_PAUSE_S)
+                due = []
+            elif count % limits.MAX_STREAM_CHUNK_PINS == 0:
+                await trio.lowlevel.checkpoint()
         if results:
             logger.info("pins: %s", ", ".join(f"{n} {result}" for result, n in results.items()))
         return _FAILED not in results
 
-    async def _settle_pin(self, pin: Pin, live: frozenset[bytes], results: Counter[str]) -> None:
-        timeout_s = limits.DUTY_OPERATION_S
-        try:
-            if pin.expire_at is not None and pin.expire_at < self._clock():
-                await self._consensus.log_unpin(pin, timeout_s=timeout_s)
-                results["expired and removed"] += 1
-            elif (lost := self._lost(pin.allocations or (), live)) and (
-                await self._pins.reallocate(pin, excluded=lost, timeout_s=timeout_s)
-            ):
-                results["moved to other peers"] += 1
-        except NotEnoughPeers:
-            results["lost a holder, and too few other peers can hold content"] += 1
-        except (RaftError, ValueError) as error:
-            logger.debug("pin %s was not moved or removed: %s", pin.cid_text, error)
-            results[_FAILED] += 1
+    async def _settle(
+        self, pins: Sequence[Pin], live: frozenset[bytes], now: int | None, results: Counter[str]
+    ) -> None:
+        moves = self._pins.moves
+        changes: list[tuple[Pin, Pin | None]] = []
+        for pin in pins:
+            try:
+                if not _expired_s(pin, now):
+                    new = moves.plan(pin, excluded=self._lost(pin, live), fill=False)
+                    changes += [] if new == pin else [(pin, new)]
+                elif pin.type != PinType.META or await self._remove_parts(pin, now):
+                    changes.append((pin, None))
+            except NotEnoughPeers:
+                results["lost a holder, and too few other peers can hold content"] += 1
+            except IPFSError as error:
+                logger.debug("pin %s was not removed: %s", pin.cid_text, error)
+                results[_FAILED] += 1
+        for (_, changed), is_done in zip(changes, await moves.commit(changes), strict=True):
+            result = "allocated to other peers" if changed else "expired and removed"
+            results[result if is_done else _FAILED] += 1
 
-    async def _latest_state(self) -> PinState:
-        """Return a pinset that is up to date. An old one could bring back removed pins."""
-        try:
-            return await self._consensus.linearizable_state()
-        except ReadIndexUnsupported:  # a Go peer leads
-            await self._consensus.wait_for_sync(timeout_s=limits.DUTY_OPERATION_S)
-            return self._consensus.state()
+    async def _remove_parts(self, root: Pin, now: int | None) -> bool:
+        """Remove the parts of an expired sharded file. Return False if a user added it again."""
+        state = await self._pins.latest_state()
+        if state.get(root.cid) != root:
+            return False
+        for part in await parts_of(root, state, self._ipfs):
+            is_renewed = (part.expire_at or 0) > (now or 0)
+            if is_renewed or not all(await self._pins.moves.commit([(part, None)])):
+                return False
+        return True
 
     # -- failed pins, and IPFS daemons
 
@@ -231,3 +228,10 @@ class Duties:
                 await self._ipfs.connect(addresses)
         except IPFSError as error:
             logger.debug("not connected to the IPFS daemon at %s: %s", addresses, error)
+
+
+def _expired_s(pin: Pin, now: int | None) -> float:
+    """Return for how long ``pin`` has been expired: 0 if it is not, or if the time is not known."""
+    if now is None or pin.expire_at is None or pin.type in _EXPIRES_WITH_ROOT:
+        return 0
+    return max(0, now - pin.expire_at) / NANOSECONDS_PER_S

@@ -12,11 +12,13 @@ if TYPE_CHECKING:
     from node.consensus import Consensus
     from node.content.cluster_pins import ClusterPins
     from node.content.duties import Duties
+    from node.content.intake import Intake
     from node.content.metric_store import MetricStore
     from node.directory import Directory
     from node.ipfs.daemon import IPFSDaemon
     from node.monitoring.overview import Overview
     from node.rpc.client import RpcClient
+    from node.tracker.custody import Custody
     from node.tracker.interface import PinTracker
     from node.transfer import LeadershipTransfer
 
@@ -32,6 +34,9 @@ class Backend:
     pins: ClusterPins
     duties: Duties
     tracker: PinTracker
+    custody: Custody | None
+    """None if a program stores the content with its own tracker."""
+    intake: Intake
     ipfs: IPFSDaemon
     monitor: MetricStore
     overview: Overview

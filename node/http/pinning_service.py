@@ -95,8 +95,7 @@ class _Handlers:
         if pin.cid == old:
             pin = await self._pins.pin(pin, timeout_s=self._timeout_s)
         else:
-            pin = await self._pins.update(old, pin, timeout_s=self._timeout_s)
-            await self._pins.unpin(old, timeout_s=self._timeout_s)
+            pin = await self._pins.replace(old, pin, timeout_s=self._timeout_s)
         return await self._accepted(pin)
 
     async def _read_pin(self, request: Request) -> Pin:

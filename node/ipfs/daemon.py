@@ -2,9 +2,18 @@
 
 from __future__ import annotations
 
+import re
 import secrets
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterable,
+    AsyncIterator,
+    Callable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
+from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NoReturn, TypeVar
@@ -24,6 +33,7 @@ from pinstate.cid import cid_text, parse_cid, read_varint
 from pinstate.pin import PinMode
 
 __all__ = [
+    "HeldPin",
     "IPFSDaemon",
     "IPFSError",
     "IPFSUnavailable",
@@ -37,6 +47,8 @@ T = TypeVar("T")
 _SETTING: Final = "ipfs_connector.ipfshttp.node_multiaddress"
 _DAG_PB: Final = 0x70
 """The codec of all CIDs of version 0."""
+_FIRST_KUBO_WITH_NAMES: Final = 38
+"""Since 0.38, ``pin/ls`` tells the name of a single pin."""
 _MAX_ORIGINS: Final = 10
 """Origins of a pin that are connected to, as in IPFS Cluster."""
 
@@ -55,6 +67,15 @@ class RemovedBlock:
 
     cid: bytes = b""
     error: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class HeldPin:
+    """A pin on the daemon."""
+
+    mode: PinMode
+    name: str | None
+    """None if the daemon does not tell."""
 
 
 class NoProviderError(IPFSError):
@@ -81,6 +102,10 @@ class IPFSDaemon:
     def __init__(self, http: HTTPClient, config: IPFSConfig) -> None:
         self.is_configured = bool(config.node_multiaddr)
         """False if this peer has no IPFS daemon."""
+        self.is_unpin_disabled = config.unpin_disable
+        self.pin_timeout_s = config.pin_timeout_s
+        self.tells_names = True
+        """False if :meth:`identity` found a daemon that is too old for the names of pins."""
         self._http = http
         self._config = config
         self._request_timeout_s = config.ipfs_request_timeout_s
@@ -94,7 +119,9 @@ class IPFSDaemon:
         max_depth: int,
         update: bytes | None = None,
         origins: Sequence[bytes] = (),
-        progress: Callable[[int], None],
+        progress: Callable[[int], None] = lambda _blocks: None,
+        name: str = "",
+        is_offline: bool = False,
     ) -> None:
         """Fetch and pin ``cid``. If this is cancelled, the daemon stops, too.
 
@@ -104,12 +131,17 @@ class IPFSDaemon:
             update: an older version of the content. Only the difference is fetched.
             origins: multiaddrs of IPFS daemons that have the content.
             progress: called about twice a second with the number of blocks so far.
+            name: the name of the pin on the daemon. An updated pin has that of the older version.
+            is_offline: fail at once if the daemon lacks a block.
 
         Raises:
             NoProviderError: no block arrived for ``pin_timeout_s``.
             IPFSError: the content cannot be pinned.
 
         """
+        query = {"arg": cid_text(cid), "recursive": "true" if max_depth else "false"}
+        query |= {"name": name} if name else {}
+        query |= {"offline": "true"} if is_offline else {}
         failure: IPFSError | None = (
             None  # Raised outside the nursery, so never in an exception group.
         )
@@ -118,7 +150,7 @@ class IPFSDaemon:
                 nursery.start_soon(self._try_to_connect, origin)
             try:
                 if update is None or not max_depth or not await self._update_pin(update, cid):
-                    await self._add_pin(cid, max_depth, progress)
+                    await self._add_pin(query | {"progress": "true"}, progress)
             except IPFSError as error:
                 failure = error
             nursery.cancel_scope.cancel()
@@ -136,15 +168,10 @@ class IPFSDaemon:
         with suppress(IPFSError), trio.move_on_after(limits.PIN_UPDATE_S):
             await self._ask("pin/update", query, _ignore)
             return True
-        return False
+        return await self.pin_mode(new) is PinMode.RECURSIVE
 
-    async def _add_pin(self, cid: bytes, max_depth: int, progress: Callable[[int], None]) -> None:
+    async def _add_pin(self, query: Query, progress: Callable[[int], None]) -> None:
         timeout_s = self._config.pin_timeout_s
-        query = {
-            "arg": cid_text(cid),
-            "recursive": "true" if max_depth else "false",
-            "progress": "true",
-        }
         blocks = 0
         is_pinned = False
         with trio.move_on_after(timeout_s) as waiting:
@@ -176,28 +203,41 @@ class IPFSDaemon:
             if not _says_not_pinned(error):
                 raise
 
-    async def pin_mode(self, cid: bytes) -> PinMode | None:
-        """Return how ``cid`` is pinned; None if it is not, or only as a part of other content."""
+    async def held(self, cid: bytes) -> HeldPin | None:
+        """Return the pin of ``cid``; None if it is not pinned, or only as a part of other content."""
         for mode in PinMode:
-            query = {"arg": cid_text(cid), "type": mode.name.lower()}
+            query = {"arg": cid_text(cid), "type": mode.name.lower(), "names": "true"}
             try:
-                await self._ask("pin/ls", query, _ignore)
+                name = await self._ask("pin/ls", query, _read_name)
             except IPFSError as error:
                 if not _says_not_pinned(error):
                     raise
             else:
-                return mode
+                return HeldPin(mode, name if self.tells_names else None)
         return None
+
+    async def pin_mode(self, cid: bytes) -> PinMode | None:
+        """Return only the mode of :meth:`held`."""
+        held = await self.held(cid)
+        return held.mode if held else None
 
     async def pins(self, mode: PinMode) -> AsyncIterator[bytes]:
         """Yield the CIDs that are pinned with ``mode``."""
+        async with aclosing(self.named_pins(mode, with_names=False)) as pins:
+            async for cid, _ in pins:
+                yield cid
+
+    async def named_pins(
+        self, mode: PinMode, *, with_names: bool
+    ) -> AsyncGenerator[tuple[bytes, str]]:
+        """Yield the CIDs that are pinned with ``mode``, and their names. These cost the daemon time."""
         # The type "all" would take very long: it includes each block of the recursive pins.
-        query = {"type": mode.name.lower(), "stream": "true"}
+        query = {"type": mode.name.lower(), "stream": "true", "names": str(with_names).lower()}
         async with self._http.post("pin/ls", query, timeout_s=self._request_timeout_s) as answers:
             async for answer in answers:
                 with _checked("pin/ls", answer):
                     cid = parse_cid(answer["Cid"])
-                yield cid
+                yield cid, str(answer.get("Name", ""))
 
     # -- content
 
@@ -279,7 +319,11 @@ class IPFSDaemon:
 
     async def identity(self) -> IPFSDescription:
         """Return the peer ID and the addresses of the daemon."""
-        return await self._ask("id", {}, _read_identity)
+        answer = await self._ask("id", {}, dict)
+        version = re.match(r"(?:kubo|go-ipfs)/0\.(\d{1,4})\.", str(answer.get("AgentVersion")))
+        self.tells_names = not version or int(version[1]) >= _FIRST_KUBO_WITH_NAMES
+        with _checked("id", answer):
+            return _read_identity(answer)
 
     async def repo_stat(self) -> RepoStat:
         """Return the size of the repository."""
@@ -362,6 +406,11 @@ async def _connect(host: str, port: int) -> trio.SocketStream:
         raise IPFSUnavailable(
             f"no IPFS daemon answers at {host} port {port}; start it, or correct {_SETTING}"
         ) from error
+
+
+def _read_name(answer: dict[str, Any]) -> str | None:
+    names = [pin["Name"] for pin in (answer.get("Keys") or {}).values() if "Name" in pin]
+    return str(names[0]) if names else None
 
 
 def _read_identity(answer: dict[str, Any]) -> IPFSDescription:

@@ -34,10 +34,12 @@ class Operation:
     """Whether it was interrupted."""
     pin: Pin | None = None
     """The pin that a worker makes."""
+    moved: Pin | None = None
+    """For an unpin: the version of the pin that is allocated to others, or None if it was removed."""
     blocks: int = 0
-    """Blocks fetched so far."""
-    progress_time: float = 0
-    """When the last block arrived, on trio's clock."""
+    """The most blocks that an attempt has fetched."""
+    progress_time: float | None = None
+    """When the first attempt began or the last new block arrived, on trio's clock."""
     _scope: trio.CancelScope | None = None
 
     def __post_init__(self) -> None:
@@ -53,11 +55,17 @@ class Operation:
         """Whether it ended with an error."""
         return bool(self.status & ANY_ERROR)
 
+    @property
+    def reported_status(self) -> TrackerStatus:
+        """The status for users. A pin that failed stays an error until a retry makes progress."""
+        if self.is_pin and self.error:
+            return TrackerStatus.PIN_ERROR
+        return TrackerStatus.REMOTE if self.moved and not self.has_failed else self.status
+
     @contextmanager
     def running(self, pin: Pin | None) -> Iterator[None]:
         """Mark the operation as running until the block ends. :meth:`interrupt` cancels the block."""
         self.pin = pin
-        self.is_pin = pin is not None
         self.attempts += 1
         self._set_status(TrackerStatus.PINNING, TrackerStatus.UNPINNING)
         with trio.CancelScope() as self._scope:

@@ -1,121 +1,263 @@
-"""The record of what this peer pinned on its IPFS daemon."""
+"""The record of what this peer pinned on its IPFS daemon, and in which history of the pinset."""
 
 from __future__ import annotations
 
 import errno
 import logging
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple, TypeAlias
 
 import trio
 
+from node import limits
 from node.config.folder import PINNED_BY_GO
+from node.history import History
 from pinstate.cid import parse_cid
+from pinstate.pin import PinMode
 from raft_over_libp2p.errors import DiskFull, StorageError
 
 logger = logging.getLogger(__name__)
 
-_SETUP: Final = (
-    # Survives a crash of the process. A power failure may undo the newest changes.
-    "PRAGMA journal_mode = WAL",
-    "PRAGMA synchronous = NORMAL",
-    "CREATE TABLE IF NOT EXISTS pinned (cid BLOB PRIMARY KEY) WITHOUT ROWID",
-)
+_SETUP: Final = """
+    -- A power failure may undo the newest transactions, but only from the end.
+    PRAGMA journal_mode = WAL;
+    PRAGMA synchronous = NORMAL;
+    BEGIN;
+    CREATE TABLE IF NOT EXISTS history (
+        number INTEGER, log_id TEXT, cluster_id TEXT, applied_index INTEGER, earlier_pins INTEGER
+    );
+    INSERT INTO history SELECT 1, '', '', 0, 0 WHERE NOT EXISTS (SELECT * FROM history);
+    CREATE TABLE IF NOT EXISTS pins (
+        cid BLOB PRIMARY KEY, history INTEGER DEFAULT 0, mode INTEGER,
+        is_named INTEGER DEFAULT 0, is_upload INTEGER DEFAULT 0
+    ) WITHOUT ROWID;
+    CREATE TRIGGER IF NOT EXISTS added AFTER INSERT ON pins BEGIN
+        UPDATE history SET earlier_pins = earlier_pins + 1 WHERE new.history < number;
+    END;
+    CREATE TRIGGER IF NOT EXISTS removed AFTER DELETE ON pins BEGIN
+        UPDATE history SET earlier_pins = earlier_pins - 1 WHERE old.history < number;
+    END;
+    CREATE TRIGGER IF NOT EXISTS moved AFTER UPDATE OF history ON pins BEGIN
+        UPDATE history SET earlier_pins = earlier_pins + (new.history < number) - (old.history < number);
+    END;
+    -- The table of commit 0725d88 names no history. That release ignores the new tables.
+    CREATE TABLE IF NOT EXISTS pinned (cid BLOB PRIMARY KEY) WITHOUT ROWID;
+    INSERT OR IGNORE INTO pins (cid) SELECT cid FROM pinned;
+    DELETE FROM pinned;
+    COMMIT;
+"""
+_SELECT: Final = "SELECT cid, history = number, mode, is_named, is_upload FROM pins, history"
+
+_Write: TypeAlias = tuple[str, Sequence[Sequence[object]]]
+"""A statement, and its parameters for each execution."""
+
+
+class Entry(NamedTuple):
+    """A pin that this peer made, or was about to make."""
+
+    cid: bytes
+    is_current: bool
+    """Whether it was made or seen in the current history."""
+    mode: int | None
+    """Its ``PinMode``; None for a pin of an earlier release or of a Go peer."""
+    is_named: bool
+    """Whether the pin got a name on the IPFS daemon."""
+    is_upload: bool
+    """Whether an upload made it, whose commit may still arrive."""
+
+
+@dataclass(slots=True)
+class _Transaction:
+    writes: list[_Write] = field(default_factory=list)
+    error: sqlite3.Error | None = None
 
 
 class PinRecord:
-    """The CIDs that the cluster pinned on the IPFS daemon, in an SQLite database.
+    """The pins that the cluster made on the IPFS daemon, in an SQLite database.
 
-    The tracker removes only these pins, and never those of the daemon's operator. A CID that is
-    missing here by accident stays pinned.
+    A pin that is missing here by accident stays pinned. Concurrent changes share a transaction. All
+    methods raise ``StorageError``.
     """
 
     @classmethod
     @contextmanager
-    def open(cls, path: Path) -> Iterator[PinRecord]:
+    def open(
+        cls, path: Path, applied_index: Callable[[], int] = int, *, inline: bool = False
+    ) -> Iterator[PinRecord]:
         """Use the record at ``path``. A missing one is created, and a damaged one is replaced.
 
-        After a migration, it takes over what the Go peer pinned (``PINNED_BY_GO``).
-
-        Raises:
-            StorageError: the record cannot be read or created.
-
+        After a migration, it takes over what the Go peer pinned (``PINNED_BY_GO``). Each change is
+        stored with the ``applied_index`` of the log. With ``inline``, no thread is used.
         """
         try:
-            record = cls(path)
+            record = cls(path, applied_index, inline=inline)
         except StorageError as error:
             if isinstance(error.__cause__, (OSError, sqlite3.OperationalError)):
                 raise  # The file may be intact.
             damaged = path.with_name(f"{path.name}.damaged")
             logger.error(  # noqa: TRY400 - a traceback does not help
-                "%s; it was renamed to %s. Content that the cluster pinned earlier stays on the IPFS "
-                "daemon after it is unpinned", error, damaged.name,
+                "%s; it was renamed to %s. Content that the cluster pinned earlier may stay on the "
+                "IPFS daemon after it is unpinned", error, damaged.name,
             )  # fmt: skip
             path.replace(damaged)
             path.with_name(f"{path.name}-wal").unlink(missing_ok=True)
-            record = cls(path)
-        with closing(record._database):
-            record._adopt(path.with_name(PINNED_BY_GO))
+            record = cls(path, applied_index, inline=inline)
+        with closing(record._writer), closing(record._reader):
+            record._take_over(path.with_name(PINNED_BY_GO))
             yield record
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, applied_index: Callable[[], int], *, inline: bool) -> None:
         self._path = path
-        self._is_used = trio.Lock()
+        self._applied_index = applied_index
+        self._is_inline = inline
+        self._is_writing = trio.Lock()
+        self._next = _Transaction()
+        self._history: History | None = None
         try:
             path.touch(mode=0o600)
-            self._database = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
             with ExitStack() as on_error:
-                on_error.callback(self._database.close)
-                for statement in _SETUP:
-                    self._database.execute(statement)
-                self._cids = {cid for (cid,) in self._database.execute("SELECT cid FROM pinned")}
+                self._writer = sqlite3.connect(path, check_same_thread=False)
+                on_error.callback(self._writer.close)
+                self._writer.executescript(_SETUP)
+                self._writer.execute("SELECT count(*) FROM pins")  # This finds damaged pages.
+                self._reader = sqlite3.connect(path)  # It never waits for the writer's disk.
                 on_error.pop_all()
         except (OSError, sqlite3.Error) as error:
             raise _storage_error(f"cannot read {path}", error) from error
 
-    def __contains__(self, cid: object) -> bool:
-        return cid in self._cids
-
-    def cids(self) -> frozenset[bytes]:
-        """Return all recorded CIDs."""
-        return frozenset(self._cids)
-
-    async def add(self, cid: bytes) -> None:
-        """Record ``cid``, before it is pinned. Raises StorageError."""
-        if cid not in self._cids:
-            await self._execute("INSERT OR IGNORE INTO pinned VALUES (?)", cid)
-            self._cids.add(cid)
-
-    async def remove(self, cid: bytes) -> None:
-        """Forget ``cid``, after it was unpinned. Raises StorageError."""
-        await self._execute("DELETE FROM pinned WHERE cid = ?", cid)
-        self._cids.discard(cid)
-
-    def _adopt(self, file: Path) -> None:
+    def _take_over(self, file: Path) -> None:
         """Add the CIDs in ``file`` if it exists, and delete it."""
         try:
-            cids = {parse_cid(line) for line in file.read_text().split()}
-            with self._database:
-                self._database.execute("BEGIN")
-                self._database.executemany(
-                    "INSERT OR IGNORE INTO pinned VALUES (?)", [(cid,) for cid in cids]
-                )
-            self._cids |= cids
+            with file.open() as lines, self._writer:
+                cids = ((parse_cid(text),) for line in lines for text in line.split())
+                self._writer.executemany("INSERT OR IGNORE INTO pins (cid) VALUES (?)", cids)
+            self._writer.execute("PRAGMA wal_checkpoint")  # This makes them durable.
             file.unlink()
         except FileNotFoundError:
             pass
         except (OSError, ValueError, sqlite3.Error) as error:
             raise _storage_error(f"cannot take over {file}", error) from error
 
-    async def _execute(self, statement: str, cid: bytes) -> None:
-        async with self._is_used:
-            try:
-                await trio.to_thread.run_sync(self._database.execute, statement, (cid,))
-            except sqlite3.Error as error:
-                raise StorageError(f"cannot write {self._path}: {error}") from error
+    # -- reading
+
+    def get(self, cid: bytes) -> Entry | None:
+        """Return the entry of ``cid``, if there is one."""
+        rows = self._read(f"{_SELECT} WHERE cid = ?", cid)
+        return Entry(*rows[0]) if rows else None
+
+    def pages(self) -> Iterator[list[Entry]]:
+        """Yield all entries, a few at a time. The record may change meanwhile."""
+        query = f"{_SELECT} WHERE cid > ? ORDER BY cid LIMIT {limits.RECORD_PAGE_PINS}"
+        last = b""
+        while page := [Entry(*row) for row in self._read(query, last)]:
+            last = page[-1].cid
+            yield page
+
+    @property
+    def earlier_count(self) -> int:
+        """The number of entries that are not of the current history."""
+        return int(self._read("SELECT earlier_pins FROM history")[0][0])
+
+    def _read(self, query: str, *parameters: object) -> list[sqlite3.Row]:
+        try:
+            return self._reader.execute(query, parameters).fetchall()
+        except sqlite3.Error as error:
+            raise _storage_error(f"cannot read {self._path}", error) from error
+
+    # -- changing
+
+    async def enter(self, history: History) -> bool:
+        """Make ``history`` the current one, while the peer is in sync. Tell whether it is a new one."""
+        if history == self._history:
+            return False
+        [(log_id, cluster_id, index)] = self._read(
+            "SELECT log_id, cluster_id, applied_index FROM history"
+        )
+        is_same_log = log_id == history.log_id
+        has_ids = cluster_id and history.cluster_id
+        # A log that was shorter at the start is an old copy that somebody put back.
+        is_start = is_same_log and self._history is None
+        is_same = (cluster_id == history.cluster_id if has_ids else is_same_log) and index <= (
+            history.opened_index if is_start else self._applied_index()
+        )
+        statement = "UPDATE history SET log_id = ?, cluster_id = ?"
+        if not is_same:
+            statement += ", number = number + 1, earlier_pins = (SELECT count(*) FROM pins)"
+        await self._write(statement, [(history.log_id, history.cluster_id)])
+        self._history = history
+        return not is_same
+
+    async def add(self, cid: bytes, mode: PinMode, *, is_named: bool, is_upload: bool) -> None:
+        """Record a pin of the current history, before it is made."""
+        await self._write(
+            "INSERT INTO pins VALUES (?, (SELECT number FROM history), ?, ?, ?) "
+            "ON CONFLICT (cid) DO UPDATE SET "
+            "history = excluded.history, mode = excluded.mode, is_named = excluded.is_named, "
+            "is_upload = excluded.is_upload",
+            [(cid, mode, is_named, is_upload)],
+        )
+
+    async def add_found(self, cids: Iterable[bytes]) -> None:
+        """Record pins that have this peer's name on the IPFS daemon. Their history is not known."""
+        statement = "INSERT OR IGNORE INTO pins (cid, is_named) VALUES (?, 1)"
+        await self._write(statement, [(cid,) for cid in cids])
+
+    async def join(self, pins: Iterable[tuple[bytes, PinMode]]) -> None:
+        """Record that ``pins`` were seen in the pinset of the current history."""
+        await self._write(
+            "UPDATE pins SET history = (SELECT number FROM history), "
+            "mode = ifnull(mode, ?), is_upload = 0 WHERE cid = ?",
+            [(mode, cid) for cid, mode in pins],
+        )
+
+    async def leave(self, cid: bytes) -> None:
+        """Take a pin out of the current history, so that only the operator can remove it."""
+        await self._write("UPDATE pins SET history = 0 WHERE cid = ?", [(cid,)])
+
+    async def set_upload(self, cid: bytes, *, is_upload: bool) -> None:
+        """Change ``Entry.is_upload``."""
+        await self._write("UPDATE pins SET is_upload = ? WHERE cid = ?", [(is_upload, cid)])
+
+    async def remove(self, cid: bytes) -> None:
+        """Forget ``cid``, after it was unpinned."""
+        await self._write("DELETE FROM pins WHERE cid = ?", [(cid,)])
+
+    async def remove_earlier(self, cids: Iterable[bytes]) -> None:
+        """Forget those of ``cids`` that are not of the current history."""
+        statement = "DELETE FROM pins WHERE cid = ? AND history < (SELECT number FROM history)"
+        await self._write(statement, [(cid,) for cid in cids])
+
+    async def _write(self, statement: str, rows: Sequence[Sequence[object]]) -> None:
+        await trio.lowlevel.checkpoint_if_cancelled()
+        if not rows:
+            return
+        transaction = self._next
+        transaction.writes.append((statement, rows))
+        with trio.CancelScope(shield=True):  # A write must not happen after its caller has left.
+            async with self._is_writing:
+                if transaction is self._next:
+                    self._next = _Transaction()
+                    if self._is_inline:
+                        self._commit(transaction, self._applied_index())
+                    else:
+                        await trio.to_thread.run_sync(
+                            self._commit, transaction, self._applied_index()
+                        )
+        if transaction.error is not None:
+            raise _storage_error(f"cannot write {self._path}", transaction.error)
+
+    def _commit(self, transaction: _Transaction, applied_index: int) -> None:
+        try:
+            with self._writer:
+                for statement, rows in transaction.writes:
+                    self._writer.executemany(statement, rows)
+                self._writer.execute("UPDATE history SET applied_index = ?", (applied_index,))
+        except sqlite3.Error as error:
+            transaction.error = error
 
 
 def _storage_error(what: str, cause: Exception) -> StorageError:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from time import time_ns
@@ -15,16 +16,18 @@ import trio
 from node import limits
 from node.config.settings import TrackerConfig
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.daemon import IPFSDaemon, NoProviderError
+from node.ipfs.daemon import HeldPin, IPFSDaemon, NoProviderError
 from node.peer_description import IPFSDescription
+from node.tracker.backlog import Backlog
+from node.tracker.custody import Custody, covers, mode_of
 from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
 from node.tracker.operations import Operation, OperationQueue
-from node.tracker.record import PinRecord
+from node.tracker.releases import Releases, Witnesses
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Change, Changes
-from raft_over_libp2p.errors import ProposalRefused, StorageError
+from raft_over_libp2p.errors import ProposalRefused, RaftError, StorageError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -52,7 +55,7 @@ class IPFSTracker:
 
     A CID has at most one operation, which one worker runs. The worker looks up in the pinset what to
     do. If the pinset requires something else meanwhile, the operation is cancelled and queued again.
-    So the result does not depend on the order of events.
+    So the result does not depend on the order of events. An unpin first waits in ``Releases``.
     """
 
     def __init__(
@@ -63,14 +66,19 @@ class IPFSTracker:
         *,
         peername: str,
         record: Path,
+        holders: Witnesses | None = None,
+        clock: Callable[[], int] = time_ns,
+        inline: bool = False,
     ) -> None:
-        """``record`` is the file that lists the pins of this tracker on the IPFS daemon."""
+        """``record`` and ``inline`` are for ``PinRecord.open``, and ``holders`` for ``Releases``."""
+        self.custody = Custody(consensus, ipfs, pinset=self._catch_up, review=self._review)
+        self._clock = clock
         self._consensus = consensus
         self._ipfs = ipfs
         self._config = config
         self._peername = peername
         self._record_path = record
-        self._record: PinRecord
+        self._is_inline = inline
         self._changes: Changes[PinState, LogOp] | None = None
         self._state = PinState()
         self._operations: dict[bytes, Operation] = {}
@@ -81,6 +89,9 @@ class IPFSTracker:
         self._queue = OperationQueue()
         self._slow_queue = OperationQueue()
         """Retries, and pins that fetched nothing while others waited. They have workers of their own."""
+        self._stalled = Backlog()
+        """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
+        self._releases = Releases(self.custody, holders, self._queue.put)
         self._identity = IPFSDescription()
         self._outage = ""
         """Why the daemon does not answer."""
@@ -115,15 +126,17 @@ class IPFSTracker:
             StorageError: the record cannot be read.
 
         """
-        with PinRecord.open(self._record_path) as self._record:
+        with self.custody.open(self._record_path, inline=self._is_inline):
             self._changes = self._consensus.changes()
             try:
                 await self._consensus.ready()  # An older pinset may lack pins that must stay.
+                await self._enter_history()
             except ProposalRefused:
                 return
-            self._catch_up()
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._watch_daemon)
+                nursery.start_soon(self._releases.run)
+                nursery.start_soon(self._stalled.run, self._time_out, limits.RECORD_PAGE_PINS)
                 for _ in range(self._config.concurrent_pins):
                     nursery.start_soon(self._work, self._queue)
                 for _ in range(limits.SLOW_PINS):
@@ -132,20 +145,41 @@ class IPFSTracker:
                     self._follow(change)
                 nursery.cancel_scope.cancel()
 
+    async def _enter_history(self) -> None:
+        while True:
+            try:
+                return await self.custody.enter_history()
+            except StorageError as error:
+                self._outage = str(error)
+                await trio.sleep(limits.IPFS_CHECK_INTERVAL_S)
+
     # -- what the interface asks for
 
     async def status(self, cid: bytes) -> PinInfo:
-        self._catch_up()
-        held: _Held = {}
-        outage = self._outage
-        if not outage and cid not in self._operations and self._wanted(cid) is not None:
+        pin = self._catch_up().get(cid)
+        held, outage = None, self._outage
+        is_asked = cid not in self._operations and (pin is None or self._is_ours(pin))
+        if is_asked and not outage:
             try:
                 with _soon():
-                    mode = await self._ipfs.pin_mode(cid)
-                held = {} if mode is None else {cid: mode}
+                    held = await self._ipfs.held(cid)
             except IPFSError as error:
                 outage = str(error)
-        return self._info(cid, self._state.get(cid), self._operations.get(cid), held, outage)
+        operation = self._operations.get(cid)
+        modes = {cid: held.mode} if held else {}
+        info = self._info(cid, self._state.get(cid) if operation else pin, operation, modes, outage)
+        return self._unpinned(info, held) if info.status == TrackerStatus.UNPINNED else info
+
+    def _unpinned(self, info: PinInfo, held: HeldPin | None) -> PinInfo:
+        """Add to the status of a CID that is not in the pinset whether its pin is really gone."""
+        if held is None:
+            if not (
+                self._outage and self._ipfs.is_configured and self.custody.is_recorded(info.cid)
+            ):
+                return info
+        elif reason := self.custody.why_it_stays(info.cid, held):
+            return replace(info, error=f"it stays pinned on the IPFS daemon: {reason}")
+        return replace(info, status=TrackerStatus.UNPIN_QUEUED, error=self._outage)
 
     async def status_all(self, wanted: TrackerStatus | None = None) -> AsyncIterator[PinInfo]:
         self._catch_up()
@@ -155,7 +189,7 @@ class IPFSTracker:
         outage = self._outage
         if not outage and (wanted is None or wanted & _KNOWN_BY_DAEMON):
             try:
-                held = await self._held()
+                held = {cid: mode for mode in PinMode async for cid in self._ipfs.pins(mode)}
             except IPFSError as error:
                 outage = str(error)
         for count, (cid, pin) in enumerate(_listed(state, operations, wanted), 1):
@@ -167,15 +201,31 @@ class IPFSTracker:
 
     async def recover(self, cid: bytes) -> PinInfo:
         info = await self.status(cid)
-        return self._retry(cid) if info.status & _RECOVERABLE else info
+        return self._retry(cid) if self._restart(cid) or info.status & _RECOVERABLE else info
 
     async def recover_all(self) -> AsyncIterator[PinInfo]:
-        for cid in [info.cid async for info in self.status_all(_RECOVERABLE)]:
-            yield self._retry(cid)
+        async for info in self.status_all(_RECOVERABLE):
+            yield self._retry(info.cid)
 
     def _retry(self, cid: bytes) -> PinInfo:
         self._plan(cid, self._wanted(cid))
         return self._info(cid, self._state.get(cid), self._operations.get(cid), {}, "")
+
+    def _restart(self, cid: bytes) -> bool:
+        """Treat a pin that fetched nothing like a new one. Tell whether there is such a pin."""
+        operation = self._operations.get(cid)
+        if operation is None or not operation.is_pin or operation.has_failed:
+            return False
+        if not operation.is_slow or (operation.is_running and not operation.error):
+            return False
+        self._slow_queue.discard(operation)
+        self._failed.pop(cid, None)
+        operation.is_slow, operation.error, operation.progress_time = False, "", None
+        if operation.is_running:
+            operation.interrupt()
+        else:
+            self._queue.put(operation)
+        return True
 
     def _info(
         self, cid: bytes, pin: Pin | None, operation: Operation | None, held: _Held, outage: str
@@ -183,8 +233,9 @@ class IPFSTracker:
         since = pin.timestamp if pin is not None else None
         error = ""
         if operation is not None:
-            status, since = operation.status, operation.since
-            error = operation.error or (self._outage if status & QUEUED else "")
+            status, since = operation.reported_status, operation.since
+            if status != TrackerStatus.REMOTE:
+                error = operation.error or (self._outage if status & QUEUED else "")
         elif pin is None:
             status = TrackerStatus.UNPINNED
         elif pin.type == PinType.META:
@@ -193,7 +244,7 @@ class IPFSTracker:
             status = TrackerStatus.REMOTE
         elif outage:
             status, error = TrackerStatus.CLUSTER_ERROR, outage
-        elif _is_stored(pin, held):
+        elif covers(held.get(cid), pin):
             status = TrackerStatus.PINNED
         elif self._reasons_to_compare:  # The comparison will queue the pin.
             status = TrackerStatus.PIN_QUEUED
@@ -206,7 +257,7 @@ class IPFSTracker:
         return PinInfo(
             cid=cid,
             status=status,
-            since=since or time_ns(),
+            since=since or self._clock(),
             peer=self._consensus.peer_id,
             peername=self._peername,
             ipfs_id=self._identity.id,
@@ -230,11 +281,12 @@ class IPFSTracker:
         pin = self._state.get(cid)
         return pin if pin is not None and self._is_ours(pin) else None
 
-    def _catch_up(self) -> None:
-        """Queue what the latest changes of the pinset require, so that a status includes them."""
+    def _catch_up(self) -> PinState:
+        """Queue what the latest changes of the pinset require, and return the pinset."""
         change = self._changes.take() if self._changes is not None else None
         if change is not None:
             self._follow(change)
+        return self._state
 
     def _follow(self, change: Change[PinState, LogOp]) -> None:
         self._state = change.state
@@ -244,31 +296,38 @@ class IPFSTracker:
         newest = {op.subject.cid: op for op in change.ops if op.type in _PIN_TYPES}
         for cid, op in newest.items():
             is_wanted = op.type == LogOpType.PIN and self._is_ours(op.subject)
+            self._restart(cid)
             self._plan(cid, op.subject if is_wanted else None)
 
-    def _plan(self, cid: bytes, pin: Pin | None, reason: str = "") -> None:
-        """Queue an operation that makes ``pin``, or with None one that removes the cluster's pin.
+    def _review(self, cid: bytes) -> None:
+        self._catch_up()
+        if self._wanted(cid) is None:
+            self._plan(cid, None)
 
-        ``reason`` says why an earlier attempt must be repeated.
-        """
+    def _plan(self, cid: bytes, pin: Pin | None) -> None:
+        """Queue an operation that makes ``pin``, or with None one that removes the cluster's pin."""
         old = self._operations.get(cid)
         if old is not None:
             if old.is_running:
-                if _task(old.pin) != _task(pin):
+                if pin is None or _task(old.pin) != _task(pin):
                     old.interrupt()  # The worker calls this method again.
                 return
-            if old.status & QUEUED and old.is_pin == (pin is not None):
+            if old.status == TrackerStatus.PIN_QUEUED and pin is not None:
                 return
-            self._queue_of(old).discard(old)
-            self._forget(cid)
-        if pin is None and cid not in self._record:
+            self._forget(old)
+        if pin is None:
+            moved = self._state.get(cid)
+            if self._ipfs.is_configured and self.custody.may_release(cid, is_moved=bool(moved)):
+                self._operations[cid] = Operation(cid, is_pin=False, moved=moved)
+                pause_s = limits.FIRST_BACKLOG_PAUSE_S if old and old.must_repeat else 0
+                self._releases.put(self._operations[cid], after_s=pause_s)
             return
-        new = Operation(cid, is_pin=pin is not None, error=reason)
-        if old is not None and old.is_pin == new.is_pin:
-            new.attempts = old.attempts
-            new.is_slow = old.is_slow or bool(old.error or reason)
-        self._operations[cid] = new
-        if reason:
+        new = self._operations[cid] = Operation(cid, is_pin=True)
+        if old is not None and old.is_pin:
+            new.attempts, new.is_slow = old.attempts, old.is_slow or bool(old.error)
+            if not old.has_failed:
+                new.error, new.blocks, new.progress_time = old.error, old.blocks, old.progress_time
+        if new.error:
             self._failed[cid] = new
         self._enqueue(new, pin)
 
@@ -276,24 +335,23 @@ class IPFSTracker:
         operation.fail(error)
         self._failed[operation.cid] = operation
 
-    def _forget(self, cid: bytes) -> None:
-        del self._operations[cid]
-        self._failed.pop(cid, None)
+    def _forget(self, operation: Operation) -> None:
+        del self._operations[operation.cid]
+        self._failed.pop(operation.cid, None)
+        self._queue_of(operation).discard(operation)
+        self._releases.discard(operation.cid)
 
-    def _enqueue(self, operation: Operation, pin: Pin | None) -> None:
+    def _enqueue(self, operation: Operation, pin: Pin) -> None:
         config = self._config
-        if pin is not None:
-            age_s = (time_ns() - (pin.timestamp or 0)) / NANOSECONDS_PER_S
-            operation.is_priority = (
-                age_s < config.priority_pin_max_age_s
-                and operation.attempts <= config.priority_pin_max_retries
-            )
-            if 0 < config.max_pin_queue_size <= self.queue_length:
-                self._fail(
-                    operation, f"{self.queue_length} pins are queued; raise max_pin_queue_size"
-                )
-                return
-        self._queue_of(operation).put(operation)
+        age_s = (self._clock() - (pin.timestamp or 0)) / NANOSECONDS_PER_S
+        operation.is_priority = (
+            age_s < config.priority_pin_max_age_s
+            and operation.attempts <= config.priority_pin_max_retries
+        )
+        if 0 < config.max_pin_queue_size <= self.queue_length:
+            self._fail(operation, f"{self.queue_length} pins are queued; raise max_pin_queue_size")
+        else:
+            self._queue_of(operation).put(operation)
 
     def _queue_of(self, operation: Operation) -> OperationQueue:
         return self._slow_queue if operation.is_slow else self._queue
@@ -308,17 +366,20 @@ class IPFSTracker:
                     identity = await self._ipfs.identity()
                 if identity.id != self._identity.id:
                     self._reasons_to_compare += 1
-                self._identity = identity
-                if self._reasons_to_compare:
+                self._identity, self._releases.ipfs_id = identity, identity.id
+                with suppress(ProposalRefused):  # This peer is shut down.
+                    if self._consensus.raft.is_in_sync:  # The cluster may have got its ID.
+                        await self.custody.enter_history()
+                if self._reasons_to_compare or not self.custody.is_sorted:
                     await self._compare()
                 self._outage = ""
                 self._queue.resume()
                 self._slow_queue.resume()
-            except IPFSError as error:
+            except (IPFSError, StorageError) as error:
                 self._report_outage(error)
             await trio.sleep(limits.IPFS_CHECK_INTERVAL_S)
 
-    def _report_outage(self, error: IPFSError) -> None:
+    def _report_outage(self, error: Exception) -> None:
         self._outage = str(error)
         self._reasons_to_compare += 1
         self._queue.pause()
@@ -327,32 +388,24 @@ class IPFSTracker:
     async def _compare(self) -> None:
         """Queue the pins that the daemon lacks, and those that it must not hold any more."""
         reasons = self._reasons_to_compare
-        held = await self._held()
-        different = await trio.to_thread.run_sync(
-            self._differences, self._state, held, self._record.cids()
-        )
-        if different:
-            logger.info("%d pins differ on the IPFS daemon; correcting them", len(different))
-        # The state may have changed meanwhile, and with it what the operations have to do.
-        for count, cid in enumerate({*different, *self._operations}):
-            self._plan(cid, self._wanted(cid))
+        state = self._state
+        held = await self.custody.list_daemon()
+        missing = 0
+        for count, pin in enumerate(state.unordered(), 1):
+            is_missing = self._is_ours(pin) and not covers(held.get(pin.cid), pin)
+            missing += is_missing
+            if is_missing or pin.cid in self._operations:
+                self._plan(pin.cid, self._wanted(pin.cid))  # The pinset may have changed meanwhile.
+            if count % limits.RECORD_PAGE_PINS == 0:
+                await trio.lowlevel.checkpoint()
+        if missing:
+            logger.info("the IPFS daemon lacks %d pins; pinning them", missing)
+        for count, cid in enumerate(list(self._failed), 1):
+            self._review(cid)
             if count % limits.TRACKER_CHUNK_PINS == 0:
                 await trio.lowlevel.checkpoint()
+        await self.custody.sort(held)
         self._reasons_to_compare -= reasons
-
-    def _differences(
-        self, state: PinState, held: _Held, recorded: frozenset[bytes]
-    ) -> Sequence[bytes]:
-        """Return the pins that the daemon lacks, and the recorded ones that are not wanted any more."""
-        missing, left = [], set(recorded)
-        for pin in filter(self._is_ours, state.list()):
-            left.discard(pin.cid)
-            if not _is_stored(pin, held):
-                missing.append(pin.cid)
-        return [*missing, *left]
-
-    async def _held(self) -> _Held:
-        return {cid: mode for mode in PinMode async for cid in self._ipfs.pins(mode)}
 
     async def _work(self, queue: OperationQueue) -> None:
         while True:
@@ -361,49 +414,46 @@ class IPFSTracker:
     async def _run(self, operation: Operation) -> None:
         cid = operation.cid
         pin = self._wanted(cid)
-        reason = ""
         self._running.add(operation)
         with operation.running(pin):
             try:
-                await (self._unpin(cid) if pin is None else self._pin(operation, pin))
+                if operation.is_pin != (pin is not None):  # A snapshot replaced the pinset.
+                    operation.interrupt()
+                    await trio.lowlevel.checkpoint()
+                elif pin is not None:
+                    await self._pin(operation, pin)
+                elif not await self.custody.unpin(cid, partial(self._has_evidence, operation)):
+                    operation.interrupt()
             except IPFSUnavailable as error:
                 self._report_outage(error)
                 operation.interrupt()
-            except NoProviderError as error:
-                reason = str(error)
-                operation.interrupt()
-            except (IPFSError, StorageError) as error:
+            except (IPFSError, RaftError) as error:
                 self._fail(operation, str(error))
         self._running.remove(operation)
         if operation.must_repeat:
-            self._plan(cid, self._wanted(cid), reason)
+            self._plan(cid, self._wanted(cid))
         elif not operation.has_failed:
-            self._forget(cid)
+            self._forget(operation)
+
+    def _has_evidence(self, operation: Operation) -> bool:
+        """Tell whether the evidence that ``Releases`` found still holds."""
+        is_unchanged = self._catch_up().get(operation.cid) == operation.moved
+        return is_unchanged and not operation.must_repeat and self.custody.is_in_sync()
 
     async def _pin(self, operation: Operation, pin: Pin) -> None:
-        cid = operation.cid
-        mode = await self._ipfs.pin_mode(cid)
-        if mode is _mode_of(pin):
-            return
-        if mode is None:
-            await self._record.add(cid)
-        elif mode is PinMode.RECURSIVE:  # The daemon cannot change it to a direct pin.
-            if cid not in self._record:
-                return
-            await self._ipfs.unpin(cid)
-        operation.progress_time = trio.current_time()
-        await self._ipfs.pin(
-            cid,
-            max_depth=pin.max_depth,
-            update=pin.pin_update,
-            origins=pin.origins or (),
-            progress=partial(self._report_progress, operation),
-        )
+        if operation.progress_time is None or not operation.is_slow:
+            operation.progress_time, operation.blocks = trio.current_time(), 0
+        try:
+            await self.custody.pin(pin, partial(self._report_progress, operation))
+        except NoProviderError:
+            operation.error = await self._why_stalled()
+            operation.interrupt()
 
     def _report_progress(self, operation: Operation, blocks: int) -> None:
         now = trio.current_time()
-        if blocks > operation.blocks:
-            operation.blocks, operation.progress_time = blocks, now
+        if blocks > operation.blocks or operation.progress_time is None:
+            operation.blocks, operation.progress_time, operation.error = blocks, now, ""
+            self._failed.pop(operation.cid, None)
         elif (
             self._queue.pin_count
             and not operation.is_slow
@@ -411,11 +461,29 @@ class IPFSTracker:
         ):
             operation.is_slow = True
             operation.interrupt()
+            self._stalled.add(operation.cid, after_s=self._ipfs.pin_timeout_s)
 
-    async def _unpin(self, cid: bytes) -> None:
-        if cid in self._record:
-            await self._ipfs.unpin(cid)
-            await self._record.remove(cid)
+    async def _time_out(self, cids: list[bytes]) -> None:
+        reason = await self._why_stalled()
+        too_old = trio.current_time() - self._ipfs.pin_timeout_s
+        for cid in cids:
+            self._stalled.discard(cid)
+            operation = self._operations.get(cid)
+            if (
+                operation
+                and operation.progress_time is not None
+                and operation.progress_time < too_old
+            ):
+                operation.error = operation.error or reason
+                self._failed[cid] = operation
+
+    async def _why_stalled(self) -> str:
+        reason = f"no block arrived for {self._ipfs.pin_timeout_s:g} s; "
+        with suppress(IPFSError), _soon():
+            repo = await self._ipfs.repo_stat()
+            if repo.size_bytes >= repo.max_bytes:
+                reason += "the IPFS daemon is full, or "
+        return reason + "no connected IPFS peer provides it"
 
 
 def _listed(
@@ -423,7 +491,7 @@ def _listed(
 ) -> Iterator[tuple[bytes, Pin | None]]:
     """Yield the CIDs, with their pins, that can have a ``wanted`` status."""
     if wanted is None or wanted & _WITHOUT_OPERATION:
-        yield from ((pin.cid, pin) for pin in state.list())
+        yield from ((pin.cid, pin) for pin in state.unordered())
         yield from ((cid, None) for cid in operations if cid not in state)
     else:
         yield from ((cid, state.get(cid)) for cid in operations)
@@ -442,15 +510,6 @@ def _soon() -> Iterator[None]:
         ) from None
 
 
-def _mode_of(pin: Pin) -> PinMode:
-    """Return how the IPFS daemon pins ``pin``. It knows no other depths."""
-    return PinMode.RECURSIVE if pin.max_depth else PinMode.DIRECT
-
-
-def _is_stored(pin: Pin, held: _Held) -> bool:
-    return held.get(pin.cid) in {PinMode.RECURSIVE, _mode_of(pin)}
-
-
 def _task(pin: Pin | None) -> object:
     """Return what the IPFS daemon is asked for. A worker starts again if this changes."""
-    return pin and (_mode_of(pin), pin.pin_update or None, tuple(pin.origins or ()))
+    return pin and (mode_of(pin), pin.pin_update or None, tuple(pin.origins or ()))

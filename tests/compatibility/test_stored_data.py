@@ -19,6 +19,7 @@ from raft_over_libp2p.replicated import Add, Store
 from raft_over_libp2p.types import LogPosition
 from tests.compatibility.releases import RELEASES, extract_fixture, extract_release, python_of
 from tests.compatibility.write_data import pinset_of, state_of
+from tests.node.tracker_rig import recorded
 from tests.system.daemons import Daemon, made_peers
 
 SOON = RaftConfig(heartbeat_timeout_s=0.05, election_timeout_s=0.05, leader_lease_timeout_s=0.05)
@@ -70,7 +71,7 @@ def test_backup_of_a_release_is_restored(data: Path, tmp_path: Path) -> None:
 
 def test_record_of_ipfs_pins_of_a_release_is_read(data: Path) -> None:
     with PinRecord.open(Folder(data / "daemon").ipfs_pins) as record:
-        assert set(_expected(data, "daemon")) == set(map(cid_text, record.cids()))
+        assert set(_expected(data, "daemon")) == set(map(cid_text, recorded(record)))
 
 
 def test_term_vote_and_catch_up_position_of_0725d88_are_read(tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from pinstate.pin import Pin, PinMode
 from tests.interop.go_build import build_ipfs
 from tests.interop.kubo import Kubo
 from tests.node.fake_ipfs import CONFIG as IPFS_CONFIG
-from tests.node.test_tracker import CONFIG, FakeConsensus, pin
+from tests.node.tracker_rig import CONFIG, FakeConsensus, pin
 
 pytestmark = pytest.mark.go
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
+from types import SimpleNamespace
 
 import trio
 
@@ -15,13 +17,15 @@ from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
 from node.peer_description import IPFSDescription, PeerDescription
 from node.rpc.client import CallNotSent
-from node.rpc.wire import ServiceID
+from node.rpc.wire import ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
+from pinstate.log_op import LogOp
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from pinstate.state import PinState
-from raft_over_libp2p.errors import NoState, ReadIndexUnsupported
-from raft_over_libp2p.types import ServerID
+from raft_over_libp2p.changes import Changes
+from raft_over_libp2p.errors import NoState
+from raft_over_libp2p.types import Configuration
 from tests.node.fakes import A, B, C, FakeConsensus
 
 OWN, OTHER, THIRD = (PeerID.parse(text) for text in (B, C, A))
@@ -40,7 +44,8 @@ class Consensus(FakeConsensus):
     members: list[PeerID] = field(default_factory=lambda: [OWN, OTHER, THIRD])
     unseen: PinState | None = None
     """The pinset on the leader, if this peer has an older one."""
-    leader_is_go: bool = False
+    is_in_sync: bool = True
+    sync_s: float = 0.0
     commit_s: float = 0.0
     committed: list[Pin] = field(default_factory=list)
     unpinned: list[bytes] = field(default_factory=list)
@@ -53,17 +58,40 @@ class Consensus(FakeConsensus):
             raise NoState
         return self.pins
 
-    async def linearizable_state(self, *, timeout_s: float | None = None) -> PinState:
-        await trio.lowlevel.checkpoint()
+    async def wait_for_sync(self, *, timeout_s: float | None = None) -> None:
+        await trio.sleep(self.sync_s)
         if self.error is not None:
             raise self.error
-        if self.leader_is_go:
-            raise ReadIndexUnsupported(ServerID(B))
-        self.pins, self.unseen = self.unseen or self.pins, None
-        return self.pins
+        if self.unseen is not None:
+            self.pins, self.unseen = self.unseen, None
 
-    async def wait_for_sync(self, *, timeout_s: float | None = None) -> None:
-        await trio.lowlevel.checkpoint()
+    @property
+    def raft(self) -> object:
+        return SimpleNamespace(
+            is_in_sync=self.is_in_sync,
+            is_disk_full=self.is_disk_full,
+            configuration=lambda: Configuration.of_voters(*map(str, self.members)),
+        )
+
+    def __post_init__(self) -> None:
+        self._changes = Changes(lambda: self.pins, partial(trio.sleep, 1))
+        self.changes = lambda: self._changes
+
+    def _log(self, op: LogOp, timeout_s: float | None) -> None:
+        super()._log(op, timeout_s)
+        self._changes.add([op])
+
+    async def log_if_unchanged(self, changes, *, timeout_s: float) -> list[bool]:
+        await trio.sleep(self.commit_s)
+        latest = self.pins if self.unseen is None else self.unseen
+        done = []
+        for old, new in changes:
+            cid = (old or new).cid
+            done.append(latest.get(cid) == (old and PinState([old]).get(cid)))
+            if done[-1]:
+                self._log(LogOp.pin(new) if new else LogOp.unpin(old), timeout_s)
+                (self.committed if new else self.unpinned).append(new or cid)
+        return done
 
     async def log_pin(self, pin: Pin, *, timeout_s: float | None = None) -> None:
         await trio.sleep(self.commit_s)
@@ -240,6 +268,35 @@ class Member:
     tracker: Tracker = field(default_factory=Tracker)
     ipfs: IPFS = field(default_factory=IPFS)
 
+    lacking: set[tuple[PeerID, bytes]] = field(default_factory=set)
+    """Members and the CIDs that they cannot fetch, for :meth:`answer_statuses`."""
+    clock_offsets_s: dict[PeerID, int] = field(default_factory=dict)
+
+    def answer_statuses(self) -> Member:
+        """Let all members store their pins at once, and tell their status unless they are silent."""
+
+        async def status(peer: PeerID, cid: bytes) -> PinInfo:
+            await trio.lowlevel.checkpoint()
+            if peer in self.monitor.silent:
+                raise CallNotSent("connection refused")
+            pin = self.pins().find(cid)
+            held = TrackerStatus.PINNING if (peer, cid) in self.lacking else TrackerStatus.PINNED
+            found = held if pin else TrackerStatus.UNPINNED
+            return PinInfo(
+                cid=cid, status=found, since=self._time_at(peer), peer=peer, pin=pin or Pin()
+            )
+
+        async def call(
+            peer: PeerID, _method: ServiceID, argument: bytes, *, timeout_s: float
+        ) -> bytes:
+            return encode_pin_info(await status(peer, decode_bytes(argument)))
+
+        self.client.call, self.tracker.status = call, partial(status, self.consensus.peer_id)
+        return self
+
+    def _time_at(self, peer: PeerID) -> int:
+        return clock() + self.clock_offsets_s.get(peer, 0) * NANOSECONDS_PER_S
+
     def pins(self) -> ClusterPins:
         return ClusterPins(
             self.consensus,
@@ -249,5 +306,5 @@ class Member:
             self.tracker,
             self.ipfs,
             allocate_by=("freespace",),
-            clock=clock,
+            clock=partial(self._time_at, OWN),
         )

@@ -49,6 +49,8 @@ class FakeIPFS:
     nursery: trio.Nursery
     peer_id: str = PEER_IDS[0]
     pinned: dict[bytes, PinMode] = field(default_factory=dict)
+    names: dict[bytes, str] = field(default_factory=dict)
+    version: str = "0.42.0"
     blocks: set[bytes] = field(default_factory=set)
     missing: set[bytes] = field(default_factory=set)
     """Content that no IPFS peer provides."""
@@ -109,7 +111,11 @@ class FakeIPFS:
         return answer(query, body)
 
     async def _id(self, _query: Query, _body: bytes) -> AsyncGenerator[Answer]:
-        yield {"ID": self.peer_id, "Addresses": [f"/ip4/10.0.0.1/tcp/4001/p2p/{self.peer_id}"]}
+        yield {
+            "ID": self.peer_id,
+            "AgentVersion": f"kubo/{self.version}/",
+            "Addresses": [f"/ip4/10.0.0.1/tcp/4001/p2p/{self.peer_id}"],
+        }
 
     async def _repo_stat(self, _query: Query, _body: bytes) -> AsyncGenerator[Answer]:
         yield {"RepoSize": 10, "StorageMax": 10_000_000_000}
@@ -139,15 +145,21 @@ class FakeIPFS:
         mode = PinMode[query["type"][0].upper()]
         if "arg" not in query:
             for cid in [cid for cid, pinned in self.pinned.items() if pinned is mode]:
-                yield {"Cid": cid_text(cid), "Type": mode.name.lower()}
+                yield {
+                    "Cid": cid_text(cid),
+                    "Type": mode.name.lower(),
+                    "Name": self.names.get(cid, ""),
+                }
         elif self.pinned.get(parse_cid(query["arg"][0])) is mode:
-            yield {"Keys": {query["arg"][0]: {"Type": mode.name.lower()}}}
+            name = self.names.get(parse_cid(query["arg"][0]), "")
+            yield {"Keys": {query["arg"][0]: {"Type": mode.name.lower(), "Name": name}}}
         else:
             raise Refused(f"path '{query['arg'][0]}' is not pinned")
 
     async def _pin_rm(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
         with trio.CancelScope(shield=True):
             await trio.sleep(self.unpin_s)
+        self.names.pop(parse_cid(query["arg"][0]), None)
         if self.pinned.pop(parse_cid(query["arg"][0]), None) is None:
             raise Refused("not pinned or pinned indirectly")
         yield {"Pins": query["arg"]}
@@ -158,7 +170,7 @@ class FakeIPFS:
             raise Refused("'from' cid was not recursively pinned already")
         if new in self.missing:
             await trio.sleep_forever()
-        self.pinned[new] = PinMode.RECURSIVE
+        self.pinned[new], self.names[new] = PinMode.RECURSIVE, self.names.get(old, "")
         yield {"Pins": query["arg"]}
 
     async def _pin_add(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
@@ -168,6 +180,8 @@ class FakeIPFS:
             raise Refused("protobuf: (PBNode) invalid wireType")
         if mode is PinMode.DIRECT and self.pinned.get(cid) is PinMode.RECURSIVE:
             raise Refused(f"{cid_text(cid)} already pinned recursively")
+        if "offline" in query and cid in self.missing:
+            raise Refused("block was not found locally (offline)")
         self.pinning.append(cid)
         try:
             async with aclosing(self._fetch(cid)) as fetched:
@@ -175,7 +189,7 @@ class FakeIPFS:
                     yield progress
         finally:
             self.pinning.remove(cid)
-        self.pinned[cid] = mode
+        self.pinned[cid], self.names[cid] = mode, query.get("name", [""])[0]
         yield {"Pins": [cid_text(cid)]}
 
     async def _fetch(self, cid: bytes) -> AsyncGenerator[Answer]:

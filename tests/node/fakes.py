@@ -298,6 +298,11 @@ class FakeClusterPins:
         await self.consensus.log_pin(pin, timeout_s=timeout_s)
         return pin
 
+    async def replace(self, old: bytes, pin: Pin, *, timeout_s: float) -> Pin:
+        pin = await self.update(old, pin, timeout_s=timeout_s)
+        await self.unpin(old, timeout_s=timeout_s)
+        return pin
+
     async def unpin(self, cid: bytes, *, timeout_s: float) -> Pin:
         pin = self._get(cid)
         await self.consensus.log_unpin(pin, timeout_s=timeout_s)
@@ -503,6 +508,8 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
         "pins": FakeClusterPins(consensus),
         "duties": FakeDuties(),
         "tracker": tracker,
+        "custody": None,
+        "intake": None,
         "ipfs": FakeIPFS(),
         "monitor": FakeMonitor(),
         "is_removed": lambda: consensus.is_removed,

@@ -111,9 +111,8 @@ async def test_pin_that_this_peer_has_not_applied_yet_can_be_removed() -> None:
     assert [CID] == member.consensus.unpinned
 
 
-async def test_unpinning_under_a_go_leader_relies_on_the_own_pinset() -> None:
+async def test_unpinning_an_unknown_cid_is_refused() -> None:
     member = _member()
-    member.consensus.leader_is_go = True
 
     with pytest.raises(NotPinned):
         await member.pins().unpin(CID, timeout_s=5)
@@ -131,19 +130,16 @@ async def test_repinning_replaces_lost_holders_and_removed_members(autojump_cloc
     member = _member()
     pin = _pin(2, STRANGER_ID, OTHER_ID, pin_update=NEW_CID)
 
-    assert await member.pins().reallocate(pin, excluded={OTHER_ID}, timeout_s=5)
+    planned = member.pins().moves.plan(pin, excluded={OTHER_ID})
 
-    [committed] = member.consensus.committed
-    assert (OWN_ID, THIRD_ID) == committed.allocations
-    assert CID == committed.cid
+    assert pin.replace(allocations=(OWN_ID, THIRD_ID, OTHER_ID)) == planned
 
 
 async def test_repinning_changes_nothing_if_enough_holders_are_left(autojump_clock) -> None:
     member = _member()
     pin = _pin(1, OWN_ID, OTHER_ID).replace(replication_factor_max=2)
 
-    assert not await member.pins().reallocate(pin, excluded={OTHER_ID}, timeout_s=5)
-    assert not member.consensus.committed
+    assert pin == member.pins().moves.plan(pin, excluded={OTHER_ID}, fill=False)
 
 
 # -- the status of one CID

@@ -14,6 +14,7 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.content.allocation import nearest_peers
 from node.content.duties import Duties
+from node.content.replacing import marked
 from node.errors import IPFSUnavailable
 from node.peer_description import IPFSDescription
 from node.tracker.interface import TrackerStatus
@@ -21,10 +22,10 @@ from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoLeader, OutcomeUnknown
-from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member, MetricStore, clock
+from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member, MetricStore
 from tests.node.world import PEERS, three_peers
 
-SYNC_S, RECOVER_S = 300.0, 720.0
+SYNC_S, RECOVER_S, DAY_S = 300.0, 720.0, 86400
 FOURTH, FIFTH = (Identity(bytes([number]) * 32).peer_id for number in (1, 2))
 IDS = [peer.multihash for peer in (OWN, OTHER, THIRD)]
 OWN_ID, OTHER_ID, THIRD_ID = IDS
@@ -51,13 +52,12 @@ def _duties_of(member: Member, *, disable_repinning: bool = False) -> Duties:
     )
     return Duties(
         member.consensus,
-        member.pins(),
+        member.answer_statuses().pins(),
         member.directory,
         member.monitor,
         member.tracker,
         member.ipfs,
         config,
-        clock=clock,
     )
 
 
@@ -198,14 +198,14 @@ async def test_pins_are_moved_when_there_is_a_leader_again(autojump_clock) -> No
 async def test_pins_are_moved_again_after_an_unknown_outcome(autojump_clock, monkeypatch) -> None:
     member = Member()
     [cid, *_] = _nearest_to(OWN_ID)
-    log_pin, errors = member.consensus.log_pin, [OutcomeUnknown("leadership was lost")]
+    log, errors = member.consensus.log_if_unchanged, [OutcomeUnknown("leadership was lost")]
 
-    async def fail_once(pin: Pin, *, timeout_s: float) -> None:
+    async def fail_once(changes, *, timeout_s: float) -> list[bool]:
         if errors:
             raise errors.pop()
-        await log_pin(pin, timeout_s=timeout_s)
+        return await log(changes, timeout_s=timeout_s)
 
-    monkeypatch.setattr(member.consensus, "log_pin", fail_once)
+    monkeypatch.setattr(member.consensus, "log_if_unchanged", fail_once)
     async with _duties(member, _held_by(OTHER_ID, cid)):
         member.monitor.silent = {OTHER}
         await trio.sleep(60)
@@ -225,7 +225,7 @@ async def test_pins_stay_when_their_holder_returns_meanwhile(autojump_clock, mon
         member.monitor.silent = set()
         await trio.sleep(5 * SYNC_S)
 
-    assert 4 == len(member.consensus.committed) < len(ours)
+    assert 4 == len(_holders(member)) < len(ours)
 
 
 async def test_pins_of_a_removed_member_are_moved(autojump_clock) -> None:
@@ -246,6 +246,8 @@ async def test_all_pins_of_a_member_are_moved_before_its_removal(autojump_clock)
 
     async with _duties(member, *pins) as duties:
         await duties.vacate(OTHER)
+        assert dict.fromkeys(CIDS[1::2], (OWN_ID, OTHER_ID)) == _holders(member)
+        await trio.sleep(10)
 
     assert dict.fromkeys(CIDS[1::2], (OWN_ID,)) == _holders(member)
 
@@ -258,19 +260,105 @@ async def test_moving_many_pins_leaves_pauses_for_other_writes(autojump_clock) -
         start = trio.current_time()
         await duties.vacate(OTHER)
 
-    assert 640 == len(member.consensus.committed)
+    assert 640 == len(_holders(member))
     assert 2.0 == pytest.approx(trio.current_time() - start)
 
 
-async def test_expired_pins_are_removed_under_a_go_leader(autojump_clock) -> None:
-    member = Member()
-    member.consensus.leader_is_go = True
-    [cid, *_] = _nearest_to(OWN_ID)
+# -- wrong clocks, and later writes
 
-    async with _duties(member, Pin.of(cid, expire_at=EXPIRY)):
+
+@pytest.mark.parametrize("wrong", [OWN, OTHER])
+async def test_clock_that_is_ahead_expires_no_pin_early(autojump_clock, wrong) -> None:
+    member = Member(clock_offsets_s={wrong: 2 * DAY_S})
+    expired, alive, *_ = _nearest_to(OWN_ID)
+    pins = Pin.of(expired, expire_at=EXPIRY), Pin.of(alive, expire_at=DAY_S * NANOSECONDS_PER_S)
+
+    async with _duties(member, *pins):
         await trio.sleep(SYNC_S + 10)
 
-    assert [cid] == member.consensus.unpinned
+    assert [expired] == member.consensus.unpinned
+
+
+async def test_nothing_expires_without_a_majority_for_the_time(autojump_clock) -> None:
+    member = Member(clock_offsets_s={OTHER: DAY_S})
+    member.monitor.silent = {THIRD}
+
+    async with _duties(member, *(Pin.of(cid, expire_at=EXPIRY) for cid in CIDS)):
+        await trio.sleep(SYNC_S + 10)
+
+    assert not member.consensus.unpinned
+
+
+@pytest.mark.parametrize("expire_at", [1 * NANOSECONDS_PER_S, None], ids=["expiry", "move"])
+async def test_duty_does_not_undo_a_write_that_overtakes_it(autojump_clock, expire_at) -> None:
+    member = Member()
+    member.consensus.commit_s, member.monitor.silent = 10, {OTHER}
+    [cid, *_] = _nearest_to(OWN_ID)
+    later = PinState([_held_by(THIRD_ID, cid, name="later")])
+
+    async with _duties(member, _held_by(OTHER_ID, cid, expire_at=expire_at)):
+        await trio.sleep(8)
+        member.consensus.pins = later
+        await trio.sleep(60)
+
+    assert later == member.consensus.pins
+
+
+# -- unfinished moves and replacements
+
+
+async def test_move_from_before_the_start_ends_when_the_new_holder_has_the_content(
+    autojump_clock,
+) -> None:
+    member = Member(lacking={(OTHER, CIDS[0])})
+    moving = _held_by(OTHER_ID, CIDS[0], allocations=(OTHER_ID, THIRD_ID))
+
+    async with _duties(member, moving, disable_repinning=True):
+        await trio.sleep(100)
+        assert not member.consensus.committed
+        member.lacking.clear()
+        await trio.sleep(31)
+
+    assert {CIDS[0]: (OTHER_ID,)} == _holders(member)
+
+
+async def test_replaced_pins_stay_until_the_last_successor_is_stored(autojump_clock) -> None:
+    first, second, third = CIDS[:3]
+    member = Member(lacking={(OTHER, second), (OTHER, third)})
+
+    async with _duties(member, _held_by(OTHER_ID, first)):
+        await member.pins().replace(first, Pin.of(second), timeout_s=5)
+        await member.pins().replace(second, Pin.of(third), timeout_s=5)
+        await trio.sleep(100)
+        assert not member.consensus.unpinned
+        member.lacking.remove((OTHER, third))
+        await trio.sleep(61)
+
+    assert [(third, None)] == [(pin.cid, pin.metadata) for pin in member.consensus.pins.list()]
+
+
+async def test_replaced_pin_that_a_user_adds_again_stays(autojump_clock) -> None:
+    old, new = CIDS[:2]
+    member = Member(lacking={(OTHER, new)})
+
+    async with _duties(member, _held_by(OTHER_ID, old)):
+        await member.pins().replace(old, Pin.of(new), timeout_s=5)
+        await member.pins().pin(member.consensus.pins.get(old), timeout_s=5)
+        member.lacking.clear()
+        await trio.sleep(100)
+
+    assert not member.consensus.unpinned
+
+
+async def test_marks_that_are_mutual_or_inherited_remove_nothing(autojump_clock) -> None:
+    member = Member()
+    one, two = marked(Pin.of(CIDS[0]), CIDS[1]), marked(Pin.of(CIDS[1]), CIDS[0])
+    inherited = marked(Pin.of(CIDS[2]), CIDS[3]).replace(cid=CIDS[4])
+
+    async with _duties(member, one, two, inherited):
+        await trio.sleep(100)
+
+    assert not member.consensus.unpinned
 
 
 # -- failed pins, and IPFS daemons

@@ -24,6 +24,7 @@ from raft_over_libp2p.storage.go.convert import stored_entries
 from raft_over_libp2p.storage.go.folder import GoFolder
 from raft_over_libp2p.types import Index, ServerID
 from tests.node.cli_runner import Run
+from tests.node.tracker_rig import recorded
 from tests.storage.entries import entries
 from tests.storage.go_stores import make_snapshot, make_store, members_entry, of_version
 from tests.storage.snapshots import FIXTURES
@@ -110,7 +111,7 @@ class TestFromGo:
         run("migrate", "from-go", str(go_peer), *([] if is_in_place else ["-c", str(folder)]))
 
         with PinRecord.open(Folder(folder).ipfs_pins) as record:
-            assert record.cids()
+            assert recorded(record)
 
     def test_migrate_from_go_keeps_a_backup(self, run: Run, go_peer: Path) -> None:
         before = look(go_peer / "raft")

@@ -1,174 +1,38 @@
-"""The pin tracker on a fake IPFS daemon, with a pinset that the tests change."""
+"""The pin tracker follows the pinset, also while its IPFS daemon has faults."""
 
 from __future__ import annotations
 
 import errno
 import sqlite3
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, closing
-from dataclasses import dataclass, field, replace
+from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 from shutil import copytree
-from time import time_ns
 
 import pytest
 import trio
 from multiaddr import Multiaddr
 
-from keys.peer_id import PeerID
-from node.config.settings import TrackerConfig
-from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
+from node.tracker.interface import TrackerStatus
 from node.tracker.record import PinRecord
 from node.tracker.tracker import IPFSTracker
-from pinstate.cid import cid_text, raw_sha256_cid
+from pinstate.cid import cid_text
 from pinstate.log_op import LogOp
-from pinstate.pin import Pin, PinMode, PinType
+from pinstate.pin import PinMode, PinType
 from pinstate.state import PinState
-from raft_over_libp2p.changes import Changes
-from raft_over_libp2p.errors import DiskFull, ProposalRefused, StorageError
-from tests.node.fake_ipfs import PEER_IDS, FakeIPFS, fake_ipfs
-from tests.node.fakes import A, B
-
-OWN, OTHER = PeerID.parse(A), PeerID.parse(B)
-CONFIG = TrackerConfig(
-    concurrent_pins=10,
-    max_pin_queue_size=0,
-    priority_pin_max_age_s=86400,
-    priority_pin_max_retries=5,
+from raft_over_libp2p.errors import DiskFull, StorageError
+from tests.node.fake_ipfs import PEER_IDS, fake_ipfs
+from tests.node.tracker_rig import (
+    CONFIG,
+    OWN,
+    FakeConsensus,
+    cid,
+    on_other_peer,
+    pin,
+    recorded,
+    running,
 )
-
-
-def cid(name: object) -> bytes:
-    return raw_sha256_cid(str(name).encode())
-
-
-def pin(name: object, **changes: object) -> Pin:
-    return Pin.of(cid(name), name=str(name), timestamp=time_ns()).replace(**changes)
-
-
-def on_other_peer(pin: Pin) -> Pin:
-    return pin.replace(
-        allocations=(OTHER.multihash,),
-        replication_factor_min=1,
-        replication_factor_max=1,
-    )
-
-
-@dataclass
-class FakeConsensus:
-    """The pinset on one peer."""
-
-    pins: PinState = field(default_factory=PinState)
-    peer_id: PeerID = OWN
-    is_ready: trio.Event = field(default_factory=trio.Event)
-    _is_shut_down: bool = False
-    _changed: trio.Event = field(default_factory=trio.Event)
-    _subscriptions: list[Changes] = field(default_factory=list)
-
-    async def ready(self) -> None:
-        await self.is_ready.wait()
-
-    async def _state_changed(self) -> None:
-        await self._changed.wait()
-        if self._is_shut_down:
-            raise ProposalRefused("this peer was removed")
-
-    def shut_down(self) -> None:
-        """Stop, as a peer does when it is removed from the cluster."""
-        self._is_shut_down = True
-        self._changed.set()
-
-    def changes(self) -> Changes:
-        changes: Changes = Changes(lambda: self.pins, self._state_changed)
-        self._subscriptions.append(changes)
-        return changes
-
-    def pin(self, *pins: Pin) -> None:
-        self.apply([LogOp.pin(pin) for pin in pins])
-
-    def unpin(self, *pins: Pin) -> None:
-        self.apply([LogOp.unpin(pin) for pin in pins])
-
-    def apply(self, ops: list[LogOp] | None) -> None:
-        """Apply ``ops``; None means that a snapshot replaced the pinset."""
-        self.pins = self.pins.apply(ops or [])
-        for changes in self._subscriptions:
-            changes.add(ops)
-        self._changed.set()
-        self._changed = trio.Event()
-
-
-@dataclass
-class Peer:
-    """A running tracker, with the pinset that it follows and the daemon that it uses."""
-
-    consensus: FakeConsensus
-    ipfs: FakeIPFS
-    tracker: IPFSTracker
-    has_ended: trio.Event = field(default_factory=trio.Event)
-    """Set when the tracker has ended by itself."""
-
-    async def run(self) -> None:
-        await self.tracker.run()
-        self.has_ended.set()
-
-    async def until(self, condition: Callable[[], bool]) -> None:
-        """Wait until ``condition`` is true, for at most an hour of the fake clock."""
-        with trio.fail_after(3600):
-            while not condition():  # noqa: ASYNC110 - the daemon has no events
-                await trio.sleep(0.1)
-
-    async def until_pinned(self, *names: object) -> None:
-        await self.until(lambda: {cid(name) for name in names} <= self.ipfs.pinned.keys())
-
-    async def until_idle(self) -> None:
-        await self.until(lambda: not (self.tracker._reasons_to_compare or self.tracker._operations))
-
-    async def statuses(self, wanted: TrackerStatus | None = None) -> dict[bytes, TrackerStatus]:
-        return {info.cid: info.status async for info in self.tracker.status_all(wanted)}
-
-    async def status(self, name: object) -> TrackerStatus:
-        return (await self.tracker.status(cid(name))).status
-
-    async def until_failed(self, name: object) -> PinInfo:
-        """Wait until the operation on ``name`` has failed, and return its status."""
-        with trio.fail_after(3600):
-            while not (info := await self.tracker.status(cid(name))).status & ANY_ERROR:  # noqa: ASYNC110
-                await trio.sleep(0.1)
-        return info
-
-
-@asynccontextmanager
-async def running(
-    folder: Path,
-    *pins: Pin,
-    ipfs: FakeIPFS | None = None,
-    config: TrackerConfig = CONFIG,
-) -> AsyncIterator[Peer]:
-    """Run a tracker whose pinset has ``pins``. ``ipfs`` is the state of an earlier daemon."""
-    async with fake_ipfs() as (fake, client), trio.open_nursery() as nursery:
-        if ipfs is not None:
-            fake.pinned, fake.peer_id = ipfs.pinned, ipfs.peer_id
-        consensus = FakeConsensus(PinState(pins))
-        consensus.is_ready.set()
-        tracker = IPFSTracker(consensus, client, config, peername="a", record=folder / "pinned")
-        peer = Peer(consensus, fake, tracker)
-        nursery.start_soon(peer.run)
-        yield peer
-        nursery.cancel_scope.cancel()
-
-
-@pytest.fixture(autouse=True)
-def threads(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Do the work of threads at once: the fake clock does not wait for threads."""
-
-    async def run_sync(function: Callable[..., object], *arguments: object) -> object:
-        await trio.lowlevel.checkpoint()
-        return function(*arguments)
-
-    monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
-
 
 # -- following the pinset
 
@@ -261,13 +125,16 @@ async def test_content_pinned_again_while_it_is_unpinned_stays_pinned(
         assert {cid("a")} == peer.ipfs.pinned.keys()
 
 
-async def test_pin_that_becomes_direct_is_pinned_again(tmp_path: Path, autojump_clock) -> None:
+async def test_recursive_pin_never_becomes_direct(tmp_path: Path, autojump_clock) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
 
         peer.consensus.pin(pin("a", max_depth=0, mode=PinMode.DIRECT))
 
-        await peer.until(lambda: peer.ipfs.pinned.get(cid("a")) is PinMode.DIRECT)
+        await trio.sleep(10)
+
+        assert {cid("a"): PinMode.RECURSIVE} == peer.ipfs.pinned
+        assert TrackerStatus.PINNED is await peer.status("a")
 
 
 async def test_running_pin_with_a_new_name_goes_on(tmp_path: Path, autojump_clock) -> None:
@@ -351,7 +218,9 @@ async def test_daemon_holds_the_pinset_after_random_changes_and_faults(
         await peer.until_idle()
 
         wanted = {p.cid: p.mode for p in peer.consensus.pins.list() if p.is_everywhere}
-        assert wanted | {own.cid: PinMode.RECURSIVE} == peer.ipfs.pinned
+        wanted[own.cid] = PinMode.RECURSIVE
+        assert wanted.keys() == peer.ipfs.pinned.keys()
+        assert all(mode in {wanted[c], PinMode.RECURSIVE} for c, mode in peer.ipfs.pinned.items())
 
 
 # -- comparing
@@ -590,7 +459,7 @@ async def test_content_that_nobody_provides_is_pinned_when_somebody_does(
         with trio.fail_after(2):
             await peer.until_pinned("a")
 
-        assert TrackerStatus.PINNING is waiting.status
+        assert TrackerStatus.PIN_ERROR is waiting.status
         assert "no block arrived for 120 s; no connected IPFS peer provides it" == waiting.error
 
 
@@ -670,16 +539,16 @@ async def test_damaged_record_is_replaced_and_keeps_pins(
     assert "pinned.damaged" in caplog.text
 
 
-async def test_record_survives_a_crash(tmp_path: Path, autojump_clock) -> None:
+async def test_record_survives_a_crash(tmp_path: Path) -> None:
     with PinRecord.open(tmp_path / "pinned") as record:
-        await record.add(cid("a"))
-        await record.add(cid("b"))
+        for name in "ab":
+            await record.add(cid(name), PinMode.RECURSIVE, is_named=True, is_upload=False)
         await record.remove(cid("a"))
 
         copytree(tmp_path, f"{tmp_path}-copy")  # What a crash leaves.
 
     with PinRecord.open(Path(f"{tmp_path}-copy", "pinned")) as copy:
-        assert {cid("b")} == copy.cids()
+        assert {cid("b")} == recorded(copy)
 
 
 async def test_record_takes_over_what_a_go_peer_pinned(tmp_path: Path) -> None:
@@ -687,7 +556,7 @@ async def test_record_takes_over_what_a_go_peer_pinned(tmp_path: Path) -> None:
 
     for _ in range(2):
         with PinRecord.open(tmp_path / "pinned") as record:
-            assert {cid("a"), cid("b")} == record.cids()
+            assert {cid("a"), cid("b")} == recorded(record)
 
     assert not (tmp_path / "pinned-by-go").exists()
 
@@ -696,7 +565,9 @@ async def test_pin_that_cannot_be_recorded_is_not_made(tmp_path: Path, autojump_
     async with running(tmp_path) as peer:
         await peer.until_idle()
         with sqlite3.connect(tmp_path / "pinned") as database:
-            database.execute("DROP TABLE pinned")
+            database.execute(
+                "CREATE TRIGGER fails BEFORE INSERT ON pins BEGIN SELECT RAISE(FAIL, 'no'); END"
+            )
         database.close()
 
         peer.consensus.pin(pin("a"))
@@ -710,10 +581,12 @@ async def test_unpin_that_cannot_be_recorded_is_recovered(tmp_path: Path, autoju
         await peer.until_pinned("a")
         await peer.until_idle()
         with closing(sqlite3.connect(tmp_path / "pinned")) as database:
-            database.execute("ALTER TABLE pinned RENAME TO other")
+            database.execute(
+                "CREATE TRIGGER fails BEFORE DELETE ON pins BEGIN SELECT RAISE(FAIL, 'no'); END"
+            )
             peer.consensus.unpin(pin("a"))
             failed = await peer.until_failed("a")
-            database.execute("ALTER TABLE other RENAME TO pinned")
+            database.execute("DROP TRIGGER fails")
 
         await peer.tracker.recover(cid("a"))
         await peer.until_idle()

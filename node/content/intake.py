@@ -1,0 +1,66 @@
+"""Keeps new pins away from a member that is being drained.
+
+Such a member publishes no metrics but its ping, so neither Go nor Python peers allocate content to it.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from keys.peer_id import PeerID
+from node import limits
+from node.rpc.client import RemoteError, RpcClient
+from node.rpc.server import Method
+from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID
+from pinstate import go_msgpack
+from raft_over_libp2p.errors import StorageError
+
+SET_DRAINING: Final = ServiceID("Cluster", "SetDraining")
+
+
+class Intake:
+    """Whether members accept new pins."""
+
+    def __init__(self, own: PeerID, client: RpcClient, flag: Path) -> None:
+        """The file ``flag`` exists while this peer is drained."""
+        self.is_draining = flag.exists()
+        self._own = own
+        self._client = client
+        self._flag = flag
+
+    def methods(self) -> dict[str, Method]:
+        """Return the RPC method that :meth:`set_draining` calls."""
+
+        async def serve(_caller: PeerID, argument: bytes) -> bytes:
+            self._store(is_draining=bool(go_msgpack.read_int(go_msgpack.unpack_first(argument))))
+            return EMPTY_STRUCT
+
+        return {str(SET_DRAINING): serve}
+
+    async def set_draining(self, peer: PeerID, *, is_draining: bool) -> bool:
+        """Stop or resume the allocation of pins to ``peer``. Return False if it has no such switch.
+
+        Raises one of ``pin_survey.CALL_FAILED`` if the member does not answer or cannot store it.
+        """
+        if peer == self._own:
+            self._store(is_draining=is_draining)
+            return True
+        argument = go_msgpack.pack_int(int(is_draining))
+        try:
+            await self._client.call(peer, SET_DRAINING, argument, timeout_s=limits.CONFIRM_S)
+        except RemoteError as error:
+            if error.error_type is not ErrorType.SERVER:
+                raise
+            return False
+        return True
+
+    def _store(self, *, is_draining: bool) -> None:
+        try:
+            if is_draining:
+                self._flag.touch(mode=0o600)
+            else:
+                self._flag.unlink(missing_ok=True)
+        except OSError as error:
+            raise StorageError(f"cannot change {self._flag}: {error}") from error
+        self.is_draining = is_draining

@@ -1,0 +1,118 @@
+"""Changes the holders of pins in two commits: one adds the new holders, and one drops the old ones.
+
+A Go holder unpins as soon as it is no longer allocated. So these invariants hold:
+
+1. Only :meth:`Moves.finish` takes a member out of the allocations, after the staying holders confirmed.
+2. The allocations name the staying holders first. Those beyond ``replication_factor_max`` are leaving.
+   So a move is stored in the pinset, and any member can finish it.
+3. Each commit depends on the pin being unchanged, and keeps its time and options.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING
+
+from node import limits
+from node.content.allocation import CannotAllocate, choose_allocations
+from node.content.holders import Holders
+from pinstate.pin import Pin, PinType
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+    from node.content.metric_store import MetricStore
+
+
+class Moves:
+    """Chooses and changes the holders of pins."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        monitor: MetricStore,
+        holders: Holders,
+        allocate_by: Sequence[str],
+    ) -> None:
+        """``allocate_by`` names the metrics that a peer needs to be allocated content."""
+        self._consensus = consensus
+        self._monitor = monitor
+        self._holders = holders
+        self._allocate_by = allocate_by
+
+    def allocate(
+        self, pin: Pin, stored: Pin | None, *, excluded: Collection[bytes] = (), fill: bool = False
+    ) -> tuple[bytes, ...]:
+        """Return the allocations for ``pin``, followed by the other holders of the ``stored`` version.
+
+        ``excluded`` and ``fill`` are those of ``choose_allocations``. Raises ``CannotAllocate``.
+        """
+        if pin.is_everywhere and not pin.user_allocations:
+            return ()
+        members = self._members()
+        if not set(members).issuperset(pin.user_allocations or ()):
+            raise CannotAllocate("user-allocations names a peer that is not a member")
+        metrics = {
+            name: {peer.multihash: metric for peer, metric in self._monitor.latest(name).items()}
+            for name in self._allocate_by
+        }
+        given = [peer for peer in pin.allocations or () if peer in members]
+        current = given or [p for p in (stored and stored.allocations) or () if p in members]
+        chosen = choose_allocations(pin, current, metrics, excluded=excluded, fill=fill)
+        if len(chosen) > pin.replication_factor_max:  # Those that cannot hold content are to leave.
+            able = set(members).intersection(*metrics.values()).difference(excluded)
+            chosen = tuple(peer for peer in chosen if peer in able)
+        return self.with_old_holders(pin.replace(allocations=chosen), stored)
+
+    def with_old_holders(self, pin: Pin, stored: Pin | None) -> tuple[bytes, ...]:
+        """Return the allocations of ``pin``, followed by the other members that hold ``stored``."""
+        if pin.is_everywhere or stored is None:
+            return pin.allocations or ()
+        members = self._members()
+        old = members if stored.is_everywhere else stored.allocations or ()
+        return tuple(dict.fromkeys([*(pin.allocations or ()), *(p for p in old if p in members)]))
+
+    def plan(self, pin: Pin, *, excluded: Collection[bytes] = (), fill: bool = True) -> Pin:
+        """Return a stored ``pin`` with new holders for those that are missing, unable or ``excluded``.
+
+        Without ``fill``, holders are added only below ``replication_factor_min``. Only removed members
+        are dropped. Raises ``NotEnoughPeers``.
+        """
+        if pin.is_everywhere or pin.type == PinType.META or pin.replication_factor_max < 1:
+            return pin
+        return pin.replace(allocations=self.allocate(pin, pin, excluded=excluded, fill=fill))
+
+    async def commit(self, changes: Sequence[tuple[Pin, Pin | None]]) -> list[bool]:
+        """Replace or remove stored pins, and tell for each whether it was still unchanged."""
+        if not changes:
+            return []
+        return await self._consensus.log_if_unchanged(changes, timeout_s=limits.DUTY_OPERATION_S)
+
+    async def finish(self, pins: Sequence[Pin], *, leaving: Collection[bytes] = ()) -> list[Pin]:
+        """Drop surplus and ``leaving`` holders where that is safe now. Return the new pins.
+
+        It is safe if the staying holders have ``replication_factor_min`` copies, and no copy is given
+        up while one of them has none.
+        """
+        allowed = set(self._members()).difference(leaving)
+        moving = [
+            p for p in pins if has_surplus(p) or set(p.allocations or ()).intersection(leaving)
+        ]
+        confirmed = await self._holders.confirmed(moving)
+        changes = []
+        for pin in moving:
+            staying = [peer for peer in pin.allocations or () if peer in allowed]
+            del staying[pin.replication_factor_max if has_surplus(pin) else len(staying) :]
+            copies = confirmed[pin.cid]
+            needed = max(1, pin.replication_factor_min, min(len(staying), len(copies)))
+            if len(copies.intersection(staying)) >= needed:
+                changes.append((pin, pin.replace(allocations=tuple(staying))))
+        done = await self.commit(changes)
+        return [new for (_, new), is_done in zip(changes, done, strict=True) if is_done]
+
+    def _members(self) -> list[bytes]:
+        return [peer.multihash for peer in self._consensus.peers()]
+
+
+def has_surplus(pin: Pin) -> bool:
+    """Tell whether ``pin`` has more holders than it wants, because a move is not finished."""
+    return 0 < pin.replication_factor_max < len(pin.allocations or ())

@@ -1,0 +1,41 @@
+"""Marks a pin that is to be removed when its successor is stored.
+
+The mark is metadata, so it survives restarts, and a user's later write of the pin removes it. It names
+the pin's own CID and time, because a Go peer can give a pin the metadata of another one.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pinstate.cid import cid_text, parse_cid
+from pinstate.pin import NANOSECONDS_PER_S, Pin
+
+_KEY: Final = "raft-node-replaced"
+
+
+def marked(pin: Pin, successor: bytes) -> Pin:
+    """Return ``pin`` with the mark."""
+    return pin.replace(metadata={**(pin.metadata or {}), _KEY: _subject(pin) + cid_text(successor)})
+
+
+def unmarked(pin: Pin) -> Pin:
+    """Return ``pin`` without a mark."""
+    if not pin.metadata or _KEY not in pin.metadata:
+        return pin
+    return pin.replace(metadata={k: v for k, v in pin.metadata.items() if k != _KEY} or None)
+
+
+def successor_of(pin: Pin) -> bytes | None:
+    """Return the CID that replaces ``pin``, if it has the mark."""
+    mark = pin.metadata.get(_KEY) if pin.metadata else None
+    if not mark or not mark.startswith(_subject(pin)):
+        return None
+    try:
+        return parse_cid(mark.removeprefix(_subject(pin)))
+    except ValueError:
+        return None
+
+
+def _subject(pin: Pin) -> str:
+    return f"{pin.cid_text} of {(pin.timestamp or 0) // NANOSECONDS_PER_S} by "

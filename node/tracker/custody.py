@@ -1,0 +1,380 @@
+"""Makes and removes the cluster's pins on the IPFS daemon, and leaves all other pins alone.
+
+Invariants:
+
+1. A pin is recorded before it is made, and forgotten after it is removed.
+2. A pin is the cluster's only if it is recorded, and still has the name and mode that it was given.
+   ``ipfs pin add`` replaces the name, so the pin is then the operator's.
+3. One task at a time works on a CID, and it never pins what is pinned already. Kubo removes the old pin
+   before it makes the new one, so a cancelled call would lose it.
+4. A recursive pin never becomes a direct one.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+from weakref import WeakValueDictionary
+
+import trio
+
+from node import limits
+from node.errors import IPFSError
+from node.ipfs.daemon import HeldPin, IPFSDaemon
+from node.tracker.record import Entry, PinRecord
+from pinstate.cid import cid_text
+from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
+from pinstate.state import PinState
+from raft_over_libp2p.errors import NoState, OutcomeUnknown, ProposalRefused, StorageError
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+_NAME_PREFIX: Final = "raft-node "
+_UNPIN_DISABLED: Final = "unpin_disable is set on this peer"
+
+
+class Custody:
+    """The cluster's pins on one IPFS daemon. Methods raise ``IPFSError`` and ``StorageError``."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        ipfs: IPFSDaemon,
+        *,
+        pinset: Callable[[], PinState],
+        review: Callable[[bytes], None],
+    ) -> None:
+        """``review`` is called with a CID whose pin may not be needed any more."""
+        self._consensus = consensus
+        self._ipfs = ipfs
+        self._pinset = pinset
+        self._review = review
+        self._name = f"{_NAME_PREFIX}{consensus.peer_id}"
+        self._open_record: PinRecord | None = None
+        self._has_history = trio.Event()
+        self._is_entering = trio.Lock()
+        self._first_pinset: PinState | None = None
+        """The pinset at the first sync in this history, until the record was compared with it."""
+        self._locks: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
+        self._uploads: Counter[bytes] = Counter()
+        self._in_doubt_until: dict[bytes, float] = {}
+        self._earlier_uploads_until = 0.0
+        """The end of the wait for the commits of uploads from before the start."""
+
+    @contextmanager
+    def open(self, record: Path, *, inline: bool) -> Iterator[None]:
+        """Use the file ``record`` during the block."""
+        raft = self._consensus.raft
+        try:
+            with PinRecord.open(
+                record, lambda: raft.applied_index, inline=inline
+            ) as self._open_record:
+                yield
+        finally:
+            self._open_record = None
+
+    @property
+    def _record(self) -> PinRecord:
+        if self._open_record is None:
+            raise StorageError("the pin tracker does not run")
+        return self._open_record
+
+    # -- histories
+
+    async def sync(self) -> None:
+        """Apply all acknowledged writes, and notice a new history. Raises ``RaftError``."""
+        await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)
+        await self.enter_history()
+
+    async def enter_history(self) -> None:
+        """Record the history of the pinset, which is in sync."""
+        async with self._is_entering:
+            pinset = self._pinset()
+            if (
+                await self._record.enter(self._consensus.history())
+                or not self._has_history.is_set()
+            ):
+                self._first_pinset = pinset
+                self._earlier_uploads_until = trio.current_time() + limits.UPLOAD_IN_DOUBT_S
+            self._has_history.set()
+
+    def is_in_sync(self) -> bool:
+        """Tell whether the pinset can be trusted to lack only what was removed. Raises ``RaftError``."""
+        with suppress(NoState):
+            self._consensus.state()  # An inconsistent one may lack any pin.
+        return self._consensus.raft.is_in_sync
+
+    @property
+    def is_sorted(self) -> bool:
+        """Whether :meth:`sort` has run in this history."""
+        return self._has_history.is_set() and self._first_pinset is None
+
+    async def list_daemon(self) -> Mapping[bytes, PinMode]:
+        """Return the daemon's pins. Before :meth:`sort`, this also restores lost entries of the record."""
+        held, found = {}, []
+        is_first = self._first_pinset is not None
+        for mode in PinMode:
+            async with aclosing(self._ipfs.named_pins(mode, with_names=is_first)) as pins:
+                async for cid, name in pins:
+                    held[cid] = mode
+                    if is_first and name == self._name and not self.is_recorded(cid):
+                        found.append(cid)
+                    if len(found) == limits.RECORD_PAGE_PINS:
+                        await self._record.add_found(found)
+                        found = []
+        if found:
+            await self._record.add_found(found)
+        return held
+
+    async def sort(self, held: Mapping[bytes, PinMode]) -> None:
+        """Let recorded pins that are in the pinset join this history, and have all of them reviewed."""
+        first = self._first_pinset
+        for page in self._record.pages():
+            await trio.lowlevel.checkpoint()
+            pinset, joining, gone = self._pinset(), [], []
+            for cid in [entry.cid for entry in page if self._must_join(entry)]:
+                if pin := pinset.get(cid) or (first.get(cid) if first else None):
+                    joining.append((cid, mode_of(pin)))
+                elif cid not in held:
+                    gone.append(cid)
+            await self._record.join(joining)
+            await self._record.remove_earlier(gone)
+            for entry in page:
+                self._review(entry.cid)
+        if self._first_pinset is first:
+            self._first_pinset = None
+
+    async def join(self, *pins: Pin) -> None:
+        """Let ``pins``, which are in the pinset, join this history if they are recorded."""
+        joining = [pin for pin in pins if self._must_join(self._record.get(pin.cid))]
+        await self._record.join((pin.cid, mode_of(pin)) for pin in joining)
+        for pin in joining:
+            self._in_doubt_until.pop(pin.cid, None)
+
+    def _must_join(self, entry: Entry | None) -> bool:
+        return entry is not None and (
+            not entry.is_current or (entry.is_upload and entry.cid not in self._uploads)
+        )
+
+    # -- pins
+
+    def is_recorded(self, cid: bytes) -> bool:
+        """Tell whether the cluster may have a pin of ``cid`` on the daemon."""
+        return self.may_release(cid, is_moved=True)
+
+    def may_release(self, cid: bytes, *, is_moved: bool) -> bool:
+        """Tell whether ``cid`` is recorded, and no leftover."""
+        try:
+            entry = self._record.get(cid)
+        except StorageError:
+            return True  # The operation that follows reports the error.
+        return entry is not None and (is_moved or entry.is_current)
+
+    async def pin(self, pin: Pin, progress: Callable[[int], None]) -> None:
+        """Fetch and pin the content of ``pin``, unless the daemon holds it."""
+        async with self._lock(pin.cid):
+            held = await self._ipfs.held(pin.cid)
+            if held is not None and covers(held.mode, pin):
+                await self.join(pin)
+                return
+            update = pin.pin_update if held is None else None
+            if update:  # The new pin inherits the name of the old one.
+                old = await self._ipfs.held(update)
+                update = update if old and old.name in {self._name, None} else None
+            name = await self._claim(pin.cid, mode_of(pin), held)
+            await self._ipfs.pin(
+                pin.cid,
+                max_depth=pin.max_depth,
+                name=name,
+                update=update,
+                origins=pin.origins or (),
+                progress=progress,
+            )
+
+    async def _claim(self, cid: bytes, mode: PinMode, held: HeldPin | None) -> str:
+        """Record a pin that is about to be made, and return its name.
+
+        If it replaces a direct pin of the operator, it becomes the operator's.
+        """
+        entry = self._record.get(cid)
+        if held is not None and not _is_ours(entry, held):
+            await self._record.remove(cid)
+            return held.name or ""
+        is_named, is_upload = self._ipfs.tells_names, cid in self._uploads
+        if not (held and entry and not entry.is_current and is_upload):  # A leftover stays one.
+            await self._record.add(cid, mode, is_named=is_named, is_upload=is_upload)
+        return self._name if is_named else ""
+
+    async def unpin(self, cid: bytes, is_allowed: Callable[[], bool]) -> bool:
+        """Remove the cluster's pin of ``cid``, if it belongs to this history.
+
+        Return False if it must wait: for an upload, or because ``is_allowed`` says so at the last moment.
+        """
+        async with self._lock(cid):
+            entry = self._record.get(cid)
+            if entry is None or not entry.is_current:
+                return True
+            held = await self._ipfs.held(cid)
+            if self.is_kept(cid) or self._record.get(cid) != entry or not is_allowed():
+                return False
+            self._in_doubt_until.pop(cid, None)
+            if not (held and self._ipfs.is_unpin_disabled):
+                await self._remove(entry, held)
+            elif (
+                cid not in self._pinset()
+            ):  # One start without the setting must not empty an archive.
+                await self._record.leave(cid)
+            return True
+
+    async def _remove(self, entry: Entry, held: HeldPin | None) -> None:
+        if held is not None and _is_ours(entry, held):
+            await self._ipfs.unpin(entry.cid)
+        await self._record.remove(entry.cid)
+
+    def why_it_stays(self, cid: bytes, held: HeldPin) -> str:
+        """Explain a pin that is not in the pinset. Return nothing if it may still be removed."""
+        if not self.is_sorted:
+            return ""
+        entry = self._record.get(cid)
+        if entry is None or not _is_ours(entry, held):
+            return "this peer did not make that pin; `ipfs pin rm` removes it"
+        if self._ipfs.is_unpin_disabled:
+            return _UNPIN_DISABLED
+        return "" if entry.is_current else "it is a leftover; see `raft-node pin leftovers`"
+
+    def _lock(self, cid: bytes) -> trio.Lock:
+        return self._locks.setdefault(cid, trio.Lock())
+
+    # -- uploads
+
+    @asynccontextmanager
+    async def keep(self, cid: bytes) -> AsyncIterator[None]:
+        """Pin uploaded content without fetching any of it, and keep the pin during the block.
+
+        Afterwards the pin is treated like any other. But if the block ends by ``OutcomeUnknown``, a
+        cancellation or a crash, the commit gets ``UPLOAD_IN_DOUBT_S`` to arrive.
+
+        Raises:
+            IPFSError: blocks are missing, for example after a garbage collection.
+            ProposalRefused: this peer was never in sync.
+
+        """
+        with trio.move_on_after(limits.TRACKER_SYNC_S):
+            await self._has_history.wait()
+        if not self._has_history.is_set():
+            raise ProposalRefused("this peer is not in sync with a leader yet")
+        if cid not in self._uploads and self.is_kept(cid):
+            self._in_doubt_until.setdefault(cid, self._earlier_uploads_until)
+        self._uploads[cid] += 1
+        try:
+            await self._pin_offline(cid)
+            yield
+        except (OutcomeUnknown, trio.Cancelled, BaseExceptionGroup):
+            if cid not in self._pinset() and self.is_recorded(cid):
+                self._in_doubt_until[cid] = trio.current_time() + limits.UPLOAD_IN_DOUBT_S
+            raise
+        finally:
+            self._uploads -= Counter([cid])
+            if cid not in self._uploads and cid not in self._in_doubt_until:
+                with trio.CancelScope(shield=True), suppress(StorageError):
+                    await self._record.set_upload(cid, is_upload=False)
+            self._review(cid)
+
+    async def _pin_offline(self, cid: bytes) -> None:
+        async with self._lock(cid):
+            held = await self._ipfs.held(cid)
+            if held is not None and held.mode is PinMode.RECURSIVE:
+                await self._record.set_upload(cid, is_upload=True)
+                return
+            name = await self._claim(cid, PinMode.RECURSIVE, held)
+            depth = DEPTH_OF_MODE[PinMode.RECURSIVE]
+            await self._ipfs.pin(cid, max_depth=depth, name=name, is_offline=True)
+
+    def is_kept(self, cid: bytes) -> bool:
+        """Tell whether an upload needs the pin of ``cid``."""
+        entry = self._record.get(cid)
+        until = self._in_doubt_until.get(cid, self._earlier_uploads_until)
+        return cid in self._uploads or bool(
+            entry and entry.is_upload and trio.current_time() < until
+        )
+
+    # -- leftovers
+
+    @property
+    def leftover_count(self) -> int | None:
+        """The number of pins of earlier histories that are not in the pinset; None until it is known."""
+        with suppress(StorageError):
+            return self._record.earlier_count if self.is_sorted else None
+        return None
+
+    async def leftovers(self) -> AsyncIterator[list[tuple[bytes, PinMode]]]:
+        """Yield the leftovers in batches, each with its mode. Raises ``RaftError`` unless in sync."""
+        await self._sync_sorted()
+        for page in self._record.pages():
+            await trio.lowlevel.checkpoint()
+            batch = []
+            for entry in filter(self._is_leftover, page):
+                held = await self._ipfs.held(entry.cid)
+                if held is not None and _is_ours(entry, held):
+                    batch.append((entry.cid, held.mode))
+                else:
+                    await self._record.remove_earlier([entry.cid])
+            if batch:
+                yield batch
+
+    async def remove_leftover(self, cid: bytes) -> None:
+        """Unpin a leftover at the operator's request.
+
+        Raises:
+            IPFSError: also if ``cid`` is no leftover, or unpinning is disabled.
+            RaftError: this peer is not in sync.
+
+        """
+        if self._ipfs.is_unpin_disabled:
+            raise IPFSError(_UNPIN_DISABLED)
+        await self._sync_sorted()
+        if self._is_leftover(self._record.get(cid)):
+            async with self._lock(cid):
+                held, entry = await self._ipfs.held(cid), self._record.get(cid)
+                if entry and self._is_leftover(entry) and (held is None or _is_ours(entry, held)):
+                    with trio.CancelScope(shield=True):  # A late unpin could follow the next pin.
+                        with trio.move_on_after(limits.IPFS_ANSWER_S):
+                            await self._remove(entry, held)
+                            return
+                        raise OutcomeUnknown("the IPFS daemon did not answer in time")
+        raise IPFSError(f"{cid_text(cid)} is no leftover of this peer")
+
+    async def _sync_sorted(self) -> None:
+        await self.sync()
+        if not (self.is_sorted and self.is_in_sync()):
+            raise ProposalRefused("this peer has not yet compared its IPFS daemon with the pinset")
+
+    def _is_leftover(self, entry: Entry | None) -> bool:
+        return not (
+            entry is None
+            or entry.is_current
+            or entry.cid in self._pinset()
+            or entry.cid in self._uploads
+        )
+
+
+def _is_ours(entry: Entry | None, held: HeldPin) -> bool:
+    if entry is None:
+        return False
+    if held.name or (held.name is not None and entry.is_named):
+        return held.name.startswith(_NAME_PREFIX)
+    return held.mode is PinMode.DIRECT or entry.mode != PinMode.DIRECT
+
+
+def mode_of(pin: Pin) -> PinMode:
+    """Return how the IPFS daemon pins ``pin``. It knows no other depths."""
+    return PinMode.RECURSIVE if pin.max_depth else PinMode.DIRECT
+
+
+def covers(held: PinMode | None, pin: Pin) -> bool:
+    """Tell whether a pin of the mode ``held`` protects all content of ``pin``."""
+    return held in {PinMode.RECURSIVE, mode_of(pin)}

@@ -1,0 +1,101 @@
+"""Finds the evidence without which this peer gives up no copy.
+
+- A *removed* pin is released if it is absent after a sync that began later than its operation.
+- A *moved* pin is released if enough of its holders report it as stored.
+
+From the start of the operation, this peer no longer reports the content as stored. The evidence is
+gathered after that, and ends with the operation. So two peers never release in reliance on each other.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Protocol
+
+import trio
+
+from node import limits
+from node.tracker.backlog import Backlog
+from node.tracker.custody import Custody
+from node.tracker.operations import Operation
+from pinstate.pin import Pin
+from raft_over_libp2p.errors import RaftError
+
+logger = logging.getLogger(__name__)
+
+
+class Witnesses(Protocol):
+    """Asks the other members (``node.content.holders.Holders``)."""
+
+    async def confirmed(
+        self, pins: Sequence[Pin], *, apart_from: str = ""
+    ) -> Mapping[bytes, frozenset[bytes]]:
+        """Return the holders that report each pin as stored."""
+        ...
+
+
+class Releases:
+    """The unpins that wait for their evidence."""
+
+    def __init__(
+        self, custody: Custody, holders: Witnesses | None, release: Callable[[Operation], None]
+    ) -> None:
+        """``release`` is called with each operation that may run. Without ``holders``, moved pins stay."""
+        self.ipfs_id = ""
+        """This peer's IPFS daemon. A member that shares it holds no other copy."""
+        self._custody = custody
+        self._holders = holders
+        self._release = release
+        self._operations: dict[bytes, Operation] = {}
+        # A holder that does not answer must not delay removals.
+        self._removed, self._moved = Backlog(), Backlog()
+
+    def put(self, operation: Operation, *, after_s: float = 0) -> None:
+        """Look for the evidence for ``operation``."""
+        self._operations[operation.cid] = operation
+        (self._moved if operation.moved else self._removed).add(operation.cid, after_s=after_s)
+
+    def discard(self, cid: bytes) -> None:
+        """Forget the operation on ``cid``, if it waits here."""
+        self._operations.pop(cid, None)
+        self._removed.discard(cid)
+        self._moved.discard(cid)
+
+    async def run(self) -> None:
+        """Release pins until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._removed.run, partial(self._check, 0), limits.RECORD_PAGE_PINS)
+            await self._moved.run(
+                partial(self._check, limits.DUTIES_PAUSE_S), limits.DUTIES_BATCH_PINS
+            )
+
+    async def _check(self, pause_s: float, cids: list[bytes]) -> None:
+        operations = [self._operations[cid] for cid in cids]
+        moved = [operation.moved for operation in operations if operation.moved]
+        try:
+            await self._custody.sync()
+            await self._custody.join(*moved)
+            stored = await self._stored_elsewhere(moved)
+            for operation in operations:
+                cid = operation.cid
+                if (
+                    self._operations.get(cid) is operation
+                    and (operation.moved is None or cid in stored)
+                    and not self._custody.is_kept(cid)
+                ):
+                    self.discard(cid)
+                    self._release(operation)
+        except RaftError as error:
+            logger.debug("%d pins are not released yet: %s", len(cids), error)
+            for operation in operations:
+                operation.error = str(error)
+            pause_s = limits.FIRST_BACKLOG_PAUSE_S
+        await trio.sleep(pause_s)
+
+    async def _stored_elsewhere(self, pins: Sequence[Pin]) -> set[bytes]:
+        if self._holders is None or not self.ipfs_id:
+            return set()
+        confirmed = await self._holders.confirmed(pins, apart_from=self.ipfs_id)
+        return {p.cid for p in pins if len(confirmed[p.cid]) >= max(1, p.replication_factor_min)}
