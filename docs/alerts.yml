@@ -64,3 +64,41 @@ groups:
         annotations:
           summary: "{{ $value }} pins failed on {{ $labels.instance }}"
           description: "`raft-node pin status --filter error` lists them with the reasons."
+
+      - alert: PinsWithoutCopy
+        expr: max by (job) (ipfscluster_pins_by_copies{copies="none"}) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} pins in {{ $labels.job }} have no copy"
+          description: "`raft-node pin status --filter error,queued` lists them. Keep the IPFS repositories of former members."
+
+      - alert: PinsWithTooFewCopies
+        expr: max by (job) (ipfscluster_pins_by_copies{copies="too_few"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} pins in {{ $labels.job }} have too few copies"
+          description: "See `raft-node pin status --filter error` and `raft-node pin repair --dry-run`."
+
+      - alert: PinCopiesUnknown
+        expr: >-
+          max by (job) (ipfscluster_pins_by_copies{copies="unknown"}) > 0
+          or min by (job) (ipfscluster_copies_are_stale) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "It is not known whether the pins in {{ $labels.job }} have their copies"
+          description: "A holder does not answer, or no member can count. `raft-node status` tells which."
+
+      - alert: IPFSFull
+        expr: ipfscluster_ipfs_is_full == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The IPFS daemon of {{ $labels.instance }} is full"
+          description: "It reached Datastore.StorageMax, or its disk is full. `raft-node status` tells which."

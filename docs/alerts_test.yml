@@ -17,7 +17,19 @@ tests:
       - {series: 'ipfscluster_pins_pin_error{job="raft-node", instance="a"}', values: "0x80"}
       - {series: 'raft_writes_seconds_bucket{job="raft-node", instance="a", le="0.1"}', values: "0+10x80"}
       - {series: 'raft_writes_seconds_bucket{job="raft-node", instance="a", le="+Inf"}', values: "0+10x80"}
+      - {series: 'ipfscluster_pins_by_copies{job="raft-node", instance="a", copies="complete"}', values: "9x80"}
+      - {series: 'ipfscluster_pins_by_copies{job="raft-node", instance="a", copies="new"}', values: "2x80"}
+      - {series: 'ipfscluster_pins_by_copies{job="raft-node", instance="a", copies="too_few"}', values: "0x80"}
+      - {series: 'ipfscluster_pins_by_copies{job="raft-node", instance="a", copies="none"}', values: "0x80"}
+      - {series: 'ipfscluster_pins_by_copies{job="raft-node", instance="a", copies="unknown"}', values: "0x80"}
+      - {series: 'ipfscluster_copies_are_stale{job="raft-node", instance="a"}', values: "0x80"}
+      - {series: 'ipfscluster_copies_are_stale{job="raft-node", instance="b"}', values: "1x80"}
+      - {series: 'ipfscluster_ipfs_is_full{job="raft-node", instance="a"}', values: "0x80"}
     alert_rule_test:
+      - {eval_time: 19m, alertname: PinsWithoutCopy}
+      - {eval_time: 19m, alertname: PinsWithTooFewCopies}
+      - {eval_time: 19m, alertname: PinCopiesUnknown}
+      - {eval_time: 19m, alertname: IPFSFull}
       - {eval_time: 19m, alertname: RaftNoLeader}
       - {eval_time: 19m, alertname: RaftNoQuorumMargin}
       - {eval_time: 19m, alertname: RaftMemberLags}
@@ -150,3 +162,75 @@ tests:
             exp_annotations:
               summary: 3 pins failed on a
               description: "`raft-node pin status --filter error` lists them with the reasons."
+
+  - name: two peers report the same pins without a copy
+    interval: 15s
+    input_series:
+      - {series: 'ipfscluster_pins_by_copies{job="raft-node", instance="a", copies="none"}', values: "3x80"}
+      - {series: 'ipfscluster_pins_by_copies{job="raft-node", instance="b", copies="none"}', values: "3x80"}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: PinsWithoutCopy}
+      - eval_time: 2m
+        alertname: PinsWithoutCopy
+        exp_alerts:
+          - exp_labels: {job: raft-node, severity: critical}
+            exp_annotations:
+              summary: "3 pins in raft-node have no copy"
+              description: "`raft-node pin status --filter error,queued` lists them. Keep the IPFS repositories of former members."
+
+  - name: pins have too few copies
+    interval: 15s
+    input_series:
+      - {series: 'ipfscluster_pins_by_copies{job="raft-node", instance="a", copies="too_few"}', values: "3x80"}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: PinsWithTooFewCopies}
+      - eval_time: 15m
+        alertname: PinsWithTooFewCopies
+        exp_alerts:
+          - exp_labels: {job: raft-node, severity: warning}
+            exp_annotations:
+              summary: "3 pins in raft-node have too few copies"
+              description: "See `raft-node pin status --filter error` and `raft-node pin repair --dry-run`."
+
+  - name: a holder does not tell what it stores
+    interval: 15s
+    input_series:
+      - {series: 'ipfscluster_pins_by_copies{job="raft-node", instance="a", copies="unknown"}', values: "3x80"}
+      - {series: 'ipfscluster_copies_are_stale{job="raft-node", instance="a"}', values: "0x80"}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: PinCopiesUnknown}
+      - eval_time: 15m
+        alertname: PinCopiesUnknown
+        exp_alerts:
+          - exp_labels: {job: raft-node, severity: warning}
+            exp_annotations:
+              summary: "It is not known whether the pins in raft-node have their copies"
+              description: "A holder does not answer, or no member can count. `raft-node status` tells which."
+
+  - name: no peer has current counts
+    interval: 15s
+    input_series:
+      - {series: 'ipfscluster_copies_are_stale{job="raft-node", instance="a"}', values: "1x80"}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: PinCopiesUnknown}
+      - eval_time: 15m
+        alertname: PinCopiesUnknown
+        exp_alerts:
+          - exp_labels: {job: raft-node, severity: warning}
+            exp_annotations:
+              summary: "It is not known whether the pins in raft-node have their copies"
+              description: "A holder does not answer, or no member can count. `raft-node status` tells which."
+
+  - name: an IPFS daemon is full
+    interval: 15s
+    input_series:
+      - {series: 'ipfscluster_ipfs_is_full{job="raft-node", instance="a"}', values: "1x80"}
+    alert_rule_test:
+      - {eval_time: 30s, alertname: IPFSFull}
+      - eval_time: 1m
+        alertname: IPFSFull
+        exp_alerts:
+          - exp_labels: {job: raft-node, instance: a, severity: warning}
+            exp_annotations:
+              summary: "The IPFS daemon of a is full"
+              description: "It reached Datastore.StorageMax, or its disk is full. `raft-node status` tells which."

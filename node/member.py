@@ -14,6 +14,7 @@ from node.address_sync import AddressSync
 from node.addresses import SwarmAddresses, own_addresses
 from node.config import NodeConfig
 from node.consensus import Consensus
+from node.content.census import Census
 from node.content.cluster_pins import ClusterPins
 from node.content.duties import Duties
 from node.content.holders import Holders
@@ -28,7 +29,9 @@ from node.http.server import APIServer
 from node.ipfs.daemon import IPFSDaemon
 from node.join import joining_methods, peer_add_method
 from node.monitoring.condition_monitor import ConditionMonitor
+from node.monitoring.content_overview import ContentSources
 from node.monitoring.events import Events
+from node.monitoring.ipfs_space import IPFSSpace
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
 from node.peer_description import encode_version
@@ -139,6 +142,8 @@ class Member:
             ipfs,
             config.cluster,
         )
+        self._census = Census(consensus, self._tracker, self.client)
+        self._space = IPFSSpace(consensus.peer_id, self._tracker, ipfs, self.client)
         self._overview = Overview(
             consensus,
             self._directory,
@@ -147,6 +152,10 @@ class Member:
             raft_monitor=self._raft_monitor,
             events=events,
             has_ipfs=ipfs.is_configured,
+            content=ContentSources(
+                counts=lambda: self._census.counts,
+                space=self._space,
+            ),
         )
         self.backend = Backend(
             consensus=consensus,
@@ -176,6 +185,7 @@ class Member:
             | self._intake.methods()
             | self._leadership.methods()
             | self._overview.methods()
+            | self._census.methods()
             | self._address_sync.methods()
             | joining_methods(self._swarm, backend.consensus)
             | peer_add_method(backend.consensus, self._addresses, backend.directory)
@@ -216,6 +226,8 @@ class Member:
             nursery.start_soon(self._tracker.run)
             nursery.start_soon(self._informer.run)
             nursery.start_soon(self._overview.run)
+            nursery.start_soon(self._census.run)
+            nursery.start_soon(self._space.run)
             nursery.start_soon(self._duties.run)
             nursery.start_soon(self._raft_monitor.run, self._consensus.raft)
             nursery.start_soon(self._condition_monitor.run)

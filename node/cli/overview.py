@@ -12,7 +12,7 @@ from node.cli.console import new_console, print_fields, print_table
 from node.escaping import escape_controls
 
 if TYPE_CHECKING:
-    from node.monitoring.overview_body import MemberView, OverviewBody
+    from node.monitoring.overview_body import CopiesView, MemberView, OverviewBody
 
 
 _DEFAULT_SIZE: Final = (80, 24)
@@ -33,6 +33,10 @@ def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
     if body["voters"]:
         fields["quorum"] = _quorum(body)
     fields["pins"] = _pins(body)
+    if copies := body.get("copies"):
+        fields["copies"] = f"{copies['verdict']}: {copies['reason']}"
+        if copies["age_s"] is not None and body["pins"]["total"]:
+            fields[""] = f"{_duration(copies['age_s'])} ago: {_counts(copies)}"
     print_fields({name: _cut(value, width - _LABEL) for name, value in fields.items()})
     if body["members"]:
         click.echo()
@@ -97,6 +101,11 @@ def _pins(body: OverviewBody) -> str:
     return f"{text}; on {body['peername']}: {', '.join(counts)}" if counts else text
 
 
+def _counts(copies: CopiesView) -> str:
+    text = "{complete} complete, {too_few} too few, {none} none, {unknown} unknown".format(**copies)
+    return f"{text}, {copies['new']} new" if copies["new"] else text
+
+
 def _row(member: MemberView) -> tuple[str, ...]:
     entries, seconds = member["lag_entries"], member["lag_s"]
     lag = "-" if entries is None else str(entries)
@@ -104,7 +113,7 @@ def _row(member: MemberView) -> tuple[str, ...]:
         lag += f" ({_duration(seconds)})"
     return (
         _cut(member["name"], _MAX_NAME),
-        member["role"],
+        member["role"] + (", draining" if member.get("is_draining") else ""),
         "yes" if member["is_reachable"] else "no",
         lag,
         member["disk"] or "-",

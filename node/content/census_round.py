@@ -79,6 +79,7 @@ class CensusRound:
         self._unknown = 0
         self._without_ipfs = 0
         self._reasons: dict[str, str] = {}
+        self._holders: list[str] = []
         self._listing_s = 0.0
 
     async def ask(self) -> None:
@@ -108,7 +109,7 @@ class CensusRound:
             unknown=found["unknown"],
             new=found["new"],
             unknown_members=self._reasons,
-            members=tuple(map(str, self._members)),
+            holders=tuple(sorted(self._holders)),
         )
 
     async def _scan(self, visit: Callable[[Pin], None]) -> None:
@@ -137,6 +138,7 @@ class CensusRound:
         try:
             if await self._has_ipfs(peer, sorted(samples, key=_place, reverse=True)):
                 await self._list(peer)
+                self._holders.append(str(peer))
             else:
                 self._without_ipfs |= bit
         except (*CALL_FAILED, _NotTold) as error:

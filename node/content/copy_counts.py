@@ -29,8 +29,8 @@ class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
     """Recent pins whose holders are still fetching them, and pins that changed during the count."""
     unknown_members: dict[str, str] = msgspec.field(default_factory=dict)
     """Why members did not tell, by their IDs."""
-    members: tuple[str, ...] = ()
-    """The IDs of all members at the time of the count."""
+    holders: tuple[str, ...] = ()
+    """The IDs of the members whose copies were counted."""
     index: _Count = 0
     """The log index of the counted pinset."""
     age_s: _Seconds = 0.0

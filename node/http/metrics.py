@@ -1,6 +1,6 @@
 """``GET /metrics``, and the same at ``/raft/metrics``: this peer's metrics for Prometheus.
 
-The metrics of pins have the names that IPFS Cluster gives them. Those of the process have the names of
+Metrics that IPFS Cluster has, too, have the same names here. Those of the process have the names of
 all Prometheus clients.
 """
 
@@ -24,7 +24,9 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from keys.peer_id import PeerID
 from node.http.backend import Backend
+from node.monitoring.content_overview import ContentSources
 from node.monitoring.reachability import is_reachable, reachable_voters
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import InconsistentState, NoState
@@ -60,6 +62,7 @@ class MetricsHandlers:
     def __init__(self, backend: Backend) -> None:
         self._consensus = backend.consensus
         self._tracker = backend.tracker
+        self._content = backend.overview.content
         self._process = ProcessCollector(registry=None)
 
     def routes(self) -> list[Route]:
@@ -76,6 +79,7 @@ class MetricsHandlers:
                 *_server(status),
                 *_peers(status),
                 *pins,
+                *_content(self._content, self._consensus.peer_id),
                 *self._process.collect(),
             ]
         )
@@ -163,3 +167,40 @@ def _pins(consensus: Consensus, tracker: PinTracker) -> list[Metric]:
     with suppress(NoState, InconsistentState):  # The number is not known.
         values.append(("", "Pins in the cluster's pinset.", len(consensus.state())))
     return [GaugeMetricFamily(f"ipfscluster_pins{name}", text, n) for name, text, n in values]
+
+
+def _content(content: ContentSources, own: PeerID) -> Iterator[Metric]:
+    counts = content.counts()
+    for name, text, value in (
+        (
+            "copies_are_stale",
+            "1 if the counts of copies are missing or overdue.",
+            counts is None or counts.is_stale,
+        ),
+        (
+            "copies_age_seconds",
+            "Time since the latest count of copies began.",
+            counts.age_s if counts else None,
+        ),
+        (
+            "ipfs_is_full",
+            "1 if this peer's IPFS daemon reached StorageMax, or has a full disk.",
+            bool(content.why_full(own)),
+        ),
+        (
+            "pins_leftover",
+            "Pins of an earlier history on this peer's IPFS daemon.",
+            content.leftovers(),
+        ),
+    ):
+        if value is not None:
+            yield GaugeMetricFamily(f"ipfscluster_{name}", text, float(value))
+    if counts and not counts.is_stale:
+        family = GaugeMetricFamily(
+            "ipfscluster_pins_by_copies",
+            "Pins of the whole cluster, by the copies that exist.",
+            labels=["copies"],
+        )
+        for name in ("complete", "too_few", "none", "unknown", "new"):
+            family.add_metric([name], getattr(counts, name))
+        yield family

@@ -15,6 +15,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.monitoring.content_overview import ContentSources, content_problems, copies_view
 from node.monitoring.events import Event, Events
 from node.monitoring.overview_body import (
     EventView,
@@ -26,6 +27,7 @@ from node.monitoring.overview_body import (
     WritesView,
 )
 from node.monitoring.peer_report import (
+    ContentReport,
     LeaderReport,
     PeerReport,
     decode_report,
@@ -76,7 +78,9 @@ class Overview:
         raft_monitor: RaftMonitor,
         events: Events,
         has_ipfs: bool,
+        content: ContentSources | None = None,
     ) -> None:
+        self.content = content or ContentSources()
         self._consensus = consensus
         self._directory = directory
         self._tracker = tracker
@@ -111,7 +115,17 @@ class Overview:
                 members=member_reports(status),
                 round_trip_s=longest_round_trip_s(status),
             )
-        return PeerReport(has_ipfs=self._has_ipfs, is_disk_full=status.is_disk_full, leader=leader)
+        content = ContentReport(
+            why_full=self.content.why_full(self._consensus.peer_id),
+            leftovers=self.content.leftovers(),
+            is_draining=self.content.is_draining(),
+        )
+        return PeerReport(
+            has_ipfs=self._has_ipfs,
+            is_disk_full=status.is_disk_full,
+            leader=leader,
+            content=content,
+        )
 
     async def gather(self) -> OverviewBody:
         """Return the overview. This takes up to ``OVERVIEW_CALL_S`` if a member does not answer."""
@@ -158,6 +172,9 @@ class Overview:
                 since=led.since if led else since,
                 reason=led.reason if led else reason,
             )
+        body["copies"] = copies_view(
+            self.content.counts(), body, self._consensus.raft.applied_index
+        )
         # A peer with an empty folder refuses everybody, and knows no members.
         lists = [self._directory.latest(peer).cluster_peers for peer in refusing]
         is_excluded = (
@@ -201,6 +218,9 @@ class Overview:
                 if error.error_type is ErrorType.AUTHORISATION:
                     refusing.append(peer)
                 answers[peer] = None  # A Go peer has no such method.
+            report = answers[peer]
+            if self.content.space and not (report and report.content):
+                await self.content.space.check(peer)
 
         # Another task dials the members. To do it here, too, would delay every overview.
         connected = [
@@ -225,7 +245,6 @@ class Overview:
         # Members report nothing to a removed peer.
         is_told = is_reachable and status.core.configuration.has(status.core.server_id)
         ipfs, ipfs_error = self._ipfs(peer, report) if is_told else (None, "")
-        problem = ""
         if unusable:
             problem = f"{unusable}; {_advice(status)}"
         elif not is_reachable:
@@ -236,8 +255,9 @@ class Overview:
             problem = "the disk is full; free some space, and it continues by itself"
         elif seen and seen.problem:
             problem = seen.problem
-        elif ipfs == "down":
+        else:
             problem = ipfs_error
+        content = report.content if report else None
         return MemberView(
             id=server.id,
             name=self._directory.name_of(peer),
@@ -251,17 +271,25 @@ class Overview:
             problem=problem,
             last_failure=seen.last_failure if seen else "",
             last_failure_s=seen.last_failure_s if seen else None,
+            leftovers=content.leftovers if content else None,
+            is_draining=content.is_draining if content else None,
+            clock_offset_s=self.content.clock_offsets_s().get(peer),
         )
 
     def _ipfs(
         self, peer: PeerID, report: PeerReport | None
-    ) -> tuple[Literal["ok", "none", "down"] | None, str]:
-        """Return the state of the IPFS daemon of ``peer``, and why it is down."""
+    ) -> tuple[Literal["ok", "none", "down", "full"] | None, str]:
+        """Return the state of the IPFS daemon of ``peer``, and why it is down or full."""
         ipfs = self._directory.latest(peer).ipfs
         if report is not None and not report.has_ipfs:
             return "none", ""
         if ipfs.error:
             return "down", ipfs.error
+        why_full = (
+            report.content.why_full if report and report.content else self.content.why_full(peer)
+        )
+        if why_full:
+            return "full", why_full
         return ("ok" if ipfs.id else None), ""
 
     def _pins(self) -> PinsView:
@@ -325,9 +353,7 @@ def problems_of(body: OverviewBody, *, is_removed: bool, is_excluded: bool) -> l
         problems.append("the pinset of this peer is inconsistent; see `raft-node status --verbose`")
     if pins["failed"]:
         problems.append(f"{pins['failed']} pins failed on this peer: {pins['error']}")
-    if pins["total"] and all(each["ipfs"] == "none" for each in body["members"]):
-        problems.append("no member has an IPFS daemon, so the content of the pins is not stored")
-    return problems
+    return [*problems, *content_problems(body)]
 
 
 def _event(event: Event) -> EventView:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypeAlias, TypedDict
+
+Verdict: TypeAlias = Literal["safe", "pending", "unknown", "degraded", "missing"]
 
 
 class LeaderView(TypedDict):
@@ -24,6 +26,8 @@ class MemberView(TypedDict):
     - ``disk``: ``full`` if it stores no new entries.
     - ``last_failure``: the latest failure that the leader noticed, even if the member works again.
     - ``ipfs``: ``none`` if it has no IPFS daemon, ``down`` if that does not answer; up to 15 s old.
+    - ``leftovers``: pins of an earlier history that are still on its IPFS daemon.
+    - ``clock_offset_s``: how far its clock is ahead; null unless the clock is known to be off.
     """
 
     id: str
@@ -34,10 +38,27 @@ class MemberView(TypedDict):
     lag_entries: int | None
     lag_s: float | None
     disk: Literal["ok", "full"] | None
-    ipfs: Literal["ok", "none", "down"] | None
+    ipfs: Literal["ok", "none", "down", "full"] | None
     problem: str
     last_failure: str
     last_failure_s: float | None
+    leftovers: NotRequired[int | None]
+    is_draining: NotRequired[bool | None]
+    clock_offset_s: NotRequired[float | None]
+
+
+class CopiesView(TypedDict):
+    """The pins by their copies (``CopyCounts``). The numbers are null before the first count."""
+
+    verdict: Verdict
+    reason: str
+    complete: int | None
+    too_few: int | None
+    none: int | None
+    unknown: int | None
+    new: int | None
+    age_s: float | None
+    is_stale: bool
 
 
 class PinningView(TypedDict):
@@ -76,7 +97,7 @@ class EventView(TypedDict):
 
 
 class OverviewBody(TypedDict):
-    """The response.
+    """The response. Daemons of earlier releases do not send the fields that are not required.
 
     ``may_fail`` is the number of voters that may still fail before writes stop. It is 0 if none may, and
     -1 if there is no quorum now. ``problems`` begins with the most likely cause.
@@ -91,6 +112,7 @@ class OverviewBody(TypedDict):
     may_fail: int
     members: list[MemberView]
     pins: PinsView
+    copies: NotRequired[CopiesView]
     writes: WritesView
     problems: list[str]
     events: list[EventView]

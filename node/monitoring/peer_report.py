@@ -51,12 +51,22 @@ class LeaderReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ContentReport:
+    why_full: str
+    """Why its IPFS daemon is full; empty if it is not."""
+    leftovers: int | None
+    is_draining: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class PeerReport:
     """The answer of one peer. ``leader`` is None unless the peer leads."""
 
     has_ipfs: bool
     is_disk_full: bool
     leader: LeaderReport | None
+    content: ContentReport | None = None
+    """None from a peer of an earlier release."""
 
 
 def encode_report(report: PeerReport) -> bytes:
@@ -79,12 +89,27 @@ def decode_report(data: bytes) -> PeerReport:
 
 def _report(value: object) -> PeerReport:
     match value:
-        case {"has_ipfs": bool(has_ipfs), "is_disk_full": bool(is_full), "leader": leader}:
+        case {"has_ipfs": bool(has_ipfs), "is_disk_full": bool(is_full), "leader": leader, **rest}:
             return PeerReport(
                 has_ipfs=has_ipfs,
                 is_disk_full=is_full,
                 leader=None if leader is None else _leader(leader),
+                content=_content(rest.get("content")),
             )
+        case _:
+            raise ValueError(_MALFORMED)
+
+
+def _content(value: object) -> ContentReport | None:
+    match value:
+        case None:
+            return None
+        case {
+            "why_full": str(why_full),
+            "leftovers": None | int() as leftovers,
+            "is_draining": bool(is_draining),
+        }:
+            return ContentReport(why_full=why_full, leftovers=leftovers, is_draining=is_draining)
         case _:
             raise ValueError(_MALFORMED)
 

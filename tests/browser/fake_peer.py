@@ -81,6 +81,17 @@ HEALTHY: Final[dict[str, Any]] = {
             }
         ],
     },
+    "copies": {
+        "verdict": "safe",
+        "reason": "every pin has all its copies",
+        "complete": 1284,
+        "too_few": 0,
+        "none": 0,
+        "unknown": 0,
+        "new": 0,
+        "age_s": 3.2,
+        "is_stale": False,
+    },
     "writes": {"committed": 90_000, "commit_p99_s": 0.0042, "fsync_p99_s": 0.0011},
     "problems": [],
     "events": [
@@ -101,8 +112,15 @@ HEALTHY: Final[dict[str, Any]] = {
 _FULL = "the disk is full; free some space, and it continues by itself"
 DEGRADED: Final[dict[str, Any]] = {
     "may_fail": 0,
+    "copies": HEALTHY["copies"]
+    | {
+        "verdict": "degraded",
+        "reason": "2 pins have too few copies",
+        "complete": 1282,
+        "too_few": 2,
+    },
     "members": [
-        member(1, is_self=True),
+        member(1, is_self=True, is_draining=True, ipfs="full"),
         member(2, role="leader"),
         member(3, lag_entries=18_204, lag_s=94.0, disk="full", problem=_FULL),
         member(
@@ -119,6 +137,8 @@ DEGRADED: Final[dict[str, Any]] = {
 NO_QUORUM: Final[dict[str, Any]] = {
     "leader": None,
     "may_fail": -1,
+    "copies": HEALTHY["copies"]
+    | {"verdict": "unknown", "reason": "the copies cannot be counted without a leader"},
     "members": [
         member(1, is_self=True, lag_entries=None, lag_s=None),
         member(

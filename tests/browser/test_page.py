@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.browser.chromium import BINARY, Browser, chromium
-from tests.browser.fake_peer import FAKE_CLOCK, NO_QUORUM, FakePeer, member, serving
+from tests.browser.fake_peer import DEGRADED, FAKE_CLOCK, NO_QUORUM, FakePeer, member, serving
 
 pytestmark = [
     pytest.mark.browser,
@@ -40,6 +40,7 @@ async def test_page_shows_the_overview(tmp_path: Path) -> None:
 
     for text in (
         "The cluster works normally.",
+        "Yes every pin has all its copies; counted 3 s ago all copies 1,284",
         "node-2 since ",
         "elected because node-3 did not respond for 1.2 s",
         "1 voter may fail Working voters: 3 of 3. Writes need 2.",
@@ -48,6 +49,14 @@ async def test_page_shows_the_overview(tmp_path: Path) -> None:
         "warning: no content is pinned at the moment: connection refused",
     ):
         assert text in shown
+
+
+async def test_page_shows_missing_copies_and_a_full_member_that_is_drained(tmp_path: Path) -> None:
+    async with _page(tmp_path, **DEGRADED) as (browser, _):
+        shown = await browser.text("main")
+
+    assert "At risk 2 pins have too few copies" in shown
+    assert "node-1 voter, draining, this peer responds none ok full" in shown
 
 
 async def test_page_follows_the_cluster_into_the_loss_of_its_quorum(tmp_path: Path) -> None:
@@ -72,7 +81,9 @@ async def test_page_says_that_its_data_is_old_until_the_peer_answers_again(tmp_p
         peer.stop.set()
         await _state(browser, "stale")
         gone = await browser.text("#stale")
+        copies = await browser.text("#copies")
 
+    assert copies.startswith("Unknown this page is not up to date")
     assert refused.startswith("node-1 cannot answer: too many requests at once. Everything below")
     assert gone.startswith("node-1 does not respond. Everything below is from ")
 

@@ -24,6 +24,7 @@ from node.http.app import build_app
 from node.http.backend import Backend
 from node.ipfs.daemon import RemovedBlock
 from node.ipfs.repo_info import PeerGarbage
+from node.monitoring.content_overview import ContentSources
 from node.monitoring.events import Events
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import Election
@@ -480,7 +481,11 @@ class FakeRaftMonitor:
 
 
 def fake_overview(
-    consensus: FakeConsensus, directory: object, tracker: object, client: object = None
+    consensus: FakeConsensus,
+    directory: object,
+    tracker: object,
+    client: object = None,
+    **content: object,
 ) -> Overview:
     """Return the overview of a peer that won an election if it leads."""
     return Overview(
@@ -491,6 +496,7 @@ def fake_overview(
         raft_monitor=FakeRaftMonitor(consensus),  # type: ignore[arg-type]
         events=Events(),
         has_ipfs=True,
+        content=ContentSources(**content),  # type: ignore[arg-type]
     )
 
 

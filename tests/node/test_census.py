@@ -221,7 +221,7 @@ async def test_another_member_counts_when_the_counting_one_is_cut_off(autojump_c
 
 
 @pytest.mark.parametrize(
-    "text", [b"", b"[]", b'{"none": -1}', b'{"age_s": 1e999}', b'{"members": ["\xff"]}']
+    "text", [b"", b"[]", b'{"none": -1}', b'{"age_s": 1e999}', b'{"holders": ["\xff"]}']
 )
 def test_malformed_counts_are_refused(text: bytes) -> None:
     with pytest.raises(MalformedMessage):

@@ -141,3 +141,19 @@ def test_watch_refreshes_until_ctrl_c_even_if_the_daemon_restarts(
     assert ran.code == 0
     assert ran.out.count("leader  node-1") == 2
     assert "stopping" in ran.err
+
+
+def test_status_shows_the_copies_with_their_age_and_a_draining_member(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    copies = {
+        "verdict": "missing", "reason": "1 pin has no copy", "age_s": 4.2,
+        "complete": 6, "too_few": 2, "none": 1, "unknown": 0, "new": 3,
+    }  # fmt: skip
+
+    print_overview(_body(_member("node-1", is_draining=True), copies=copies), is_verbose=False)
+
+    shown = capsys.readouterr().out
+    assert "copies  missing: 1 pin has no copy\n" in shown
+    assert "        4 s ago: 6 complete, 2 too few, 1 none, 0 unknown, 3 new\n" in shown
+    assert "node-1  voter, draining" in shown

@@ -7,9 +7,17 @@ from pathlib import Path
 
 import pytest
 
+from node.content.copy_counts import CopyCounts
 from node.http.app import build_app
 from tests.interop.go_build import build_promtool, go_command
-from tests.node.fakes import FakeConsensus, ListingTracker, api_config, client_of, fake_backend
+from tests.node.fakes import (
+    FakeConsensus,
+    ListingTracker,
+    api_config,
+    client_of,
+    fake_backend,
+    fake_overview,
+)
 
 ALERTS = Path(__file__).resolve().parents[2] / "docs/alerts.yml"
 
@@ -33,7 +41,9 @@ def _check(promtool: Path, *arguments: str, text: str = "") -> None:
 
 
 async def test_metrics_pass_the_check(promtool: Path, tmp_path: Path) -> None:
-    backend = fake_backend(FakeConsensus(), api_config(tmp_path), tracker=ListingTracker())
+    consensus, tracker = FakeConsensus(), ListingTracker()
+    overview = fake_overview(consensus, None, tracker, counts=CopyCounts, leftovers=lambda: 0)
+    backend = fake_backend(consensus, api_config(tmp_path), tracker=tracker, overview=overview)
     async with client_of(build_app(backend)) as client:
         text = (await client.get("/metrics")).text
 

@@ -16,6 +16,7 @@ const pauseButton = document.getElementById("pause");
 let answer = null; // The latest overview.
 let answeredAt = performance.now();
 let failure = "";
+let wasPaused = false; // Since the latest answer.
 
 async function poll() {
   try {
@@ -27,6 +28,7 @@ async function poll() {
     answer = body;
     answeredAt = performance.now();
     failure = "";
+    wasPaused = false;
     history.add(answer, answeredAt / 1000);
     showAnswer();
   } catch (error) {
@@ -49,6 +51,7 @@ function showState() {
   const state = isPaused ? "paused" : isStale ? "stale" : answer ? "live" : "loading";
   document.body.dataset.state = state;
   replace("stale", state === "stale" ? staleNotice() : []);
+  if (answer) replace("copies", sections.copies(answer, state === "live" && !wasPaused));
   const peer = answer?.peername || "this peer";
   const symbol = { ok: "", warning: "⚠ ", error: "✕ " };
   if (answer) {
@@ -73,6 +76,7 @@ pauseButton.addEventListener("click", () => {
   const isPaused = pauseButton.getAttribute("aria-pressed") !== "true";
   pauseButton.setAttribute("aria-pressed", isPaused);
   if (!isPaused) answeredAt = performance.now();
+  wasPaused = true;
   showState();
 });
 

@@ -16,13 +16,46 @@ export function problems({ problems: all }) {
 }
 
 /** Return the level (ok, warning or error) of the cluster's condition, and a sentence. */
-export function condition({ leader, may_fail: mayFail, members, voters, problems }) {
+export function condition({ leader, may_fail: mayFail, members, voters, problems, copies: found }) {
   if (!members.some((member) => member.is_self)) return ["warning", "This peer is not a member of a cluster."];
   if (mayFail < 0) return ["error", "The cluster has no quorum and accepts no writes."];
   if (leader === null) return ["error", "The cluster has no leader. Writes wait for an election."];
+  if (found?.verdict === "missing") return ["error", "Writes work, but some content has no copy."];
   if (mayFail === 0 && voters > 2) return ["warning", "Writes work, but stop if one more voter fails."];
   if (problems.length) return ["warning", "Writes work, but something needs attention."];
+  if (found?.verdict === "unknown") return ["warning", "Writes work, but it is not known whether all copies exist."];
   return ["ok", "The cluster works normally."];
+}
+
+const VERDICTS = {
+  safe: ["ok", "Yes"],
+  pending: ["", "Not confirmed yet"],
+  unknown: ["warning", "Unknown"],
+  degraded: ["warning", "At risk"],
+  missing: ["error", "No"],
+};
+const COPIES = [
+  ["complete", "all copies"],
+  ["too_few", "too few", "warning"],
+  ["none", "no copy", "error"],
+  ["unknown", "unknown", "warning"],
+  ["new", "being stored"],
+];
+
+/** Return whether all pins have their copies. An answer that is not live never says yes. */
+export function copies({ copies: found }, isLive) {
+  if (!found) return [element("p", { class: "quiet" }, "This peer does not count copies.")];
+  const isOutdated = !isLive && found.verdict === "safe";
+  const [level, word] = VERDICTS[isOutdated ? "unknown" : found.verdict];
+  const age = isLive && found.age_s !== null ? `; counted ${duration(Math.max(Math.round(found.age_s), 1))} ago` : "";
+  return [
+    element("div", {},
+      element("p", { class: `big ${level}` }, word),
+      element("p", {}, isOutdated ? "this page is not up to date" : found.reason, age)),
+    element("dl", { class: "states" }, ...COPIES.map(([key, name, severity]) =>
+      element("div", { class: found[key] > 0 ? severity : undefined },
+        element("dt", {}, name), element("dd", {}, count(found[key]))))),
+  ];
 }
 
 /** Return the leader, since when it leads, and why. */
@@ -78,7 +111,11 @@ export function members({ members: all }) {
 }
 
 function memberRow(member) {
-  const roles = [member.role === "nonvoter" ? "non-voter" : member.role, member.is_self ? "this peer" : ""];
+  const roles = [
+    member.role === "nonvoter" ? "non-voter" : member.role,
+    member.is_draining ? "draining" : "",
+    member.is_self ? "this peer" : "",
+  ];
   const cell = (label, text, level) =>
     element("td", { role: "cell", "data-label": label, class: level }, text ?? "–");
   return element("tr", { role: "row" },
@@ -88,7 +125,7 @@ function memberRow(member) {
     member.is_reachable ? cell("State", "responds", "state ok") : cell("State", "no response", "state error"),
     cell("Lag", lag(member), member.lag_s > 1 ? "warning" : undefined),
     cell("Disk", member.disk, member.disk === "full" ? "error" : undefined),
-    cell("IPFS", member.ipfs, member.ipfs === "down" ? "error" : undefined),
+    cell("IPFS", member.ipfs, ["down", "full"].includes(member.ipfs) ? "error" : undefined),
     problem(member),
   );
 }

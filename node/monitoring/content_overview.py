@@ -1,0 +1,105 @@
+"""The part of the overview that answers "is my content safe?"."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+
+from keys.peer_id import PeerID
+from node.content.copy_counts import CopyCounts
+from node.monitoring.ipfs_space import IPFSSpace
+from node.monitoring.overview_body import CopiesView, OverviewBody, Verdict
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ContentSources:
+    """Where the overview and the metrics read facts about content. By default none is known."""
+
+    counts: Callable[[], CopyCounts | None] = lambda: None
+    leftovers: Callable[[], int | None] = lambda: None
+    is_draining: Callable[[], bool] = lambda: False
+    clock_offsets_s: Callable[[], Mapping[PeerID, float]] = dict
+    space: IPFSSpace | None = None
+
+    def why_full(self, peer: PeerID) -> str:
+        """Return why the IPFS daemon of ``peer`` is full; empty if it is not known to be."""
+        return self.space.why_full(peer) if self.space else ""
+
+
+def copies_view(counts: CopyCounts | None, body: OverviewBody, applied_index: int) -> CopiesView:
+    """Return ``counts``, and what they mean for a cluster that is now as ``body`` says."""
+    verdict, reason = _verdict(counts, body, applied_index)
+    return CopiesView(
+        verdict=verdict,
+        reason=reason,
+        complete=counts.complete if counts else None,
+        too_few=counts.too_few if counts else None,
+        none=counts.none if counts else None,
+        unknown=counts.unknown if counts else None,
+        new=counts.new if counts else None,
+        age_s=round(counts.age_s, 1) if counts else None,
+        is_stale=counts is None or counts.is_stale,
+    )
+
+
+def _verdict(
+    counts: CopyCounts | None, body: OverviewBody, applied_index: int
+) -> tuple[Verdict, str]:
+    if counts is None:
+        return "unknown", "the copies are not counted yet"
+    if counts.none:
+        return "missing", f"{_pins_have(counts.none)} no copy"
+    if counts.too_few:
+        return "degraded", f"{_pins_have(counts.too_few)} too few copies"
+    if doubt := next(_doubts(counts, body), ""):
+        return "unknown", doubt
+    if counts.new or counts.index < applied_index:
+        return (
+            "pending",
+            "new pins are being stored" if counts.new else "the latest changes are not counted yet",
+        )
+    return "safe", "every pin has all its copies" if counts.complete else "there are no pins"
+
+
+def _doubts(counts: CopyCounts, body: OverviewBody) -> Iterator[str]:
+    """Yield the reasons why copies may be missing although the count found none missing."""
+    members = {member["id"]: member for member in body["members"]}
+    if body["leader"] is None:
+        yield "the copies cannot be counted without a leader"
+    if counts.is_stale:
+        yield "the counts are out of date"
+    for peer in (*counts.holders, *(counts.unknown_members if counts.unknown else ())):
+        member = members.get(peer)
+        if member is None:
+            yield "a holder left the cluster after the count"
+        elif not member["is_reachable"]:
+            yield f"{member['name']} does not respond"
+        elif member["ipfs"] == "down":
+            yield f"the IPFS daemon of {member['name']} is down"
+        elif peer in counts.unknown_members:
+            yield f"{member['name']}: {counts.unknown_members[peer]}"
+    if counts.unknown:
+        yield "a holder did not tell what it stores"
+
+
+def content_problems(body: OverviewBody) -> Iterator[str]:
+    """Yield a sentence for missing copies, for each wrong clock, and for each member with leftovers."""
+    copies = body.get("copies")
+    if body["pins"]["total"] and all(each["ipfs"] == "none" for each in body["members"]):
+        yield "no member has an IPFS daemon, so the content of the pins is not stored"
+    elif copies:
+        if copies["none"]:
+            yield f"{_pins_have(copies['none'])} no copy; see `raft-node pin status --filter error,queued`"
+        if copies["too_few"]:
+            yield f"{_pins_have(copies['too_few'])} too few copies; see `raft-node pin repair --dry-run`"
+    for member in body["members"]:
+        if offset_s := member.get("clock_offset_s"):
+            side = "ahead" if offset_s > 0 else "behind"
+            yield f"{member['name']}: its clock is {abs(offset_s):.0f} s {side}; set it with NTP"
+        if count := member.get("leftovers"):
+            pins = "pin" if count == 1 else "pins"
+            yield f"{member['name']}: {count} leftover {pins}; run `raft-node pin leftovers` there"
+
+
+def _pins_have(count: int) -> str:
+    return "1 pin has" if count == 1 else f"{count} pins have"

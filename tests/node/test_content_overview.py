@@ -1,0 +1,167 @@
+"""What the overview and the metrics say about copies, full IPFS daemons, leftovers and clocks."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from keys.peer_id import PeerID
+from node.content.copy_counts import CopyCounts
+from node.http.app import build_app
+from node.ipfs.daemon import RepoStat
+from node.ipfs.repo_info import encode_repo_stat
+from node.monitoring.ipfs_space import DISK_FULL, LIMIT_REACHED, IPFSSpace
+from node.monitoring.peer_report import ContentReport, PeerReport, encode_report
+from node.rpc.client import RemoteError
+from node.rpc.wire import ErrorType, encode_bytes
+from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.pin_info import encode_pin_info
+from pinstate.cid import raw_sha256_cid
+from tests.node.cluster_fakes import Client
+from tests.node.fake_content import FakeContent
+from tests.node.fakes import (
+    A,
+    B,
+    C,
+    FakeConsensus,
+    FakeDirectory,
+    FakeTracker,
+    ListingTracker,
+    api_config,
+    client_of,
+    fake_backend,
+    fake_overview,
+)
+
+OWN, OTHER = PeerID.parse(A), PeerID.parse(B)
+SPACES = [
+    (9, "no provider", ""),
+    (10, "no provider", LIMIT_REACHED),
+    (9, "pin: write /ipfs/blocks/.temp/temp-1: no space left on device", DISK_FULL),
+]
+
+
+def _counts(**fields: object) -> CopyCounts:
+    return CopyCounts(**{"complete": 5, "index": 7, "holders": (A, B)} | fields)
+
+
+def _failed(error: str) -> PinInfo:
+    return PinInfo(
+        cid=raw_sha256_cid(b""), status=TrackerStatus.PIN_ERROR, since=1, peer=OWN, error=error
+    )
+
+
+async def _gather(client: Client | None = None, leader: str | None = A, **content: object) -> dict:
+    return await fake_overview(
+        FakeConsensus(leader=leader), FakeDirectory(), FakeTracker(), client, **content
+    ).gather()
+
+
+async def _metrics(folder: Path, **content: object) -> str:
+    backend = fake_backend(
+        FakeConsensus(),
+        api_config(folder),
+        overview=fake_overview(FakeConsensus(), None, None, **content),
+    )
+    async with client_of(build_app(backend)) as client:
+        return (await client.get("/metrics")).text
+
+
+@pytest.mark.parametrize(
+    ("counts", "said"),
+    [
+        (_counts(), "safe: every pin has all its copies"),
+        (_counts(age_s=3600, took_s=200, pause_s=4000), "safe: every pin has all its copies"),
+        (None, "unknown: the copies are not counted yet"),
+        (_counts(age_s=60), "unknown: the counts are out of date"),
+        (_counts(holders=(A, C)), "unknown: node-c does not respond"),
+        (_counts(holders=("gone",)), "unknown: a holder left the cluster after the count"),
+        (_counts(unknown=1, unknown_members={B: "it lags"}), "unknown: node-b: it lags"),
+        (_counts(index=6), "pending: the latest changes are not counted yet"),
+        (_counts(new=1), "pending: new pins are being stored"),
+        (_counts(too_few=2), "degraded: 2 pins have too few copies"),
+        (_counts(too_few=2, none=1), "missing: 1 pin has no copy"),
+    ],
+)
+async def test_content_is_safe_only_by_current_and_complete_counts(
+    counts: CopyCounts | None, said: str
+) -> None:
+    body = await _gather(counts=lambda: counts)
+
+    assert said == "{verdict}: {reason}".format(**body["copies"])
+
+
+async def test_peer_without_a_leader_does_not_call_the_content_safe() -> None:
+    body = await _gather(leader=None, counts=lambda: _counts(holders=(A,)))
+
+    assert "unknown" == body["copies"]["verdict"]
+
+
+@pytest.mark.parametrize(
+    ("counts", "is_stale"), [(_counts(), 0), (_counts(age_s=60), 1), (None, 1)]
+)
+async def test_metrics_have_no_stale_counts(
+    tmp_path: Path, counts: CopyCounts | None, is_stale: int
+) -> None:
+    text = await _metrics(tmp_path, counts=lambda: counts)
+
+    assert f"\nipfscluster_copies_are_stale {is_stale}.0" in text
+    assert is_stale != ('ipfscluster_pins_by_copies{copies="complete"} 5.0' in text)
+
+
+async def test_overview_tells_space_leftovers_drain_and_clock_of_another_member() -> None:
+    content = ContentReport(why_full=DISK_FULL, leftovers=4, is_draining=True)
+    report = PeerReport(has_ipfs=True, is_disk_full=False, leader=None, content=content)
+    client = Client({(OTHER, "Cluster.Report"): encode_report(report)})
+
+    body = await _gather(client, clock_offsets_s=lambda: {OTHER: -90.2})
+
+    assert [False, True, None] == [member["is_draining"] for member in body["members"]]
+    assert body["problems"][1:] == [
+        f"node-b: {DISK_FULL}",
+        "node-b: its clock is 90 s behind; set it with NTP",
+        "node-b: 4 leftover pins; run `raft-node pin leftovers` there",
+    ]
+
+
+@pytest.mark.parametrize(("size_bytes", "error", "problem"), SPACES)
+async def test_own_full_ipfs_daemon_is_shown(
+    tmp_path: Path, size_bytes: int, error: str, problem: str
+) -> None:
+    tracker = ListingTracker(failures=(2, "a later error"), infos=[_failed(error)])
+    space = IPFSSpace(
+        OWN, tracker, FakeContent(stat=RepoStat(size_bytes=size_bytes, max_bytes=10)), None
+    )
+    await space.check(OWN)
+
+    own = (await _gather(space=space))["members"][0]
+
+    assert ("full" if problem else "ok", problem) == (own["ipfs"], own["problem"])
+    assert f"\nipfscluster_ipfs_is_full {bool(problem):d}.0" in await _metrics(
+        tmp_path, space=space
+    )
+
+
+@pytest.mark.parametrize(("size_bytes", "error", "problem"), SPACES)
+@pytest.mark.parametrize(
+    "report",
+    [
+        RemoteError("rpc: can't find method Report", ErrorType.SERVER),
+        encode_bytes(b'{"has_ipfs": true, "is_disk_full": false, "leader": null}'),
+    ],
+    ids=["go", "earlier-release"],
+)
+async def test_member_that_reports_no_space_is_asked_for_it(
+    report: object, size_bytes: int, error: str, problem: str
+) -> None:
+    client = Client()
+    client.replies[OTHER, "Cluster.Report"] = report
+    client.replies[OTHER, "PinTracker.StatusAll"] = [encode_pin_info(_failed(error))]
+    client.replies[OTHER, "IPFSConnector.RepoStat"] = encode_repo_stat(
+        RepoStat(size_bytes=size_bytes, max_bytes=10)
+    )
+
+    other = (await _gather(client, space=IPFSSpace(OWN, None, None, client)))["members"][1]
+
+    assert (problem, None) == (other["problem"], other["leftovers"])
