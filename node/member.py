@@ -154,6 +154,9 @@ class Member:
             has_ipfs=ipfs.is_configured,
             content=ContentSources(
                 counts=lambda: self._census.counts,
+                leftovers=lambda: custody.leftover_count if custody else None,
+                is_draining=lambda: self._intake.is_draining,
+                clock_offsets_s=lambda: self._pins.clocks.offsets_s,
                 space=self._space,
             ),
         )

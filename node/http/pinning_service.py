@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import heapq
 import time
-from collections.abc import AsyncGenerator, Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 from http import HTTPStatus
@@ -28,6 +28,7 @@ from starlette.routing import Route
 from node import limits
 from node.config.settings import APIConfig
 from node.content.cluster_pins import ClusterPins
+from node.content.member_trackers import FAILED, FETCHING
 from node.content.pin_survey import GlobalPinInfo
 from node.http.application import build_application
 from node.http.body import read_body
@@ -36,17 +37,15 @@ from node.http.errors import APIError, Failure, bad_request
 from node.http.json_objects import JSONObject, json_response, parse_object
 from node.http.pin_options import cid_of, pin_of_json, pin_options
 from node.rpc.iteration import closing
-from node.tracker.interface import ANY_ERROR, TrackerStatus
+from node.tracker.interface import TrackerStatus
 from pinstate.cid import cid_text
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from pinstate.pin_json import parse_time, pin_to_json, time_text
 
 _FIND_EVERY_S: Final = 0.01
 _STATUSES: Final = frozenset({"queued", "pinning", "pinned", "failed"})
-_FAILED: Final = ANY_ERROR | TrackerStatus.UNEXPECTEDLY_UNPINNED
-_ALLOCATED: Final = (
-    TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING | TrackerStatus.PINNED | _FAILED
-)
+_STORED: Final = TrackerStatus.PINNED | TrackerStatus.SHARDED
+_ALLOCATED: Final = FETCHING | _STORED | FAILED
 """What peers say about pins that are allocated to them."""
 _MATCHES: Final[dict[str, Callable[[str, str], bool]]] = {
     "exact": lambda wanted, name: wanted == name,
@@ -119,9 +118,15 @@ class _Handlers:
 
     async def _get(self, request: Request) -> Response:
         cid = cid_of(request.path_params["request_id"])
+        await self._sync_unless_pinned([cid])
         if self._pins.find(cid) is None:
             raise APIError(404, "pin is not part of the pinset")
         return json_response(_to_json(await self._pins.status(cid)))
+
+    async def _sync_unless_pinned(self, cids: Collection[bytes]) -> None:
+        """Get in sync before an answer says that a pin is absent. No ``cids`` stand for all pins."""
+        if not cids or not all(map(self._pins.find, cids)):
+            await self._pins.latest_state(timeout_s=self._timeout_s)
 
     async def _remove(self, request: Request) -> Response:
         cid = cid_of(request.path_params["request_id"])
@@ -131,11 +136,12 @@ class _Handlers:
     async def _list(self, request: Request) -> Response:
         """Return the newest pins that match, and the number of all that match."""
         wanted = _Filter.of_query(request.query_params)
+        await self._sync_unless_pinned(wanted.cids)
         count = 0
         newest: list[tuple[int, bytes, GlobalPinInfo]] = []
         async with aclosing(self._candidates(wanted)) as candidates:
             async for info in candidates:
-                if not wanted.matches(info):
+                if not info.pin.cid or not wanted.matches(info):
                     continue
                 count += 1
                 heapq.heappush(newest, (_created(info), info.cid, info))
@@ -244,12 +250,12 @@ def _status(info: GlobalPinInfo) -> str:
         (TrackerStatus.PINNING, "pinning"),
         # A peer that says "unpinned" has not applied the new pin yet.
         (TrackerStatus.PIN_QUEUED | TrackerStatus.UNPINNED, "queued"),
-        (TrackerStatus.PINNED, "pinned"),
-        (_FAILED, "failed"),
+        (_STORED, "pinned"),
+        (FAILED, "failed"),
     ):
         if found & status:
             return name
-    return "failed" if found else "queued"  # No peer has an IPFS daemon.
+    return "queued"  # The new holders have not applied the move yet.
 
 
 def _created(info: GlobalPinInfo) -> int:

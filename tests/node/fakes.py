@@ -309,6 +309,10 @@ class FakeClusterPins:
         await self.consensus.log_unpin(pin, timeout_s=timeout_s)
         return pin
 
+    async def latest_state(self, *, timeout_s: float = 0) -> PinState:
+        await self.consensus.ready(timeout_s=timeout_s)
+        return self.consensus.pins
+
     def _get(self, cid: bytes) -> Pin:
         if (pin := self.find(cid)) is None:
             raise NotPinned

@@ -15,8 +15,10 @@ from keys.peer_id import PeerID
 from node.http.pinning_service import build_pinning_service
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import cid_text, parse_cid
-from pinstate.pin import NANOSECONDS_PER_S, Pin
+from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
 from pinstate.state import PinState
+from raft_over_libp2p.errors import ProposalRefused
+from tests.node.cluster_fakes import Member
 from tests.node.fakes import (
     CID_ABSENT,
     CID_V0,
@@ -248,3 +250,27 @@ async def test_client_without_key_is_refused_in_the_form_of_the_standard(tmp_pat
 
     assert (401, "UNAUTHORIZED") == (refused.status_code, refused.json()["error"]["reason"])
     assert 200 == accepted.status_code
+
+
+@pytest.mark.parametrize("path", [f"/pins/{CID_V0}", f"/pins?cid={CID_V0}", "/pins"])
+async def test_peer_that_is_not_in_sync_denies_no_pin(tmp_path: Path, path: str) -> None:
+    pins = FakeClusterPins(FakeConsensus(error=ProposalRefused("not in sync")))
+    async with _client(tmp_path, pins) as client:
+        assert 503 == (await client.get(path)).status_code
+
+
+async def test_failed_pins_are_those_without_a_holder_but_no_sharded_or_removed_ones(
+    tmp_path: Path,
+) -> None:
+    orphan = Pin.of(parse_cid(CID_V0), replication_factor_min=1, replication_factor_max=1)
+    member = Member()
+    member.consensus.pins = PinState(
+        [orphan, orphan.replace(cid=parse_cid(CID_V1), type=PinType.META)]
+    )
+    member.tracker.report(TrackerStatus.UNPIN_ERROR, parse_cid(CID_ABSENT))
+    async with _client(tmp_path, member.pins()) as client:
+        [failed] = (await client.get("/pins?status=failed")).json()["results"]
+        sharded = (await client.get(f"/pins/{CID_V1}")).json()
+
+    assert (CID_V0, "pinned") == (failed["requestid"], sharded["status"])
+    assert "raft-node pin repair" in failed["info"]["status_details"]
