@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import secrets
+import stat
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -18,6 +19,7 @@ from node.cli.pin_options import WAIT_TIMEOUT, fields_of, pin_options, query_of
 from node.cli.pin_status import wait_until
 from node.errors import ExitCode, NodeError
 
+_FILE: Final = "application/octet-stream"
 _ADDER_FLAGS: Final = (
     "recursive", "hidden", "wrap_with_directory", "no_pin", "local", "layout", "chunker", "raw_leaves",
     "cid_version", "hash",
@@ -30,8 +32,10 @@ class _Part(NamedTuple):
 
     head: bytes
     """What precedes the file's content."""
-    path: Path
-    size: int
+    path: Path | None
+    """None for a folder or link."""
+    expected_bytes: int
+    """The size before the upload. A file may grow, and pipes and virtual files have no true size."""
 
 
 @click.command("add")
@@ -70,7 +74,8 @@ def add_command(
 ) -> None:
     """Upload files or folders to IPFS, and pin them in the cluster.
 
-    Several PATHs are put into a new folder. The last CID in the output is the pinned one.
+    A PATH may be a pipe, such as /dev/stdin. Several PATHs are put into a new folder.
+    The last CID in the output is the pinned one.
     """
     flags["wrap_with_directory"] = flags["wrap_with_directory"] or len(paths) > 1
     if flags["hash"] not in (None, "sha2-256"):
@@ -82,13 +87,9 @@ def add_command(
     boundary = secrets.token_hex(16)
     parts = [part for path in paths for part in _parts_of(Path(path), boundary, flags)]
     end = f"--{boundary}--\r\n".encode()
-    size = sum(len(part.head) + part.size + 2 for part in parts) + len(end)
-    headers = {
-        "Content-Type": f"multipart/form-data; boundary={boundary}",
-        "Content-Length": str(size),
-    }
+    headers = {"Content-Type": f"multipart/form-data; boundary={boundary}"}
     with options.client() as client:
-        with progress_bar(sum(part.size for part in parts), is_bytes=True) as advance:
+        with progress_bar(sum(part.expected_bytes for part in parts), is_bytes=True) as advance:
             # Errors that follow the first line of a streamed answer could not be read.
             query |= {"stream-channels": "false"} | query_of(fields)
             added = client.upload("/add", query, headers, _body(parts, end, advance))
@@ -104,11 +105,16 @@ def _parts_of(path: Path, boundary: str, flags: dict[str, object]) -> Iterator[_
     if path.is_dir() and not flags["recursive"]:
         raise click.UsageError(f"{path} is a folder; use --recursive")
     name = Path(os.path.abspath(path)).name  # noqa: PTH100 - resolve() would follow links
-    yield from _walk(path.resolve(), name, boundary, is_complete=bool(flags["hidden"]))
+    if path.is_dir():
+        yield from _walk(path.resolve(), name, boundary, is_complete=bool(flags["hidden"]))
+    elif path.is_file() or path.is_fifo():  # Not resolved: the target of /dev/stdin has no path.
+        yield _Part(_head(name, _FILE, boundary), path, path.stat().st_size)
+    else:
+        raise NodeError(f"{path} is neither a file, a folder nor a pipe", ExitCode.USAGE)
 
 
 def _walk(path: Path, name: str, boundary: str, *, is_complete: bool) -> Iterator[_Part]:
-    kind, link, size, children = "application/octet-stream", b"", 0, []
+    kind, link, size, children = _FILE, b"", 0, []
     try:
         if path.is_symlink():
             kind, link = "application/symlink", os.fsencode(path.readlink())
@@ -120,41 +126,40 @@ def _walk(path: Path, name: str, boundary: str, *, is_complete: bool) -> Iterato
             raise NodeError(f"{path} is neither a file nor a folder", ExitCode.USAGE)
     except OSError as error:
         raise _unreadable(path, error) from error
-    head = (
-        f'--{boundary}\r\nContent-Disposition: form-data; name="file"; '
-        f'filename="{quote_plus(os.fsencode(name))}"\r\nContent-Type: {kind}\r\n\r\n'
-    )
-    yield _Part(head.encode() + link, path, size)
+    yield _Part(_head(name, kind, boundary) + link, path if kind == _FILE else None, size)
     for child in children:
         if is_complete or not child.name.startswith("."):
             yield from _walk(child, f"{name}/{child.name}", boundary, is_complete=is_complete)
 
 
+def _head(name: str, kind: str, boundary: str) -> bytes:
+    return (
+        f'--{boundary}\r\nContent-Disposition: form-data; name="file"; '
+        f'filename="{quote_plus(os.fsencode(name))}"\r\nContent-Type: {kind}\r\n\r\n'
+    ).encode()
+
+
 def _body(parts: Iterable[_Part], end: bytes, advance: Callable[[int], None]) -> Iterator[bytes]:
     for part in parts:
         yield part.head
-        if part.size:
-            yield from _content(part, advance)
+        if part.path is not None:
+            yield from _content(part.path, part.expected_bytes, advance)
         yield b"\r\n"
     yield end
 
 
-def _content(part: _Part, advance: Callable[[int], None]) -> Iterator[bytes]:
-    """Yield as many bytes of the file as were announced."""
-    left = part.size
+def _content(path: Path, expected_bytes: int, advance: Callable[[int], None]) -> Iterator[bytes]:
+    """Yield the file up to its end. A file that was cut meanwhile is an error."""
     try:
-        with part.path.open("rb") as file:
-            while left:
-                chunk = file.read(min(left, limits.CLIENT_UPLOAD_CHUNK_BYTES))
-                if not chunk:
-                    raise NodeError(
-                        f"{part.path} became shorter during the upload; nothing is pinned"
-                    )
-                left -= len(chunk)
+        with path.open("rb", buffering=0) as file:
+            while chunk := file.read(limits.CLIENT_UPLOAD_CHUNK_BYTES):
                 yield chunk
                 advance(len(chunk))
+            status = os.fstat(file.fileno())
+            if stat.S_ISREG(status.st_mode) and status.st_size < expected_bytes:
+                raise NodeError(f"{path} became shorter during the upload; nothing is pinned")
     except OSError as error:
-        raise _unreadable(part.path, error) from error
+        raise _unreadable(path, error) from error
 
 
 def _unreadable(path: Path, error: OSError) -> NodeError:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from email import message_from_bytes
 from pathlib import Path
 from typing import Any
@@ -33,6 +34,19 @@ def folder(tmp_path: Path) -> Path:
 @pytest.fixture(autouse=True)
 def answer(daemon: FakeDaemon) -> None:
     daemon.answers["POST /add"] = ndjson(ADDED)
+
+
+@pytest.fixture(autouse=True)
+def with_length(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give each request a length, because the fake daemon reads no chunks."""
+    send = httpx.HTTPTransport.handle_request
+
+    def send_whole(transport: httpx.HTTPTransport, request: httpx.Request) -> httpx.Response:
+        if request.headers.pop("Transfer-Encoding", None):
+            request.headers["Content-Length"] = str(len(request.read()))
+        return send(transport, request)
+
+    monkeypatch.setattr(httpx.HTTPTransport, "handle_request", send_whole)
 
 
 def parts_of(request: Request) -> dict[str, tuple[str, bytes]]:
@@ -127,6 +141,51 @@ def test_add_fails_if_a_file_becomes_shorter_during_the_upload(
 
     assert 1 == ran.code
     assert f"{file} became shorter during the upload; nothing is pinned" in ran.err
+
+
+@pytest.mark.parametrize("before", [b"", b"123"])
+def test_add_reads_a_growing_file_to_its_end(
+    run: Run, daemon: FakeDaemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: bytes
+) -> None:
+    file = tmp_path / "file"
+    file.write_bytes(before)
+    send = httpx.Client.request
+
+    def grow_first(*arguments: Any, **named: Any) -> httpx.Response:
+        file.write_bytes(b"12345")
+        return send(*arguments, **named)
+
+    monkeypatch.setattr(httpx.Client, "request", grow_first)
+    run("--host", daemon.url, "add", str(file))
+
+    assert b"12345" == parts_of(daemon.requests[0])["file"][1]
+
+
+@pytest.mark.parametrize("file", [Path("/proc/version"), Path("/sys/devices/system/cpu/online")])
+def test_add_reads_a_virtual_file_whose_size_is_wrong(
+    run: Run, daemon: FakeDaemon, file: Path
+) -> None:
+    if not file.exists():
+        pytest.skip(f"this system has no {file}")
+
+    assert 0 == run("--host", daemon.url, "add", str(file)).code
+    assert file.read_bytes() == parts_of(daemon.requests[0])[file.name][1]
+
+
+def test_add_reads_a_pipe(run: Run, daemon: FakeDaemon) -> None:
+    reading, writing = os.pipe()
+    os.write(writing, b"piped")
+    os.close(writing)
+    with os.fdopen(reading):
+        run("--host", daemon.url, "add", f"/dev/fd/{reading}")
+
+    assert [("application/octet-stream", b"piped")] == [*parts_of(daemon.requests[0]).values()]
+
+
+def test_add_refuses_a_pipe_within_a_folder(run: Run, daemon: FakeDaemon, folder: Path) -> None:
+    os.mkfifo(folder / "pipe")
+
+    assert (2, []) == (run("--host", daemon.url, "add", "-r", str(folder)).code, daemon.requests)
 
 
 def test_add_shows_the_error_of_the_daemon(run: Run, daemon: FakeDaemon, folder: Path) -> None:
