@@ -1,51 +1,54 @@
 """``POST /add``: add files to IPFS and pin them.
 
-The upload goes to this peer's IPFS daemon, with options that give the same CIDs as IPFS Cluster's own
-importer. Then the content is pinned like any other, and the allocated peers fetch it. The response
-ends when enough of them hold it: from then on the upload no longer depends on this peer. IPFS
-Cluster instead sends the blocks to the allocated peers first.
+Many clients cannot read trailers, and take the last CID of a response for the stored root. So a
+response contains no CID at all until the whole upload has succeeded. Only progress is sent earlier.
 """
 
 from __future__ import annotations
 
+import re
 import time
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import Final
 
-import trio
 from starlette.datastructures import QueryParams
 from starlette.requests import Request
-from starlette.responses import Response
 from starlette.routing import Route
 
-from node import limits
+from node.content.uploads import Uploads
 from node.http.backend import Backend
 from node.http.body import BodyStream
-from node.http.errors import EXPECTED_ERRORS, APIError
-from node.http.json_objects import JSONObject, StreamResponse, json_response
-from node.http.pin_options import cid_of, pin_options, timeout_of
-from node.rpc.iteration import closing
-from node.tracker.interface import ANY_ERROR, TrackerStatus
-from pinstate.pin import Pin
-from pinstate.pin_json import pin_to_json
-from raft_over_libp2p.errors import OutcomeUnknown
+from node.http.errors import EXPECTED_ERRORS, APIError, Failure
+from node.http.held_lines import HeldLines
+from node.http.json_objects import ArrayResponse, JSONObject, StreamResponse
+from node.http.pin_options import pin_options, timeout_of
+from node.ipfs.importer import Imported, ImportOptions, Progress, import_files
+from pinstate.cid import cid_text
 
 _FLAGS: Final = {
     **dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True),
     **dict.fromkeys(("0", "f", "F", "false", "FALSE", "False"), False),
 }
 """Go's ``strconv.ParseBool``."""
-_LAYOUTS: Final = frozenset({"", "balanced", "trickle"})
-_DONE: Final = TrackerStatus.PINNED | ANY_ERROR
+_IGNORED: Final = frozenset({"mode", "pin-update"})
+"""Options of a pin that IPFS Cluster ignores in an upload."""
+_STREAM_HEADERS: Final = {"X-Chunked-Output": "1", "Cache-Control": "no-cache"}
+_CID: Final = re.compile(r"\b(Qm\w{44}|baf[a-z2-7]{30,})\b")
 
 
 class AddHandlers:
     """Handler of uploads."""
 
     def __init__(self, backend: Backend) -> None:
-        self._own_id = backend.consensus.peer_id.multihash
-        self._pins = backend.pins
+        self._uploads = Uploads(
+            backend.consensus,
+            backend.pins,
+            backend.custody,
+            backend.ipfs,
+            backend.rpc,
+            backend.directory,
+        )
         self._ipfs = backend.ipfs
         self._timeout_s = backend.config.operation_timeout_s
         self._replication = backend.config.replication
@@ -53,114 +56,83 @@ class AddHandlers:
     def routes(self) -> list[Route]:
         return [Route("/add", self._add, methods=["POST"])]
 
-    async def _add(self, request: Request) -> Response | StreamResponse:
-        query = request.query_params
-        _refuse_unsupported(query)
+    async def _add(self, request: Request) -> ArrayResponse | StreamResponse:
+        is_streamed = _flag(request.query_params, "stream-channels", default=True)
+        lines = _with_failure(self._results(request, is_streamed=is_streamed))
+        return StreamResponse(lines, _STREAM_HEADERS) if is_streamed else ArrayResponse(lines)
+
+    async def _results(
+        self, request: Request, *, is_streamed: bool
+    ) -> AsyncGenerator[list[JSONObject]]:
+        """Store the files in the body, then yield a line for each file and folder."""
+        query = QueryParams([p for p in request.query_params.multi_items() if p[0] not in _IGNORED])
         options = pin_options(query, defaults=self._replication, now_ns=time.time_ns())
-        if _flag(query, "local") and not (options.user_allocations or options.is_everywhere):
-            options = options.replace(user_allocations=(self._own_id,))
-        lines = self._results(request, options)
-        if _flag(query, "stream-channels", default=True):
-            return StreamResponse(lines)
-        async with aclosing(lines):
-            return json_response([line async for batch in lines for line in batch])
-
-    async def _results(self, request: Request, options: Pin) -> AsyncGenerator[list[JSONObject]]:
-        """Add the files in the body, then pin what contains them. Yield a line for each file and folder."""
-        query = request.query_params
         timeout_s = timeout_of(query, self._timeout_s)
-        is_wrapped = _flag(query, "wrap-with-directory")
-        roots: list[JSONObject] = []
+        is_local, is_pinned = _flag(query, "local"), not _flag(query, "no-pin")
         content_type = request.headers.get("content-type", "")
-        added = self._ipfs.add(BodyStream(request), content_type, _ipfs_options(query))
-        async with closing(added):
-            async for item in added:
-                line = _to_json(item)
-                if line["cid"] is None or "/" in str(line["name"]):
-                    yield [line]
+        items = import_files(self._ipfs, BodyStream(request), content_type, _import_options(query))
+        roots: list[bytes] = []
+        async with aclosing(HeldLines()) as held, aclosing(items):
+            async for item in items:
+                if isinstance(item, Progress) and is_streamed:
+                    yield [_to_json(item)]
                     continue
-                if is_wrapped and roots:  # The folder around all files comes last.
-                    yield [roots.pop()]
-                roots.append(line)
-        if not roots:
-            raise APIError(400, "the upload contains no file")
-        for root in roots:
-            if not _flag(query, "no-pin"):
-                try:
-                    await self._pin(root, options, timeout_s)
-                except EXPECTED_ERRORS:
-                    yield [root]  # The client can pin it later.
-                    raise
-            yield [root]
-
-    async def _pin(self, root: JSONObject, options: Pin, timeout_s: float) -> None:
-        pin = options.replace(cid=cid_of(str(root["cid"])))
-        pin = await self._pins.pin(pin, timeout_s=timeout_s)
-        if pin.allocations:
-            root["allocations"] = pin_to_json(pin)["allocations"]
-        await self._wait_for_holders(pin)
-
-    async def _wait_for_holders(self, pin: Pin) -> None:
-        """Return when enough peers hold the content of ``pin``.
-
-        If this takes longer than ``ADDED_CONTENT_S``, the peers go on after the response.
-
-        Raises:
-            OutcomeUnknown: no allocated peer can store the content.
-
-        """
-        pause_s = 0.05
-        with trio.move_on_after(limits.ADDED_CONTENT_S):
-            while True:
-                info = await self._pins.status(pin.cid)
-                peers = [p for p in info.peers.values() if p.status != TrackerStatus.REMOTE]
-                holders = sum(peer.status == TrackerStatus.PINNED for peer in peers)
-                has_ended = all(peer.status & _DONE for peer in peers)
-                if holders >= max(1, pin.replication_factor_min) or (holders and has_ended):
-                    return
-                if has_ended:
-                    errors = "; ".join(f"{peer.peername}: {peer.error}" for peer in peers)
-                    raise OutcomeUnknown(
-                        f"{pin.cid_text} is pinned in the cluster, but only this peer's IPFS daemon "
-                        f"holds the content: {errors}"
-                    )
-                await trio.sleep(pause_s)
-                pause_s = min(2 * pause_s, limits.MAX_STATUS_PAUSE_S)
+                await held.add(len(roots), _to_json(item))
+                if isinstance(item, Imported) and item.is_root:
+                    roots.append(item.cid)
+            holders = await self._uploads.store(
+                roots, options, is_local=is_local, is_pinned=is_pinned, timeout_s=timeout_s
+            )
+            while batch := await held.take():
+                for root, line in batch:
+                    if line["cid"]:
+                        line["allocations"] = list(map(str, holders[root]))
+                yield [line for _, line in batch]
 
 
-def _refuse_unsupported(query: QueryParams) -> None:
-    for is_wanted, problem in (
-        (_flag(query, "shard"), "shard=true is not supported: the content is stored as a whole"),
-        (
-            query.get("format") == "car",
-            "format=car is not supported: use `ipfs dag import`, then pin",
-        ),
-        (query.get("mode") == "direct", "mode=direct is not possible for an upload"),
-    ):
-        if is_wanted:
-            raise APIError(400, problem)
+async def _with_failure(
+    batches: AsyncGenerator[list[JSONObject]],
+) -> AsyncGenerator[list[JSONObject]]:
+    """Yield ``batches``, and raise their error without CIDs. After progress, it is a line, too."""
+    has_begun = False
+    try:
+        async with aclosing(batches):
+            async for batch in batches:
+                has_begun = True
+                yield batch
+    except EXPECTED_ERRORS as cause:
+        failure = Failure.of(cause)
+        message = _CID.sub(lambda cid: f"...{cid[0][-6:]}", failure.message)
+        error = APIError(failure.status, message, headers=failure.headers, outcome=failure.outcome)
+        if has_begun:
+            yield [{"name": "", "cid": None, **Failure.of(error).to_json()}]
+        raise error from cause
 
 
-def _ipfs_options(query: QueryParams) -> dict[str, str]:
-    """Return the options of the IPFS daemon's ``add`` that give the CIDs of IPFS Cluster."""
-    layout = query.get("layout", "")
-    if layout not in _LAYOUTS:
-        raise APIError(400, "layout parameter is invalid: it is balanced or trickle")
-    cid_version = query.get("cid-version") or "0"
-    flags = {
-        "pin": False,
-        "progress": _flag(query, "progress"),
-        "nocopy": _flag(query, "nocopy"),
-        "raw-leaves": _flag(query, "raw-leaves", default=cid_version != "0"),
-        "trickle": layout == "trickle",
-        "wrap-with-directory": _flag(query, "wrap-with-directory"),
-    }
-    return {
-        "chunker": query.get("chunker") or "size-262144",
-        "cid-version": cid_version,
-        "hash": query.get("hash") or "sha2-256",
-        **{name: str(value).lower() for name, value in flags.items()},
-    }
+def _import_options(query: QueryParams) -> ImportOptions:
+    if _flag(query, "shard"):
+        raise APIError(400, "shard=true is not supported: the content is stored as a whole")
+    if _choice(query, "format", "unixfs", "car") == "car":
+        raise APIError(400, "format=car is not supported: use `ipfs dag import`, then pin")
+    usual = ImportOptions()
+    cid_version = int(_choice(query, "cid-version", "0", "1"))
+    return ImportOptions(
+        chunker=query.get("chunker") or usual.chunker,
+        cid_version=cid_version,
+        hash=query.get("hash") or usual.hash,
+        has_raw_leaves=_flag(query, "raw-leaves", default=cid_version > 0),
+        is_trickle=_choice(query, "layout", "balanced", "trickle") == "trickle",
+        is_wrapped=_flag(query, "wrap-with-directory"),
+        is_nocopy=_flag(query, "nocopy"),
+        reports_progress=_flag(query, "progress"),
+    )
+
+
+def _choice(query: QueryParams, name: str, default: str, other: str) -> str:
+    text = query.get(name) or default
+    if text not in {default, other}:
+        raise APIError(400, f"{name} parameter is invalid: it is {default} or {other}")
+    return text
 
 
 def _flag(query: QueryParams, name: str, *, default: bool = False) -> bool:
@@ -172,11 +144,10 @@ def _flag(query: QueryParams, name: str, *, default: bool = False) -> bool:
     return _FLAGS[text]
 
 
-def _to_json(item: Mapping[str, object]) -> JSONObject:
-    """Convert a line of the IPFS daemon to ``api.AddedOutput`` of IPFS Cluster."""
-    line: JSONObject = {"name": item.get("Name", ""), "cid": item.get("Hash")}
-    if "Bytes" in item:
-        line["bytes"] = item["Bytes"]
-    if "Size" in item:
-        line["size"] = int(str(item["Size"]))
-    return line
+def _to_json(item: Imported | Progress) -> JSONObject:
+    """Return ``api.AddedOutput`` of IPFS Cluster, which omits a number that is zero."""
+    if isinstance(item, Progress):
+        line: JSONObject = {"name": item.name, "cid": None, "bytes": item.read_bytes}
+    else:
+        line = {"name": item.name, "cid": cid_text(item.cid), "size": item.size_bytes}
+    return {key: value for key, value in line.items() if value != 0}

@@ -19,7 +19,9 @@ from starlette.responses import JSONResponse, Response
 
 from node.content.allocation import CannotAllocate, NotEnoughPeers
 from node.content.cluster_pins import NotPinned, PinConflict
+from node.content.delivery import TooFewCopies
 from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.importer import BadUpload
 from raft_over_libp2p.errors import (
     ChangeConflict,
     ChangeInProgress,
@@ -41,10 +43,18 @@ RETRY_SOON: Final = {"Retry-After": "1"}
 
 
 class APIError(Exception):
-    """The request is answered with this error. Nothing was done."""
+    """The request is answered with this error."""
 
-    def __init__(self, status: int, message: str, *, headers: dict[str, str] | None = None) -> None:
+    def __init__(
+        self,
+        status: int,
+        message: str,
+        *,
+        headers: dict[str, str] | None = None,
+        outcome: Outcome = "not-done",
+    ) -> None:
         self.status = status
+        self.outcome = outcome
         self.headers = headers
         super().__init__(message)
 
@@ -64,6 +74,8 @@ def bad_request(problem: str) -> Iterator[None]:
 
 EXPECTED_ERRORS: Final = (
     APIError,
+    BadUpload,
+    TooFewCopies,
     CannotAllocate,
     NotPinned,
     PinConflict,
@@ -76,6 +88,8 @@ _ANSWERS: Final[tuple[tuple[type[Exception], int, Outcome, dict[str, str] | None
     # A subclass comes before its base class.
     (NotEnoughPeers, 500, "not-done", None),  # as IPFS Cluster
     (CannotAllocate, 400, "not-done", None),
+    (BadUpload, 400, "not-done", None),
+    (TooFewCopies, 502, "not-done", None),
     (NotPinned, 404, "not-done", None),
     (PinConflict, 409, "not-done", None),
     (IPFSUnavailable, 503, "not-done", None),
@@ -109,7 +123,7 @@ class Failure:
             headers = dict(error.headers or {})
             return cls(error.status_code, error.detail.lower(), "not-done", headers)
         if isinstance(error, APIError):
-            return cls(error.status, str(error), "not-done", error.headers)
+            return cls(error.status, str(error), error.outcome, error.headers)
         for kind, status, outcome, headers_of_kind in _ANSWERS:
             if isinstance(error, kind):
                 return cls(status, str(error), outcome, headers_of_kind)
@@ -122,8 +136,11 @@ class Failure:
 
     def response(self) -> Response:
         """Return the response of ``api.restapi``."""
-        body = {"code": self.status, "message": self.message, "outcome": self.outcome}
-        return JSONResponse(body, status_code=self.status, headers=self.headers)
+        return JSONResponse(self.to_json(), status_code=self.status, headers=self.headers)
+
+    def to_json(self) -> dict[str, object]:
+        """Return the body of the response."""
+        return {"code": self.status, "message": self.message, "outcome": self.outcome}
 
 
 ErrorResponse: TypeAlias = Callable[[Failure], Response]

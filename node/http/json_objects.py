@@ -96,6 +96,32 @@ async def _send_lines(
     return ""
 
 
+class ArrayResponse:
+    """A response with one JSON array of any length. Only the first batch may fail."""
+
+    def __init__(self, batches: AsyncGenerator[Sequence[JSONObject]]) -> None:
+        """None of ``batches`` is empty."""
+        self._batches = batches
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Send the response (ASGI)."""
+        async with aclosing(self._batches) as batches:
+            first: Sequence[JSONObject] = await anext(batches, [])
+            batch = await anext(batches, None)
+            if batch is None:
+                await json_response(first)(scope, receive, send)
+                return
+            headers = [(b"content-type", _MEDIA_TYPE.encode())]
+            await send({"type": "http.response.start", "status": 200, "headers": headers})
+            body = _json_line(first)
+            while batch is not None:
+                body = body.removesuffix(b"]\n")
+                await send({"type": "http.response.body", "body": body, "more_body": True})
+                body = b"," + _json_line(batch).removeprefix(b"[")
+                batch = await anext(batches, None)
+        await send({"type": "http.response.body", "body": body})
+
+
 def in_batches(
     items: Iterable[_ItemT], size: int = limits.MAX_STREAM_CHUNK_PINS
 ) -> Iterator[list[_ItemT]]:

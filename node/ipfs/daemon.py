@@ -290,16 +290,36 @@ class IPFSDaemon:
         )
 
     async def links(self, cid: bytes, *, is_offline: bool) -> list[bytes]:
-        """Return the CIDs that the block ``cid`` links to. Unless ``is_offline``, fetch the block."""
+        """Return the CIDs in the block ``cid``, a map of links. Unless ``is_offline``, fetch it."""
+        # ``refs`` would need the linked blocks, too.
         query = {"arg": cid_text(cid), "offline": str(is_offline).lower()}
-        links = []
+        return await self._ask("dag/get", query, lambda a: [parse_cid(v["/"]) for v in a.values()])
+
+    async def blocks(self, root: bytes) -> AsyncGenerator[tuple[bytes, bytes]]:
+        """Yield the CID and data of ``root`` and of each block below it. A missing one is an error."""
+        yield root, await self._get_block(root)
+        async with aclosing(self._refs(root)) as cids:
+            async for cid in cids:
+                yield cid, await self._get_block(cid)
+
+    async def check_complete(self, root: bytes) -> None:
+        """Raise ``IPFSError`` unless the daemon has ``root`` and each block below it."""
+        async for _ in self._refs(root):
+            pass
+
+    async def _get_block(self, cid: bytes) -> bytes:
+        query = {"arg": cid_text(cid), "offline": "true"}
+        return await self._http.read("block/get", query, timeout_s=self._request_timeout_s)
+
+    async def _refs(self, cid: bytes) -> AsyncGenerator[bytes]:
+        query = {"arg": cid_text(cid), "recursive": "true", "unique": "true", "offline": "true"}
         async with self._http.post("refs", query, timeout_s=self._request_timeout_s) as answers:
             async for answer in answers:
                 if answer.get("Err"):
                     raise IPFSError(str(answer["Err"]))
                 with _checked("refs", answer):
-                    links.append(parse_cid(answer["Ref"]))
-        return links
+                    link = parse_cid(answer["Ref"])
+                yield link
 
     async def resolve(self, path: str) -> bytes:
         """Return the CID that ``path`` leads to, such as ``/ipfs/<cid>/a/b`` or ``/ipns/<name>``.

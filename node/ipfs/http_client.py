@@ -66,6 +66,11 @@ class HTTPClient:
             await exchange.send(self._head(command, query, headers) + body)
             yield exchange
 
+    async def read(self, command: str, query: Query, *, timeout_s: float) -> bytes:
+        """Run a ``command`` that answers with raw data. Raises the errors of :meth:`post`."""
+        async with self.post(command, query, timeout_s=timeout_s) as exchange:
+            return await exchange.read()
+
     async def upload(
         self,
         command: str,
@@ -170,24 +175,42 @@ class Exchange:
         while (answer := next(self.received(), None)) is None:
             if self._is_complete:
                 raise StopAsyncIteration
-            with _reported(), trio.fail_after(self._timeout_s):
-                data = await self._stream.receive_some(_READ_BYTES)
-                if not data:
-                    raise ConnectionResetError("it closed the connection")
-                self._unparsed += data
+            await self._receive()
         return answer
+
+    async def read(self) -> bytes:
+        """Return the whole body of the response, which need not be JSON."""
+        while True:
+            self._parse()
+            self._check()
+            if self._is_complete:
+                return bytes(self._body[:-1])  # on_message_complete appended a line end.
+            await self._receive()
+
+    async def _receive(self) -> None:
+        with _reported(), trio.fail_after(self._timeout_s):
+            data = await self._stream.receive_some(_READ_BYTES)
+            if not data:
+                raise ConnectionResetError("it closed the connection")
+            self._unparsed += data
 
     def received(self) -> Iterator[dict[str, Any]]:
         """Yield the answers that have arrived, without waiting."""
-        if self._unparsed:
-            data, self._unparsed = bytes(self._unparsed), bytearray()
-            with _reported():
-                self._parser.feed_data(data)
+        self._parse()
         while self._status == _OK and (end := self._body.find(b"\n")) >= 0:
             line = bytes(self._body[:end])
             del self._body[: end + 1]
             if line:
                 yield _decode(line)
+        self._check()
+
+    def _parse(self) -> None:
+        if self._unparsed:
+            data, self._unparsed = bytes(self._unparsed), bytearray()
+            with _reported():
+                self._parser.feed_data(data)
+
+    def _check(self) -> None:
         if len(self._body) > limits.MAX_IPFS_ANSWER_BYTES:
             raise IPFSError(f"an answer has over {limits.MAX_IPFS_ANSWER_BYTES} bytes")
         if self._is_complete and self._status != _OK:

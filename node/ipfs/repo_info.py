@@ -1,4 +1,4 @@
-"""Encodes and decodes what peers report about the repositories of their IPFS daemons."""
+"""Encodes and decodes what peers exchange about the repositories of their IPFS daemons."""
 
 from __future__ import annotations
 
@@ -83,6 +83,11 @@ def decode_repo_stat(data: bytes) -> RepoStat:
         )
     except ValueError as error:
         raise MalformedMessage(f"malformed size of a repository: {error}") from error
+
+
+def encode_block(cid: bytes, data: bytes) -> bytes:
+    """Encode an argument of ``IPFSConnector.BlockStream`` (``api.NodeWithMeta``)."""
+    return _pack(_without_empty({"d": data, "c": cid}))
 
 
 def _read_text(value: object) -> str:

@@ -3,26 +3,21 @@
 from __future__ import annotations
 
 import json
+import tempfile
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from keys.peer_id import PeerID
 from node.errors import IPFSUnavailable
-from node.tracker.interface import PinInfo, TrackerStatus
+from node.http import held_lines
+from node.http.app import build_app
+from node.ipfs import importer
 from pinstate.cid import parse_cid
-from tests.node.fakes import (
-    CID_V0,
-    CID_V1,
-    A,
-    B,
-    C,
-    FakeClusterPins,
-    FakeConsensus,
-    FakeIPFS,
-    api_client,
-)
+from pinstate.pin import PinMode
+from tests.node.cluster_fakes import OTHER, OWN, THIRD
+from tests.node.fakes import CID_V0, CID_V1, api_config, client_of, fake_backend
+from tests.node.upload_fakes import Cluster
 
 FILE = {"Name": "tree/a", "Hash": CID_V1, "Size": "12"}
 FOLDER = {"Name": "tree", "Hash": CID_V0, "Size": "64"}
@@ -36,31 +31,30 @@ CTL_QUERY = (
 
 
 async def _add(
-    folder: Path,
-    query: str = "",
-    *,
-    ipfs: FakeIPFS | None = None,
-    pins: FakeClusterPins | None = None,
-) -> tuple[int, list[Any], FakeClusterPins, FakeIPFS]:
+    folder: Path, query: str = "", *, cluster: Cluster | None = None, **request: Any
+) -> tuple[int, list[Any], Cluster]:
     """Return the status and the objects of the response."""
-    ipfs = ipfs or FakeIPFS(added=[FILE, FOLDER])
-    pins = pins or FakeClusterPins(FakeConsensus())
-    async with api_client(pins.consensus, folder, ipfs=ipfs, pins=pins) as client:
-        answer = await client.post(f"/add?{query}", files={"file": ("a", b"hello")})
-    return answer.status_code, list(map(json.loads, answer.text.splitlines())), pins, ipfs
+    cluster = cluster or Cluster(added=[FILE, FOLDER])
+    parts = dict.fromkeys(("custody", "ipfs", "rpc", "directory"), cluster)
+    backend = fake_backend(cluster.consensus, api_config(folder), pins=cluster.pins(), **parts)
+    async with client_of(build_app(backend)) as client:
+        answer = await client.post(
+            f"/add?{query}", **request or {"files": {"file": ("a", b"hello")}}
+        )
+    return answer.status_code, list(map(json.loads, answer.text.splitlines())), cluster
 
 
 async def test_upload_is_passed_on_and_its_root_is_pinned(tmp_path: Path) -> None:
-    status, lines, pins, ipfs = await _add(tmp_path, f"{CTL_QUERY}&name=n&replication=1")
+    status, lines, cluster = await _add(tmp_path, f"{CTL_QUERY}&name=n&replication=1")
 
-    [(body, content_type, _)] = ipfs.uploads
+    [(body, content_type, _)] = cluster.uploads
     assert b"hello" in body
     assert content_type.startswith("multipart/form-data; boundary=")
     assert (200, [
-        {"name": "tree/a", "cid": CID_V1, "size": 12},
-        {"name": "tree", "cid": CID_V0, "size": 64, "allocations": [C]},
+        {"name": "tree/a", "cid": CID_V1, "size": 12, "allocations": [str(OTHER)]},
+        {"name": "tree", "cid": CID_V0, "size": 64, "allocations": [str(OTHER)]},
     ]) == (status, lines)  # fmt: skip
-    assert [(parse_cid(CID_V0), "n")] == [(p.cid, p.name) for p in pins.consensus.pins.list()]
+    assert [(parse_cid(CID_V0), "n")] == [(p.cid, p.name) for p in cluster.consensus.pins.list()]
 
 
 @pytest.mark.parametrize(
@@ -81,7 +75,7 @@ async def test_upload_is_passed_on_and_its_root_is_pinned(tmp_path: Path) -> Non
 async def test_ipfs_daemon_gets_the_options_that_give_the_cids_of_ipfs_cluster(
     tmp_path: Path, query: str, options: dict[str, str]
 ) -> None:
-    _, _, _, ipfs = await _add(tmp_path, query)
+    _, _, cluster = await _add(tmp_path, query)
 
     assert {
         "chunker": "size-262144",
@@ -93,49 +87,52 @@ async def test_ipfs_daemon_gets_the_options_that_give_the_cids_of_ipfs_cluster(
         "progress": "false",
         "nocopy": "false",
         "pin": "false",
+        "max-file-links": "174",
+        "max-directory-links": "0",
+        "max-hamt-fanout": "256",
         **options,
-    } == dict(ipfs.uploads[0][2])
+    } == dict(cluster.uploads[0][2])
 
 
 async def test_only_the_folder_around_all_files_is_pinned(tmp_path: Path) -> None:
-    ipfs = FakeIPFS(added=[{"Name": "a", "Hash": CID_V1}, {"Name": "", "Hash": CID_V0}])
+    cluster = Cluster(added=[{"Name": "a", "Hash": CID_V1}, {"Name": "", "Hash": CID_V0}])
 
-    _, lines, pins, _ = await _add(tmp_path, "wrap-with-directory=true", ipfs=ipfs)
+    _, lines, cluster = await _add(tmp_path, "wrap-with-directory=true", cluster=cluster)
 
     assert ["a", ""] == [line["name"] for line in lines]
-    assert [parse_cid(CID_V0)] == [pin.cid for pin in pins.consensus.pins.list()]
+    assert [parse_cid(CID_V0)] == [pin.cid for pin in cluster.consensus.pins.list()]
 
 
 async def test_each_of_several_files_is_pinned(tmp_path: Path) -> None:
-    ipfs = FakeIPFS(added=[{"Name": "a", "Hash": CID_V1}, {"Name": "b", "Hash": CID_V0}])
+    cluster = Cluster(added=[{"Name": "a", "Hash": CID_V1}, {"Name": "b", "Hash": CID_V0}])
 
-    _, _, pins, _ = await _add(tmp_path, ipfs=ipfs)
+    _, _, cluster = await _add(tmp_path, cluster=cluster)
 
-    assert 2 == len(pins.consensus.pins)
+    assert 2 == len(cluster.consensus.pins)
 
 
 async def test_progress_is_passed_on(tmp_path: Path) -> None:
-    ipfs = FakeIPFS(added=[{"Name": "a", "Bytes": 5}, {"Name": "a", "Hash": CID_V0}])
+    cluster = Cluster(added=[{"Name": "a", "Bytes": 5}, {"Name": "a", "Hash": CID_V0}])
 
-    _, lines, _, _ = await _add(tmp_path, "progress=true", ipfs=ipfs)
+    _, lines, _ = await _add(tmp_path, "progress=true", cluster=cluster)
 
     assert {"name": "a", "cid": None, "bytes": 5} == lines[0]
 
 
 async def test_upload_without_pin_is_only_added(tmp_path: Path) -> None:
-    _, lines, pins, _ = await _add(tmp_path, "no-pin=true")
+    _, lines, cluster = await _add(tmp_path, "no-pin=true")
 
-    assert (2, 0) == (len(lines), len(pins.consensus.pins))
+    assert (2, 0) == (len(lines), len(cluster.consensus.pins))
 
 
 async def test_local_upload_is_allocated_to_this_peer(tmp_path: Path) -> None:
-    _, lines, _, _ = await _add(tmp_path, "local=true&replication=1")
+    _, lines, _ = await _add(tmp_path, "local=true&replication=1")
 
-    assert [A] == lines[-1]["allocations"]
+    assert [str(OWN)] == lines[-1]["allocations"]
 
 
 async def test_response_without_streaming_is_one_list(tmp_path: Path) -> None:
-    _, [lines], _, _ = await _add(tmp_path, "stream-channels=false")
+    _, [lines], _ = await _add(tmp_path, "stream-channels=false")
 
     assert ["tree/a", "tree"] == [line["name"] for line in lines]
 
@@ -145,97 +142,132 @@ async def test_response_without_streaming_is_one_list(tmp_path: Path) -> None:
     [
         ("shard=true", "shard=true is not supported"),
         ("format=car", "format=car is not supported"),
-        ("mode=direct", "mode=direct is not possible"),
+        ("format=tar", "format parameter is invalid"),
+        ("cid-version=x", "cid-version parameter is invalid"),
         ("layout=flat", "layout parameter is invalid"),
         ("raw-leaves=maybe", "parameter raw-leaves invalid"),
         ("replication=two", "replication: 'two'"),
     ],
 )
 async def test_unsupported_upload_is_refused(tmp_path: Path, query: str, named: str) -> None:
-    status, [error], _, ipfs = await _add(tmp_path, query)
+    status, [error], cluster = await _add(tmp_path, query)
 
     assert 400 == status
     assert named in error["message"]
-    assert [] == ipfs.uploads
+    assert [] == cluster.uploads
 
 
 async def test_upload_without_files_is_refused(tmp_path: Path) -> None:
-    status, [error], _, _ = await _add(tmp_path, ipfs=FakeIPFS())
+    status, [error], _ = await _add(tmp_path, cluster=Cluster())
 
     assert (400, "the upload contains no file") == (status, error["message"])
 
 
 async def test_upload_without_ipfs_daemon_is_refused_with_the_reason(tmp_path: Path) -> None:
-    ipfs = FakeIPFS(error=IPFSUnavailable("this peer has no IPFS daemon"))
+    cluster = Cluster(error=IPFSUnavailable("this peer has no IPFS daemon"))
 
-    status, [error], _, _ = await _add(tmp_path, ipfs=ipfs)
+    status, [error], _ = await _add(tmp_path, cluster=cluster)
 
     assert (503, "this peer has no IPFS daemon") == (status, error["message"])
 
 
-async def test_cid_of_upload_that_cannot_be_pinned_is_returned(tmp_path: Path) -> None:
-    status, lines, _, _ = await _add(tmp_path, "replication=9")
+async def test_upload_ignores_mode_and_pin_update(tmp_path: Path) -> None:
+    _, lines, cluster = await _add(tmp_path, f"mode=direct&pin-update={CID_V1}")
 
-    assert (200, [CID_V1, CID_V0]) == (status, [line["cid"] for line in lines])
-
-
-# -- until the allocated peers hold the content
-
-
-def _at(peer: str, status: TrackerStatus, error: str = "") -> PinInfo:
-    return PinInfo(cid=b"", status=status, since=0, peer=PeerID.parse(peer), peername="n", error=error)  # fmt: skip
+    [pin] = cluster.consensus.committed
+    assert (PinMode.RECURSIVE, None, ()) == (pin.mode, pin.pin_update, pin.allocations)
+    assert 2 * [[str(OWN), str(OTHER), str(THIRD)]] == [line["allocations"] for line in lines]
 
 
-class _LearningPins(FakeClusterPins):
-    """The peers fetch content while their status is asked for."""
-
-    polls = 3
-
-    async def status(self, cid: bytes, **options: bool):
-        self.polls -= 1
-        if not self.polls:
-            self.statuses.clear()
-        return await super().status(cid, **options)
-
-
-async def test_upload_ends_when_enough_peers_hold_the_content(
-    tmp_path: Path, autojump_clock: object
+@pytest.mark.parametrize("is_streamed", [True, False])
+async def test_lines_of_a_large_folder_keep_their_order(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_streamed: bool
 ) -> None:
-    statuses = {B: _at(B, TrackerStatus.PINNING), C: _at(C, TrackerStatus.PIN_QUEUED)}
-    pins = _LearningPins(FakeConsensus(), statuses)
+    monkeypatch.setattr(held_lines, "MAX_MEMORY_BYTES", 300)
+    added = [*(FILE | {"Name": f"tree/ä\n{number}]"} for number in range(21)), FOLDER]
 
-    status, _, _, _ = await _add(tmp_path, "replication=2&stream-channels=false", pins=pins)
+    _, lines, _ = await _add(
+        tmp_path, f"stream-channels={is_streamed}", cluster=Cluster(added=added)
+    )
 
-    assert (200, 0) == (status, pins.polls)
+    names = [line["name"] for line in (lines if is_streamed else lines[0])]
+    assert [item["Name"] for item in added] == names
 
 
-async def test_upload_that_no_peer_can_fetch_is_reported(
-    tmp_path: Path, autojump_clock: object
+# -- failures
+
+
+@pytest.mark.parametrize(
+    "mode", ["", "stream-channels=false", "progress=true", "progress=true&stream-channels=false"]
+)
+@pytest.mark.parametrize(
+    ("shape", "names"),
+    [("", ["a", "b"]), ("", ["b/a", "b"]), ("wrap-with-directory=true", ["a", ""])],
+)
+@pytest.mark.parametrize("fault", ["too few peers", "root is lost", "no report"])
+async def test_failed_upload_sends_no_cid(
+    tmp_path: Path, autojump_clock: object, mode: str, shape: str, names: list[str], fault: str
 ) -> None:
-    failed = {peer: _at(peer, TrackerStatus.PIN_ERROR, "disk full") for peer in (A, B, C)}
-    pins = FakeClusterPins(FakeConsensus(), failed)
+    progress = [{"Name": names[0], "Bytes": 5}] if "progress" in mode else []
+    cluster = Cluster(added=[*progress, FILE | {"Name": names[0]}, FOLDER | {"Name": names[1]}])
+    if fault == "root is lost":
+        cluster.lost.add(parse_cid(CID_V0))
+    cluster.holders[OTHER].is_queued = fault == "no report"
+    factor = 9 if fault == "too few peers" else 1
 
-    status, [error], _, _ = await _add(tmp_path, "stream-channels=false", pins=pins)
+    status, lines, _ = await _add(tmp_path, f"{mode}&{shape}&replication={factor}", cluster=cluster)
 
-    assert (504, "unknown") == (status, error["outcome"])
-    assert "n: disk full" in error["message"]
+    assert [] == [cid for cid in (CID_V0, CID_V1) if cid in json.dumps(lines)]
+    assert lines[-1]["code"] >= 500
+    assert (200 if mode == "progress=true" else lines[-1]["code"]) == status
+    assert ("unknown" if cluster.consensus.committed else "not-done") == lines[-1]["outcome"]
 
 
-async def test_upload_does_not_wait_for_a_failed_peer(
-    tmp_path: Path, autojump_clock: object
+@pytest.mark.parametrize(
+    ("content_type", "end", "expected"),
+    [
+        ("multipart/form-data; boundary=b", b"\r\n--b--", 200),
+        ('multipart/form-data; boundary="b"', b"\r\n--b--\r\nan epilogue", 200),
+        ("multipart/form-data; boundary=b", b"", 400),
+        ("multipart/form-data; boundary=b", b"\r\n--b\r\n", 400),
+        ("multipart/form-data; boundary=b", b"\r\n--b-", 400),
+        ("multipart/form-data; boundary=ä", "\r\n--ä--".encode(), 400),
+        ("multipart/form-data", b"\r\n--b--", 400),
+        ("text/plain; boundary=b", b"\r\n--b--", 400),
+    ],
+)
+async def test_only_a_whole_multipart_body_is_pinned(
+    tmp_path: Path, content_type: str, end: bytes, expected: int
 ) -> None:
-    pins = FakeClusterPins(FakeConsensus(), {B: _at(B, TrackerStatus.CLUSTER_ERROR, "down")})
+    async def byte_by_byte():
+        for byte in b"--b\r\n\r\nhello" + end:
+            yield bytes([byte])
 
-    status, _, _, _ = await _add(tmp_path, "replication=2&stream-channels=false", pins=pins)
+    headers = {"Content-Type": content_type.encode()}
+    status, _, cluster = await _add(tmp_path, content=byte_by_byte(), headers=headers)
 
-    assert 200 == status
+    assert (expected, expected == 200) == (status, bool(cluster.consensus.committed))
 
 
-async def test_upload_is_answered_while_slow_peers_still_fetch_it(
-    tmp_path: Path, autojump_clock: object
+@pytest.mark.parametrize(
+    ("module", "name", "value", "expected"),
+    [
+        (importer, "MAX_ROOTS", 0, 400),
+        (held_lines, "MAX_HELD_BYTES", 1, 413),
+        (tempfile, "tempdir", "/dev/null", 507),
+    ],
+)
+async def test_upload_with_too_many_files_pins_nothing(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    module: object,
+    name: str,
+    value: object,
+    expected: int,
 ) -> None:
-    slow = {peer: _at(peer, TrackerStatus.PINNING) for peer in (A, B, C)}
+    with monkeypatch.context() as patch:
+        patch.setattr(held_lines, "MAX_MEMORY_BYTES", 1)
+        patch.setattr(module, name, value)
+        status, _, cluster = await _add(tmp_path)
 
-    status, _, _, _ = await _add(tmp_path, pins=FakeClusterPins(FakeConsensus(), slow))
-
-    assert 200 == status
+    assert (expected, []) == (status, cluster.consensus.committed)

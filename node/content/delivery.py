@@ -1,0 +1,360 @@
+"""Brings one upload to its holders, and waits until they report it as stored.
+
+Blocks travel over the cluster's connections (``IPFSConnector.BlockStream``), so the IPFS daemons need
+not reach each other. Only large content is left to a connected daemon, which fetches it faster. A holder
+that does not report the pin gets the blocks again, because its garbage collection may have removed them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
+from contextlib import aclosing, suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from keys.peer_id import PeerID
+from node import limits
+from node.content.pin_survey import CALL_FAILED, reason_of
+from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.repo_info import decode_repo_stat, encode_block
+from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.methods import BLOCK_STREAM, PIN_TRACKER_RECOVER, PIN_TRACKER_STATUS, REPO_STAT
+from node.rpc.wire import EMPTY_STRUCT, ServiceID, encode_bytes
+from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
+from node.tracker.pin_info import decode_pin_info
+from pinstate.pin import NANOSECONDS_PER_S, Pin
+
+if TYPE_CHECKING:
+    from node.content.cluster_status import ClusterStatus
+    from node.directory import Directory
+    from node.ipfs.daemon import IPFSDaemon
+
+COPIES_FOR_EVERYWHERE: Final = 2
+"""Copies that an upload with the replication factor -1 waits for."""
+BATCH_BYTES: Final = 2 * 1024 * 1024
+BATCH_BLOCKS: Final = 64
+"""A batch of blocks ends when it reaches one of these sizes. A holder acknowledges each batch, and only
+one for each holder is in memory. Content that does not fill a batch is small."""
+BLOCK_S: Final = 60.0
+"""For a holder to accept one block, and to respond after the last one of a batch."""
+SPARE_HOLDER_S: Final = 5.0
+"""The same for a holder that has not taken a batch yet, when enough others have the content."""
+FAILED_SPARE_HOLDER_S: Final = 0.25
+"""The same if that holder has not responded, and was last known to have no working IPFS daemon."""
+REPORT_WAITS_S: Final = (2.0, 4.0, 8.0, 16.0, 32.0)
+"""For a holder to report the pin. Between two waits it gets the blocks again. Each wait is longer by
+the time that the content took to arrive, because the holder reads all blocks to pin them."""
+MAX_FETCH_S: Final = 120.0
+"""How long a holder's growing repository counts as a sign that the holder fetches the content."""
+_FIRST_RETRY_S: Final = 0.1
+"""After a stream to a working holder broke. A peer resets streams while it serves too many."""
+_PROBE_PAUSES_S: Final = (0.0, 0.05, 0.15)
+"""Before each attempt to reach a member. One broken connection does not show that it is down."""
+_MIN_POLL_S: Final = 0.005
+_POLL_SHARE: Final = 0.2
+"""The pause between two requests for a status, as a share of the time since the first one."""
+
+
+class TooFewCopies(Exception):
+    """Too few holders have the content. The message gives the reason of each one that failed."""
+
+    def __init__(self, message: str, failed: Collection[bytes]) -> None:
+        self.failed = frozenset(failed)
+        """The multihashes of these holders."""
+        super().__init__(message)
+
+
+class _GaveUp(Exception):
+    """A holder does not get the content; the message says why."""
+
+
+class _NoDaemon(_GaveUp):
+    """A holder is down, or has no working IPFS daemon."""
+
+
+@dataclass(slots=True)
+class _Holder:
+    peer: PeerID
+    patience_s: float
+    """How long to wait for its progress if it is not needed."""
+    has_blocks: bool = False
+    may_fetch: bool = False
+    transfer_s: float = 0.0
+    active_at: float | None = None
+    """The time of the last progress, while blocks are sent to it."""
+    reported: PinInfo | None = None
+
+
+class Delivery:
+    """The way of the content below one CID from this peer's IPFS daemon to its holders.
+
+    ``needed`` is a replication factor: a number of holders, or -1 for everywhere.
+    """
+
+    def __init__(
+        self,
+        cid: bytes,
+        own: PeerID,
+        pins: ClusterStatus,
+        ipfs: IPFSDaemon,
+        client: RpcClient,
+        directory: Directory,
+    ) -> None:
+        self._cid = cid
+        self._own = own
+        self._pins = pins
+        self._ipfs = ipfs
+        self._client = client
+        self._directory = directory
+        self._holders: dict[PeerID, _Holder] = {}
+        self._small: list[bytes] | None = None
+        """The encoded blocks of small content."""
+
+    async def read(self) -> None:
+        """Check that this peer has all blocks, or raise ``IPFSError``. Call this first.
+
+        Even with ``offline``, a pin of Kubo searches for missing blocks until it is cancelled.
+        """
+        try:
+            async with aclosing(self._batches()) as batches:
+                first = await anext(batches)
+            if _is_full(first):
+                await self._ipfs.check_complete(self._cid)
+            else:
+                self._small = first
+        except IPFSUnavailable:
+            raise
+        except IPFSError as error:
+            raise IPFSError(
+                f"blocks of the upload are missing, perhaps after a garbage collection; repeat it: {error}"
+            ) from error
+
+    async def send(self, peers: Sequence[PeerID], needed: int, *, is_pinned: bool) -> None:
+        """Put the blocks on ``peers``. If a pin follows, it is enough that a peer can fetch them.
+
+        Raises:
+            TooFewCopies: fewer than ``needed`` peers got them.
+
+        """
+        connected: set[str] = set()
+        if is_pinned and self._small is None:
+            with suppress(IPFSError):  # The daemon may run with --offline.
+                connected = set(map(str, await self._ipfs.swarm_peers()))
+
+        async def offer(holder: _Holder) -> None:
+            if holder.peer == self._own:
+                return
+            if self._directory.latest(holder.peer).ipfs.id in connected:
+                holder.may_fetch = True
+                await self._probe(holder)
+            elif not holder.has_blocks:
+                await self._send_blocks(holder)
+
+        await self._gather(peers, needed, offer)
+
+    async def confirm(self, pin: Pin, peers: Sequence[PeerID], needed: int) -> None:
+        """Wait until ``needed`` of ``peers`` report ``pin``, which is in this peer's pinset, as stored.
+
+        Raises:
+            TooFewCopies: they did not, or the pin was removed or got other holders.
+
+        """
+        await self._gather(peers, needed, partial(self._wait_until_stored, pin))
+
+    # -- all holders
+
+    async def _gather(
+        self, peers: Sequence[PeerID], needed: int, work: Callable[[_Holder], Awaitable[None]]
+    ) -> None:
+        """Run ``work`` for each peer, until enough have succeeded and no other one takes blocks."""
+        holders = [self._holder(peer) for peer in peers]
+        done: list[PeerID] = []
+        failed: dict[PeerID, Exception] = {}
+        ended = trio.Semaphore(0)
+
+        async def run(holder: _Holder) -> None:
+            try:
+                await work(holder)
+                done.append(holder.peer)
+            except* (_GaveUp, *CALL_FAILED) as errors:
+                failed[holder.peer] = _first_of(errors)
+            ended.release()
+
+        def copies() -> int:
+            working = sum(not isinstance(failed.get(peer), _NoDaemon) for peer in peers)
+            return max(1, min(COPIES_FOR_EVERYWHERE, working) if needed < 0 else needed)
+
+        async with trio.open_nursery() as nursery:
+            for holder in holders:
+                nursery.start_soon(run, holder)
+            while len(done) < copies() and len(done) + len(failed) < len(peers):
+                await ended.acquire()
+            while (wait_s := _spare_wait_s(holders)) > 0:
+                with trio.move_on_after(wait_s):
+                    await ended.acquire()
+            nursery.cancel_scope.cancel()
+        if len(done) < copies():
+            reasons = [f"{self._directory.name_of(p)}: {failed[p]}" for p in sorted(failed)]
+            raise TooFewCopies(
+                "; ".join([f"{len(done)} of {copies()} needed holders got the content", *reasons]),
+                [peer.multihash for peer in failed],
+            )
+
+    def _holder(self, peer: PeerID) -> _Holder:
+        known = self._directory.latest(peer)
+        patience_s = FAILED_SPARE_HOLDER_S if known.error or known.ipfs.error else SPARE_HOLDER_S
+        return self._holders.setdefault(peer, _Holder(peer, patience_s))
+
+    # -- the report of one holder
+
+    async def _wait_until_stored(self, pin: Pin, holder: _Holder) -> None:
+        began = trio.current_time()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._supply, holder)
+            while True:
+                pause_s = max(_MIN_POLL_S, (trio.current_time() - began) * _POLL_SHARE)
+                await trio.sleep(min(pause_s, limits.MAX_STATUS_PAUSE_S))
+                if await self._is_stored(pin, holder):
+                    break
+            nursery.cancel_scope.cancel()
+
+    async def _is_stored(self, pin: Pin, holder: _Holder) -> bool:
+        info = holder.reported = await self._ask_tracker(holder, PIN_TRACKER_STATUS)
+        current = self._pins.find(pin.cid)
+        if current is None or (current.allocations, current.mode) != (pin.allocations, pin.mode):
+            raise _GaveUp("the pin was changed meanwhile")
+        if info is None or info.status != TrackerStatus.PINNED:
+            return False
+        # A Go member that lags may report an earlier pin, which it is about to remove.
+        return is_version_of(info.pin, pin) or is_version_of(info.pin, current)
+
+    async def _ask_tracker(self, holder: _Holder, method: ServiceID) -> PinInfo | None:
+        with suppress(*CALL_FAILED):
+            if holder.peer == self._own:
+                ask = self._pins.status if method == PIN_TRACKER_STATUS else self._pins.recover
+                return (await ask(self._cid, is_local=True)).peers[self._own]
+            reply = await self._client.call(
+                holder.peer, method, encode_bytes(self._cid), timeout_s=limits.STATUS_S
+            )
+            return decode_pin_info(reply)
+        return None
+
+    async def _supply(self, holder: _Holder) -> None:
+        """Help ``holder`` to store the pin until cancelled, or raise ``_GaveUp``."""
+        is_remote = holder.peer != self._own
+        if is_remote and not holder.has_blocks:
+            await (self._wait_for_fetch(holder) if holder.may_fetch else self._probe(holder))
+        for attempt, wait_s in enumerate(REPORT_WAITS_S):
+            if is_remote and holder.has_blocks and attempt:
+                await self._probe(holder)
+            is_queued = holder.reported is not None and holder.reported.status & QUEUED
+            if (attempt and not is_queued) or (is_remote and not holder.has_blocks):
+                if is_remote:
+                    await self._send_blocks(holder)
+                await self._ask_tracker(holder, PIN_TRACKER_RECOVER)
+            await trio.sleep(wait_s + holder.transfer_s)
+        if (info := holder.reported) is None:
+            raise _GaveUp("it does not report the status of the pin")
+        raise _GaveUp(info.error or f"its status is still {str(info.status.name).lower()}")
+
+    async def _wait_for_fetch(self, holder: _Holder) -> None:
+        """Wait while the repository of ``holder`` grows. A status does not tell a pin's progress."""
+        before_bytes = -1
+        with trio.move_on_after(MAX_FETCH_S):
+            while (size_bytes := await self._probe(holder)) > before_bytes:
+                before_bytes = size_bytes
+                await trio.sleep(REPORT_WAITS_S[0])
+
+    async def _probe(self, holder: _Holder) -> int:
+        """Return the bytes in the repository of ``holder``, or raise ``_NoDaemon``."""
+        reason = f"it did not respond within {limits.STATUS_S:g} s"
+        with trio.move_on_after(limits.STATUS_S):
+            for pause_s in _PROBE_PAUSES_S:
+                await trio.sleep(pause_s)
+                try:
+                    reply = await self._client.call(
+                        holder.peer, REPO_STAT, EMPTY_STRUCT, timeout_s=limits.STATUS_S
+                    )
+                    holder.patience_s = max(holder.patience_s, SPARE_HOLDER_S)
+                    return decode_repo_stat(reply).size_bytes
+                except CALL_FAILED as error:
+                    reason = reason_of(error)
+                    if isinstance(error, RemoteError):
+                        break
+        raise _NoDaemon(reason)
+
+    # -- the blocks for one holder
+
+    async def _send_blocks(self, holder: _Holder) -> None:
+        began = holder.active_at = trio.current_time()
+        try:
+            if holder.patience_s < SPARE_HOLDER_S:
+                await self._probe(holder)
+            async with aclosing(self._batches()) as batches:
+                async for batch in batches:
+                    await self._send_batch(holder, batch)
+                    holder.patience_s = BLOCK_S
+        finally:
+            holder.active_at = None
+        holder.has_blocks = True
+        holder.transfer_s = max(holder.transfer_s, trio.current_time() - began)
+
+    async def _send_batch(self, holder: _Holder, batch: list[bytes]) -> None:
+        async def arguments() -> AsyncGenerator[bytes]:
+            for block in batch:
+                yield block
+                holder.active_at = trio.current_time()
+
+        give_up_at = trio.current_time() + BLOCK_S
+        pause_s = _FIRST_RETRY_S
+        while True:
+            try:
+                async with self._client.stream(
+                    holder.peer, BLOCK_STREAM, arguments(), timeout_s=BLOCK_S
+                ) as replies:
+                    await anext(replies, None)
+                    return
+            except (CallNotSent, CallOutcomeUnknown, RemoteError) as error:
+                await self._probe(holder)
+                if isinstance(error, RemoteError) or trio.current_time() >= give_up_at:
+                    raise _GaveUp(reason_of(error)) from error
+            await trio.sleep(pause_s)
+            pause_s = min(2 * pause_s, limits.MAX_STATUS_PAUSE_S)
+
+    async def _batches(self) -> AsyncGenerator[list[bytes]]:
+        batch = self._small or []
+        if not batch:
+            async with aclosing(self._ipfs.blocks(self._cid)) as blocks:
+                async for cid, data in blocks:
+                    batch.append(encode_block(cid, data))
+                    if _is_full(batch):
+                        yield batch
+                        batch = []
+        if batch:
+            yield batch
+
+
+def _is_full(batch: Sequence[bytes]) -> bool:
+    return len(batch) >= BATCH_BLOCKS or sum(map(len, batch)) >= BATCH_BYTES
+
+
+def _first_of(error: Exception) -> Exception:
+    return _first_of(error.exceptions[0]) if isinstance(error, ExceptionGroup) else error
+
+
+def _spare_wait_s(holders: Sequence[_Holder]) -> float:
+    """Return how long to wait for the next progress of the holders that are taking blocks."""
+    now = trio.current_time()
+    waits_s = (h.active_at + h.patience_s - now for h in holders if h.active_at is not None)
+    return max(waits_s, default=0.0)
+
+
+def is_version_of(reported: Pin, pin: Pin) -> bool:
+    """Tell whether ``reported`` comes from the commit of ``pin``. A tracker need not report a pin."""
+    if not reported.timestamp:
+        return True
+    seconds = {(version.timestamp or 0) // NANOSECONDS_PER_S for version in (reported, pin)}
+    return len(seconds) == 1 and (pin.is_everywhere or reported.allocations == pin.allocations)

@@ -1,0 +1,188 @@
+"""Makes uploaded content safe in the cluster.
+
+``node.ipfs.importer`` puts the blocks on this peer's IPFS daemon, where garbage collection may remove
+them at any moment. :meth:`Uploads.store` does the rest, with these invariants:
+
+1. A pin is committed only while ``Custody.keep`` has the whole content pinned on this daemon.
+2. That pin is kept until this peer's pinset has the committed pin. From then on the tracker keeps it
+   until the holders have the content, whatever becomes of the upload.
+3. Success needs evidence: ``replication_factor_min`` holders report this version of the pin as stored.
+   A pin for everywhere needs two, unless no other member's IPFS daemon responds after the commit.
+   A local upload needs only the pin of invariant 1. No timeout leads to success.
+4. Time limits apply to the lack of progress, never to a whole transfer.
+5. Once a pin may be committed, the only error is ``OutcomeUnknown``. A failed upload removes no pin,
+   because another client may have added the same content.
+
+With a program's own tracker there is no ``Custody``. The reports of the holders are then the only
+evidence, also for a local upload.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Sequence
+from contextlib import nullcontext
+from typing import TYPE_CHECKING, Final
+
+from keys.peer_id import PeerID
+from node.content.allocation import CannotAllocate, NotEnoughPeers
+from node.content.cluster_pins import ClusterPins, PinConflict
+from node.content.delivery import Delivery, TooFewCopies, is_version_of
+from node.content.pin_survey import is_holder
+from node.errors import IPFSError
+from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
+from raft_over_libp2p.errors import OutcomeUnknown, RaftError
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+    from node.directory import Directory
+    from node.ipfs.daemon import IPFSDaemon
+    from node.rpc.client import RpcClient
+    from node.tracker.custody import Custody
+
+MAX_MOVES: Final = 10
+"""How often the holders of a pin may change while its upload waits for them."""
+_FAILED: Final = (CannotAllocate, PinConflict, TooFewCopies, IPFSError, RaftError)
+
+_log = logging.getLogger(__name__)
+
+
+class Uploads:
+    """Stores content of this peer's IPFS daemon in the cluster."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        pins: ClusterPins,
+        custody: Custody | None,
+        ipfs: IPFSDaemon,
+        client: RpcClient,
+        directory: Directory,
+    ) -> None:
+        self._consensus = consensus
+        self._pins = pins
+        self._custody = custody
+        self._ipfs = ipfs
+        self._client = client
+        self._directory = directory
+
+    async def store(
+        self,
+        roots: Sequence[bytes],
+        options: Pin,
+        *,
+        is_local: bool = False,
+        is_pinned: bool = True,
+        timeout_s: float,
+    ) -> list[list[PeerID]]:
+        """Store the content below each of ``roots``. Return the members that each is allocated to.
+
+        Args:
+            roots: the CIDs to pin.
+            options: the options of the pins. Its CID, mode and ``pin_update`` are ignored.
+            is_local: prefer this peer as a holder, and leave it to the others to fetch the content.
+            is_pinned: if False, only put the blocks on the members that would hold the pins.
+            timeout_s: for each commit.
+
+        Raises:
+            OutcomeUnknown: pins may be in the pinset, but the content is not known to be safe.
+            CannotAllocate, PinConflict, TooFewCopies, IPFSError, RaftError: nothing was committed.
+
+        """
+        mode = PinMode.RECURSIVE
+        options = options.replace(mode=mode, max_depth=DEPTH_OF_MODE[mode], pin_update=None)
+        holders: list[list[PeerID]] = []
+        for root in roots:
+            pin = options.replace(cid=root)
+            delivery = Delivery(
+                root, self._consensus.peer_id, self._pins, self._ipfs, self._client, self._directory
+            )
+            try:
+                await delivery.read()
+                if is_pinned:
+                    pin = await self._pin(pin, delivery, is_local=is_local, timeout_s=timeout_s)
+                else:
+                    pin = await self._send(pin, delivery, is_local=is_local, is_pinned=False)
+            except _FAILED as error:
+                _log.warning("the upload of %s failed: %s", pin.cid_text, error)
+                if holders and is_pinned:
+                    raise OutcomeUnknown(
+                        f"only the first {len(holders)} of {len(roots)} files are stored: {error}"
+                    ) from error
+                raise
+            holders.append(self._holders_of(pin))
+        return holders
+
+    async def _pin(self, pin: Pin, delivery: Delivery, *, is_local: bool, timeout_s: float) -> Pin:
+        is_safe_here = is_local and self._custody is not None
+        async with self._custody.keep(pin.cid) if self._custody else nullcontext():
+            pin = await self._send(pin, delivery, is_local=is_local, is_pinned=True)
+            pin = await self._pins.pin(pin, timeout_s=timeout_s)
+            try:
+                found = self._pins.find(pin.cid)
+                if found is None or not (found.timestamp and is_version_of(found, pin)):
+                    await self._pins.latest_state(timeout_s=timeout_s)
+                return self._current(pin) if is_safe_here else await self._confirm(pin, delivery)
+            except _FAILED as error:
+                raise OutcomeUnknown(f"the upload was pinned, but is not safe: {error}") from error
+
+    async def _send(self, pin: Pin, delivery: Delivery, *, is_local: bool, is_pinned: bool) -> Pin:
+        """Choose the holders and send them the blocks. Replace holders that fail, if that is needed."""
+        pin = self._allocate(pin, is_local=is_local)
+        if is_local:
+            return pin
+        # For everywhere, the members with a working IPFS daemon are counted after the commit.
+        needed = 1 if pin.is_everywhere and is_pinned else pin.replication_factor_min
+        failed: set[bytes] = set()
+        while True:
+            try:
+                await delivery.send(self._holders_of(pin), needed, is_pinned=is_pinned)
+            except TooFewCopies as error:
+                if pin.is_everywhere or failed >= error.failed:
+                    raise
+                failed |= error.failed
+                try:
+                    pin = self._allocate(pin, excluded=failed)
+                except NotEnoughPeers:
+                    raise error from None
+            else:
+                return pin
+
+    def _allocate(
+        self, pin: Pin, *, is_local: bool = False, excluded: Collection[bytes] = ()
+    ) -> Pin:
+        own = self._consensus.peer_id.multihash
+        prefers_own = is_local and not (pin.user_allocations or pin.is_everywhere)
+        if prefers_own:
+            pin = pin.replace(user_allocations=(own,))
+        found = self._pins.moves.allocate(pin, self._pins.find(pin.cid), excluded=excluded)
+        chosen = found[: pin.replication_factor_max]
+        if prefers_own and own not in chosen:
+            chosen = (*chosen[:-1], own)
+        return pin.replace(allocations=chosen)
+
+    async def _confirm(self, pin: Pin, delivery: Delivery) -> Pin:
+        """Wait until ``pin`` has its copies, and return it with its current holders."""
+        for _ in range(MAX_MOVES):
+            current = self._current(pin)
+            try:
+                await delivery.confirm(
+                    current, self._holders_of(current), pin.replication_factor_min
+                )
+            except TooFewCopies:
+                if self._current(pin).allocations == current.allocations:
+                    raise
+            else:
+                return current
+        raise PinConflict(f"its holders were changed {MAX_MOVES} times meanwhile")
+
+    def _current(self, pin: Pin) -> Pin:
+        current = self._pins.find(pin.cid)
+        if current is None or current.mode != pin.mode:
+            raise PinConflict("its pin was removed meanwhile")
+        return current
+
+    def _holders_of(self, pin: Pin) -> list[PeerID]:
+        order = {peer: place for place, peer in enumerate(pin.allocations or ())}
+        holders = [peer for peer in self._consensus.peers() if is_holder(peer, pin)]
+        return sorted(holders, key=lambda peer: order.get(peer.multihash, 0))

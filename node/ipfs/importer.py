@@ -1,0 +1,145 @@
+"""Has the IPFS daemon cut uploaded files into blocks, with the same CIDs as IPFS Cluster's importer."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncGenerator, AsyncIterable, Mapping
+from contextlib import aclosing
+from dataclasses import dataclass
+from email.message import Message
+from typing import TYPE_CHECKING, Any, Final
+
+from node.errors import IPFSError
+from node.rpc.iteration import closing
+from pinstate.cid import parse_cid
+
+if TYPE_CHECKING:
+    from node.ipfs.daemon import IPFSDaemon
+
+MAX_ROOTS: Final = 100_000
+"""Files and folders of one upload that have no folder around them. Each gets a pin."""
+_BOUNDARY: Final = re.compile(r"[ !#-\[\]-~]+")
+"""Printable ASCII that needs no escapes between quotes."""
+
+
+class BadUpload(Exception):
+    """The body of an upload is malformed or incomplete. Nothing was pinned."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ImportOptions:
+    """How files become blocks. The defaults are those of IPFS Cluster."""
+
+    chunker: str = "size-262144"
+    cid_version: int = 0
+    hash: str = "sha2-256"
+    has_raw_leaves: bool = False
+    is_trickle: bool = False
+    is_wrapped: bool = False
+    """Whether a new folder contains all files."""
+    is_nocopy: bool = False
+    reports_progress: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Progress:
+    """How much of a file was read."""
+
+    name: str
+    read_bytes: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Imported:
+    """A file or folder. No pin protects its blocks yet."""
+
+    name: str
+    cid: bytes
+    size_bytes: int
+    is_root: bool
+    """Whether no folder of the upload contains it. A root comes right after its contents."""
+
+
+async def import_files(
+    ipfs: IPFSDaemon, body: AsyncIterable[bytes], content_type: str, options: ImportOptions
+) -> AsyncGenerator[Imported | Progress]:
+    """Store the files of a multipart ``body``. The results are valid only if this ends without error.
+
+    Raises:
+        BadUpload, IPFSError: and the errors of ``body``.
+
+    """
+    boundary = boundary_of(content_type)
+    whole = _whole(body, boundary)
+    answers = ipfs.add(whole, f'multipart/form-data; boundary="{boundary}"', _query_of(options))
+    roots, is_complete = 0, False
+    async with aclosing(whole), closing(answers):
+        async for answer in answers:
+            item = _read(answer, options)
+            if isinstance(item, Imported):
+                is_complete = item.is_root
+                roots += item.is_root
+            if roots > MAX_ROOTS:
+                raise BadUpload(f"more than {MAX_ROOTS} files need a folder around them")
+            yield item
+    if not is_complete:
+        raise BadUpload("the upload contains no file")
+
+
+def boundary_of(content_type: str) -> str:
+    """Return the boundary of a multipart body, or raise ``BadUpload``."""
+    header = Message()
+    header["Content-Type"] = content_type
+    boundary = header.get_param("boundary")
+    is_multipart = header.get_content_maintype() == "multipart"
+    if not (is_multipart and isinstance(boundary, str) and _BOUNDARY.fullmatch(boundary)):
+        raise BadUpload("an upload needs the Content-Type multipart/form-data with a boundary")
+    return boundary
+
+
+async def _whole(body: AsyncIterable[bytes], boundary: str) -> AsyncGenerator[bytes]:
+    """Yield ``body``, and fail if it lacks its last boundary. Kubo accepts some of these bodies."""
+    end = f"\n--{boundary}--".encode()
+    recent, has_ended = b"\n", False
+    async for piece in body:
+        recent = recent[-len(end) :] + piece
+        has_ended = has_ended or end in recent
+        yield piece
+    if not has_ended:
+        raise BadUpload("the body is incomplete: it ends before its last multipart boundary")
+
+
+def _query_of(options: ImportOptions) -> dict[str, str]:
+    """Name every option, because the daemon takes the others from its ``Import`` settings."""
+    flags = {
+        "pin": False,
+        "progress": options.reports_progress,
+        "nocopy": options.is_nocopy,
+        "raw-leaves": options.has_raw_leaves,
+        "trickle": options.is_trickle,
+        "wrap-with-directory": options.is_wrapped,
+    }
+    return {
+        "chunker": options.chunker,
+        "cid-version": str(options.cid_version),
+        "hash": options.hash,
+        "max-file-links": "174",
+        "max-directory-links": "0",
+        "max-hamt-fanout": "256",
+        **{name: str(value).lower() for name, value in flags.items()},
+    }
+
+
+def _read(answer: Mapping[str, Any], options: ImportOptions) -> Imported | Progress:
+    name = str(answer.get("Name", ""))
+    try:
+        if not answer.get("Hash"):
+            return Progress(name=name, read_bytes=int(answer.get("Bytes", 0)))
+        return Imported(
+            name=name,
+            cid=parse_cid(str(answer["Hash"])),
+            size_bytes=int(answer.get("Size", 0)),
+            is_root=not name if options.is_wrapped else "/" not in name,
+        )
+    except (TypeError, ValueError) as error:
+        raise IPFSError(f"the IPFS daemon gave an unexpected answer to add: {error}") from error

@@ -1,0 +1,264 @@
+"""When an upload succeeds, and how its blocks reach the holders."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+import trio
+
+from keys.peer_id import PeerID
+from node.content import delivery
+from node.content.delivery import TooFewCopies
+from node.content.uploads import Uploads
+from node.errors import IPFSError
+from pinstate.cid import raw_sha256_cid
+from pinstate.pin import Pin
+from pinstate.state import PinState
+from raft_over_libp2p.errors import NoLeader, OutcomeUnknown
+from tests.node.cluster_fakes import OTHER, OWN, THIRD
+from tests.node.upload_fakes import Cluster, Holder
+
+ROOT = raw_sha256_cid(b"root")
+LARGE = 3 * delivery.BATCH_BLOCKS
+
+
+@pytest.fixture
+def cluster() -> Cluster:
+    return Cluster()
+
+
+def pin_of(factor: int, *holders: PeerID) -> Pin:
+    allocations = [peer.multihash for peer in holders]
+    return Pin.of(
+        ROOT, replication_factor_min=factor, replication_factor_max=factor, allocations=allocations
+    )
+
+
+async def store(
+    cluster: Cluster, factor: int = -1, *named: PeerID, has_custody: bool = True, **flags: bool
+) -> list[PeerID]:
+    custody = cluster if has_custody else None
+    uploads = Uploads(cluster.consensus, cluster.pins(), custody, cluster, cluster, cluster)
+    options = pin_of(factor).replace(user_allocations=tuple(peer.multihash for peer in named))
+    [holders] = await uploads.store([ROOT], options, timeout_s=10, **flags)
+    return holders
+
+
+def after_commit(cluster: Cluster, change: Callable[[], object]) -> None:
+    log_pin = cluster.consensus.log_pin
+
+    async def log_and_change(pin: Pin, *, timeout_s: float) -> None:
+        await log_pin(pin, timeout_s=timeout_s)
+        change()
+
+    cluster.consensus.log_pin = log_and_change
+
+
+@pytest.mark.parametrize("is_pinned", [True, False])
+@pytest.mark.parametrize(
+    ("options", "is_local", "copies", "holders"),
+    [
+        ([-1], False, {OTHER, THIRD}, [OWN, OTHER, THIRD]),
+        ([1], False, {OTHER}, [OTHER]),
+        ([-1], True, set(), [OWN, OTHER, THIRD]),
+        ([1], True, set(), [OWN]),
+        ([2], True, set(), [OWN, OTHER]),
+        ([1, THIRD], True, set(), [THIRD]),
+    ],
+)
+async def test_blocks_and_pin_go_where_ipfs_cluster_puts_them(
+    cluster: Cluster,
+    autojump_clock: object,
+    *,
+    is_pinned: bool,
+    options: list,
+    is_local: bool,
+    copies: set,
+    holders: list,
+) -> None:
+    assert holders == await store(cluster, *options, is_local=is_local, is_pinned=is_pinned)
+    assert copies == cluster.copies()
+    assert is_pinned == (ROOT in cluster.consensus.pins)
+    assert ([(False, True)] if is_pinned else []) == cluster.kept
+
+
+async def test_local_upload_of_pinned_content_is_allocated_to_this_peer(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.consensus.pins = PinState([pin_of(1, OTHER)])
+
+    assert OWN == (await store(cluster, 1, is_local=True))[0]
+
+
+async def test_local_upload_without_custody_waits_for_the_holder(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    await store(cluster, 1, THIRD, is_local=True, has_custody=False)
+
+    assert {THIRD} == cluster.copies()
+
+
+@pytest.mark.parametrize("block_count", [1, LARGE])
+@pytest.mark.parametrize("flags", [{}, {"is_local": True}, {"is_pinned": False}])
+async def test_upload_with_missing_blocks_commits_nothing(
+    cluster: Cluster, autojump_clock: object, block_count: int, flags: dict
+) -> None:
+    cluster.block_count, cluster.lost = block_count, {ROOT}
+
+    with pytest.raises(IPFSError, match="garbage collection"):
+        await store(cluster, **flags)
+
+    assert [] == cluster.consensus.committed
+
+
+async def test_temporary_pin_stays_until_this_peer_has_applied_the_pin(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    consensus = cluster.consensus
+    after_commit(cluster, lambda: vars(consensus).update(unseen=consensus.pins, pins=PinState()))
+
+    await store(cluster, is_local=True)
+
+    assert [(False, True)] == cluster.kept
+
+
+@pytest.mark.parametrize("error", [None, NoLeader(1)])
+async def test_pin_that_is_not_found_after_its_commit_has_an_unknown_outcome(
+    cluster: Cluster, autojump_clock: object, error: Exception | None
+) -> None:
+    after_commit(cluster, lambda: vars(cluster.consensus).update(error=error, pins=PinState()))
+
+    with pytest.raises(OutcomeUnknown):
+        await store(cluster, is_local=True)
+
+
+@pytest.mark.parametrize("factor", [-1, 1])
+@pytest.mark.parametrize(
+    "fault", [{"is_queued": True}, {"collections": 99}, {"earlier": Pin.of(ROOT, timestamp=10**18)}]
+)
+async def test_upload_without_reports_does_not_succeed_by_timeout(
+    cluster: Cluster, autojump_clock: object, factor: int, fault: dict
+) -> None:
+    cluster.holders = {OTHER: Holder(**fault), THIRD: Holder(**fault)}
+
+    with pytest.raises(OutcomeUnknown, match=r"needed holders .* other: it"):
+        await store(cluster, factor)
+
+
+@pytest.mark.parametrize("fault", [{"collections": 3}, {"resets": 3}, {"is_connected": True}])
+async def test_holder_that_lacks_blocks_gets_them_again(
+    cluster: Cluster, autojump_clock: object, fault: dict
+) -> None:
+    cluster.block_count, cluster.holders[OTHER] = LARGE, Holder(**fault)
+
+    assert [OTHER] == await store(cluster, 1)
+    assert {OTHER} == cluster.copies()
+
+
+async def test_slow_transfer_of_large_content_succeeds_in_batches(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.block_count, cluster.holders[OTHER] = LARGE, Holder(block_s=50)
+
+    assert [OTHER] == await store(cluster, 1)
+    assert delivery.BATCH_BLOCKS == cluster.largest_batch
+
+
+async def test_connected_daemon_fetches_large_content_itself(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.block_count, cluster.holders[OTHER] = LARGE, Holder(is_connected=True, fetch_s=100)
+
+    await store(cluster, 1)
+
+    assert trio.current_time() >= 100
+    assert set() == cluster.copies()
+
+
+@pytest.mark.parametrize("is_connected", [True, False])
+async def test_slow_holder_that_is_not_needed_gets_the_blocks(
+    cluster: Cluster, autojump_clock: object, *, is_connected: bool
+) -> None:
+    cluster.block_count = LARGE
+    cluster.holders = {
+        OTHER: Holder(is_connected=is_connected),
+        THIRD: Holder(is_connected=is_connected, block_s=1),
+    }
+
+    await store(cluster)
+
+    assert {OTHER, THIRD} == cluster.copies()
+
+
+@pytest.mark.parametrize(("is_known", "limit_s"), [(False, 6), (True, 1)])
+async def test_hanging_holder_that_is_not_needed_is_left_behind(
+    cluster: Cluster, autojump_clock: object, *, is_known: bool, limit_s: float
+) -> None:
+    cluster.holders[THIRD] = Holder(is_hanging=True, is_known_as_failed=is_known)
+
+    await store(cluster)
+
+    assert trio.current_time() < limit_s
+
+
+@pytest.mark.parametrize("fault", [{"is_down": True}, {"is_hanging": True}, {"is_full": True}])
+async def test_holder_that_takes_no_blocks_is_replaced(
+    cluster: Cluster, autojump_clock: object, fault: dict
+) -> None:
+    cluster.holders[OTHER] = Holder(**fault)
+
+    with pytest.raises(TooFewCopies, match="2 of 3 needed holders got the content; other: "):
+        await store(cluster, 3)
+    assert [] == cluster.consensus.committed
+    assert [THIRD] == await store(cluster, 1)
+
+
+async def test_upload_follows_its_pin_to_another_holder(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    async def move() -> None:
+        await trio.sleep(5)
+        await cluster.consensus.log_pin(pin_of(1, THIRD))
+
+    cluster.holders[OTHER].is_queued = True
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(move)
+        assert [THIRD] == await store(cluster, 1)
+    assert THIRD in cluster.copies()
+
+
+# -- everywhere
+
+
+@pytest.mark.parametrize("fault", [{"is_down": True}, {"is_hanging": True}, {"has_daemon": False}])
+async def test_one_copy_is_enough_if_the_other_daemons_have_just_died(
+    cluster: Cluster, autojump_clock: object, fault: dict
+) -> None:
+    cluster.holders[THIRD] = Holder(**fault)
+    after_commit(cluster, lambda: vars(cluster.holders[OTHER]).update(fault))
+
+    assert [OWN, OTHER, THIRD] == await store(cluster)
+
+
+async def test_member_that_has_just_started_must_hold_the_second_copy(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.monitor.space = {}
+    cluster.holders = {
+        peer: Holder(is_down=True, is_known_as_failed=True) for peer in (OTHER, THIRD)
+    }
+    after_commit(cluster, lambda: vars(cluster.holders[OTHER]).update(is_down=False, block_s=20))
+
+    await store(cluster)
+
+    assert {OTHER} == cluster.copies()
+
+
+async def test_one_copy_is_not_enough_if_the_other_daemon_is_full(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.holders = {OTHER: Holder(is_full=True), THIRD: Holder(is_down=True)}
+
+    with pytest.raises(OutcomeUnknown, match="other: no space left on device"):
+        await store(cluster)

@@ -1,0 +1,146 @@
+"""What an upload at ``OWN`` sees of its IPFS daemon, its tracker and the two other members."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncIterator
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import dataclass, field
+
+import trio
+
+from keys.peer_id import PeerID
+from node.content.cluster_pins import ClusterPins
+from node.errors import IPFSError
+from node.ipfs.daemon import RepoStat
+from node.ipfs.repo_info import encode_repo_stat
+from node.peer_description import IPFSDescription, PeerDescription
+from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
+from node.rpc.methods import REPO_STAT
+from node.rpc.wire import ErrorType, ServiceID, decode_bytes
+from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.pin_info import encode_pin_info
+from pinstate.cid import cid_text, raw_sha256_cid
+from pinstate.pin import Pin
+from tests.node.cluster_fakes import OTHER, OWN, THIRD, Consensus, Member, MetricStore
+from tests.node.fakes import FakeIPFS
+
+
+@dataclass
+class Holder:
+    """Another member. It reports a pin as stored when it has all blocks."""
+
+    blocks: set[bytes] = field(default_factory=set)
+    block_s: float = 0.0
+    fetch_s: float = math.inf
+    """When its IPFS daemon has fetched the content by itself."""
+    is_connected: bool = False
+    is_down: bool = False
+    is_hanging: bool = False
+    is_queued: bool = False
+    is_full: bool = False
+    has_daemon: bool = True
+    is_known_as_failed: bool = False
+    collections: int = 0
+    """How often garbage collection removes the blocks before they are pinned."""
+    resets: int = 0
+    """How many streams it resets."""
+    earlier: Pin | None = None
+    """The pin that it reports, if it lags."""
+
+    async def reach(self, timeout_s: float) -> None:
+        await trio.sleep(timeout_s if self.is_hanging else 0)
+        if self.is_down or self.is_hanging:
+            raise CallNotSent("cannot connect")
+        if not self.has_daemon:
+            raise RemoteError("no IPFS daemon answers", ErrorType(0))
+
+
+@dataclass
+class Cluster(FakeIPFS):
+    """Stands in for the IPFS daemon, custody, tracker, RPC client and directory."""
+
+    consensus: Consensus = field(default_factory=Consensus)
+    monitor: MetricStore = field(default_factory=lambda: MetricStore({OTHER: 3, THIRD: 2, OWN: 1}))
+    holders: dict[PeerID, Holder] = field(
+        default_factory=lambda: {OTHER: Holder(), THIRD: Holder()}
+    )
+    block_count: int = 3
+    lost: set[bytes] = field(default_factory=set)
+    """Roots whose last block is missing."""
+    kept: list[tuple[bool, bool]] = field(default_factory=list)
+    """Whether this peer's pinset had the CID at the start and at the end of each temporary pin."""
+    largest_batch: int = 0
+
+    def pins(self) -> ClusterPins:
+        return Member(self.consensus, self.monitor, self, self, self, self).pins()
+
+    def copies(self) -> set[PeerID]:
+        return {peer for peer, h in self.holders.items() if len(h.blocks) >= self.block_count}
+
+    async def blocks(self, root: bytes) -> AsyncIterator[tuple[bytes, bytes]]:
+        for number in range(self.block_count):
+            yield raw_sha256_cid(b"%d" % number), b"%d" % number
+        await self.check_complete(root)
+
+    async def check_complete(self, root: bytes) -> None:
+        if root in self.lost:
+            raise IPFSError(f"could not find {cid_text(root)}")
+
+    async def swarm_peers(self) -> list[PeerID]:
+        return [peer for peer, holder in self.holders.items() if holder.is_connected]
+
+    @asynccontextmanager
+    async def keep(self, cid: bytes) -> AsyncIterator[None]:
+        before = cid in self.consensus.pins
+        yield
+        self.kept.append((before, cid in self.consensus.pins))
+
+    async def status(self, cid: bytes) -> PinInfo:
+        return PinInfo(cid=cid, status=TrackerStatus.PINNED, since=1, peer=OWN)
+
+    def latest(self, peer: PeerID) -> PeerDescription:
+        if peer != OWN and self.holders[peer].is_known_as_failed:
+            return PeerDescription(id=str(peer), error="cannot connect")
+        return PeerDescription(id=str(peer), ipfs=IPFSDescription(id=str(peer)))
+
+    def name_of(self, peer: PeerID) -> str:
+        return {OWN: "own", OTHER: "other", THIRD: "third"}[peer]
+
+    async def call(
+        self, peer: PeerID, method: ServiceID, argument: bytes, *, timeout_s: float
+    ) -> bytes:
+        holder, now = self.holders[peer], trio.current_time()
+        await holder.reach(timeout_s)
+        if method == REPO_STAT:
+            return encode_repo_stat(
+                RepoStat(size_bytes=int(1000 * now / holder.fetch_s), max_bytes=1)
+            )
+        if holder.collections and peer in self.copies():
+            holder.collections -= 1
+            holder.blocks.clear()
+        status = TrackerStatus.PINNING
+        if holder.is_queued:
+            status = TrackerStatus.PIN_QUEUED
+        elif peer in self.copies() or now >= holder.fetch_s:
+            status = TrackerStatus.PINNED
+        cid = decode_bytes(argument)
+        pin = holder.earlier or self.consensus.pins.get(cid) or Pin()
+        return encode_pin_info(PinInfo(cid=cid, status=status, since=1, peer=peer, pin=pin))
+
+    @asynccontextmanager
+    async def stream(self, peer: PeerID, _method: ServiceID, blocks, *, timeout_s: float):
+        holder, batch = self.holders[peer], []
+        await holder.reach(timeout_s)
+        if holder.is_full:
+            raise RemoteError("no space left on device", ErrorType(0))
+        if holder.resets:
+            holder.resets -= 1
+            raise CallOutcomeUnknown("stream reset")
+        async with aclosing(blocks):
+            async for block in blocks:
+                await trio.sleep(holder.block_s)
+                batch.append(block)
+        holder.blocks.update(batch)
+        self.largest_batch = max(self.largest_batch, len(batch))
+        yield blocks  # It is exhausted, and the method has no replies.
