@@ -41,7 +41,7 @@ def check_command(options: Options, *, repair: bool) -> None:
     """Compare the contacted peer's pinset with those of all other members.
 
     A Go peer may give a pin the name, the metadata or the expiry of another pin. --repair removes such
-    values where members disagree about them. Change no pins while it runs.
+    values where members disagree about them. It skips pins that change meanwhile.
 
     Go peers do not tell all fields of their pins. Exit code 1 if pinsets differ, or if a member could
     not be compared.
@@ -57,7 +57,7 @@ def check_command(options: Options, *, repair: bool) -> None:
         mixed_up = _corrected(found.values())
         left = {cid for _, cid in found}
         if repair and mixed_up:
-            _repair(client, members, mixed_up)
+            _repair(client, members, found)
             left -= {pin["cid"] for pin in mixed_up}
         elif mixed_up and not options.is_json:
             click.echo(f"`raft-node check --repair` can correct {len(mixed_up)} of them", err=True)
@@ -76,13 +76,18 @@ def _compare(client: APIClient) -> tuple[dict[str, dict[str, Any]], _Differences
     return members, found
 
 
-def _corrected(differences: Iterable[Mapping[str, Any]]) -> list[PinFields]:
-    """Return the pins with fields of other pins, without these fields."""
+def _corrected(differences: Iterable[Mapping[str, Any]], leader: str = "") -> list[PinFields]:
+    """Return the pins with fields of other pins, without these fields.
+
+    Each one names the pin that it is to replace, as the ``leader`` has it.
+    """
     pins: dict[str, PinFields] = {}
     for line in differences:
         # With another timestamp, or on one peer only, it comes from another entry of the log.
         if line["fields"] and "timestamp" not in line["fields"]:
-            pin = pins.setdefault(line["here"]["cid"], dict(line["here"]))
+            pin = pins.setdefault(line["here"]["cid"], line["here"] | {"expected": line["here"]})
+            if line["peer"] == leader:
+                pin["expected"] = line["there"]
             for name in line["fields"]:
                 pin.pop(name, None)
             if "max_depth" in line["fields"]:
@@ -90,20 +95,22 @@ def _corrected(differences: Iterable[Mapping[str, Any]]) -> list[PinFields]:
     return list(pins.values())
 
 
-def _repair(client: APIClient, members: Mapping[str, Any], pins: list[PinFields]) -> None:
-    """Write ``pins`` again.
+def _repair(client: APIClient, members: Mapping[str, Any], found: _Differences) -> None:
+    """Write the mixed-up pins among ``found`` again.
 
     Raises:
         NodeError: the leader is a Go peer, which would mix up fields again; or a pin was refused.
 
     """
     status = get_status(client)
-    leader = members.get(status["leader"] or "") if status else None
+    leader_id = (status["leader"] or "") if status else ""
+    leader = members.get(leader_id)
     if leader is not None and not _is_python(leader):
         raise NodeError(
             "the leader is a Go peer, which would write wrong fields again. Run this command while a "
             "Python peer leads: see `raft-node status`"
         )
+    pins = _corrected(found.values(), leader_id)
     refused, rest = 0, iter(pins)
     with progress_bar(len(pins)) as advance:
         while batch := list(islice(rest, limits.MAX_CLIENT_LIST_PINS)):

@@ -11,9 +11,11 @@ import shlex
 import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
+from http import HTTPStatus
 from itertools import islice
 from tempfile import TemporaryFile
 from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple, cast
+from urllib.parse import quote
 
 import click
 
@@ -208,9 +210,35 @@ def _results(
 
 def _change_one(client: APIClient, method: str, pin: PinFields) -> RequestFailed | None:
     try:
-        client.change(method, pin_path(pin["cid"]), query_of(pin) if method == "POST" else None)
+        if method == "POST":
+            _add_at_go_peer(client, pin)
+        else:
+            client.change(method, pin_path(pin["cid"]))
     except RequestFailed as error:
         return error
+    return None
+
+
+def _add_at_go_peer(client: APIClient, pin: PinFields) -> None:
+    """Add ``pin`` by the rules of ``POST /pins``. Go's own request replaces the type and all options."""
+    if not pin.get("type") and (stored := _find(client, pin["cid"])):
+        if pin.get("metadata"):
+            pin = pin | {"metadata": (stored["metadata"] or {}) | pin["metadata"]}
+        pin = stored | pin
+        if pin == stored:
+            return
+    if (pin.get("type") or "pin") != "pin":
+        problem = "only pins of type pin can be added; this one is a part of a sharded pin"
+        raise RequestFailed(0, problem, ExitCode.NOT_DONE)
+    client.change("POST", pin_path(pin["cid"]), query_of(pin))
+
+
+def _find(client: APIClient, cid: str) -> PinFields | None:
+    try:
+        return client.get(f"/allocations/{quote(cid, safe='')}")
+    except RequestFailed as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
     return None
 
 

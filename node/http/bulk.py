@@ -9,6 +9,10 @@ line for each object, in the same order::
 ``outcome`` is also one of those in :mod:`node.http.errors`. An error concerns only its own line, and
 adding or removing a pin again is harmless. IPFS Cluster has no such requests.
 
+A CID that is pinned already keeps the options that neither its line nor the URL names. A line with a
+``type`` is a whole pin, and replaces all options. A line with ``"expected": PIN`` is written only if the
+leader still has exactly that pin, and keeps its holders.
+
 Read the response while you send the body, or send a few thousand lines at a time: the server reads
 no more lines while the client reads no results.
 """
@@ -30,7 +34,9 @@ from node.http.body import BodyStream
 from node.http.concurrent import call_each
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, in_batches, parse_object
-from node.http.pin_options import cid_of, pin_of_json, pin_options, timeout_of
+from node.http.pin_options import cid_of, pin_of_json, pin_options, timeout_of, with_given_options
+from pinstate.pin import Pin, PinMode, PinType
+from pinstate.pin_json import pin_from_json
 
 _RETRY_EVERY_S: Final = 0.5
 """An election takes about a second."""
@@ -48,6 +54,7 @@ class BulkHandlers:
     """Handlers of requests that change many pins."""
 
     def __init__(self, backend: Backend) -> None:
+        self._consensus = backend.consensus
         self._pins = backend.pins
         self._replication = backend.config.replication
         self._timeout_s = backend.config.operation_timeout_s
@@ -59,15 +66,38 @@ class BulkHandlers:
         ]
 
     async def _add(self, request: Request) -> StreamResponse:
-        options = pin_options(
-            request.query_params, defaults=self._replication, now_ns=time.time_ns()
-        )
+        query = request.query_params
+        options = pin_options(query, defaults=self._replication, now_ns=time.time_ns())
 
         async def add(fields: JSONObject, timeout_s: float) -> None:
+            deadline = trio.current_time() + timeout_s
             pin = pin_of_json(fields, options, now_ns=time.time_ns())
-            await self._pins.pin(pin, timeout_s=timeout_s)
+            if "expected" in fields:
+                await self._correct(fields["expected"], pin, timeout_s)
+            elif fields.get("type") or pin.pin_update:
+                await self._pins.pin(pin, timeout_s=timeout_s)
+            else:
+                stored = await self._pins.ensure(pin, timeout_s=timeout_s)
+                pin = with_given_options(stored, pin, fields, query, now_ns=time.time_ns())
+                if pin != stored:
+                    left_s = deadline - trio.current_time()
+                    await self._pins.pin(pin.replace(pin_update=None), timeout_s=left_s)
 
         return self._response(request, add)
+
+    async def _correct(self, expected: object, pin: Pin, timeout_s: float) -> None:
+        """Write ``pin`` in place of the ``expected`` one."""
+        with bad_request("error decoding the expected pin"):
+            old = pin_from_json(expected)
+        if (old.cid, old.type) != (pin.cid, PinType.DATA):
+            raise APIError(400, "the expected pin must have the same CID, and the type pin")
+        if old.mode == PinMode.RECURSIVE != pin.mode:
+            raise APIError(409, "a recursive pin cannot become a direct one; unpin it first")
+        if old.is_everywhere != pin.is_everywhere:
+            raise APIError(409, "the pin would need other holders; add it again with its options")
+        new = pin.replace(allocations=() if pin.is_everywhere else old.allocations)
+        if not all(await self._consensus.log_if_unchanged([(old, new)], timeout_s=timeout_s)):
+            raise APIError(409, "the pin was written or removed meanwhile, and stays as it is now")
 
     async def _remove(self, request: Request) -> StreamResponse:
         async def remove(fields: JSONObject, timeout_s: float) -> None:

@@ -38,6 +38,18 @@ _JSON_FIELDS: Final = (
     "allocations",
     "user_allocations",
 )
+_QUERY_NAMES: Final = {
+    "replication_factor_min": ("replication", "replication-min"),
+    "replication_factor_max": ("replication", "replication-max"),
+    "name": ("name",),
+    "mode": ("mode",),
+    "shard_size": ("shard-size",),
+    "expire_at": ("expire-at", "expire-in"),
+    "origins": ("origins",),
+    "allocations": (),
+    "user_allocations": ("user-allocations",),
+}
+"""The options in a URL that set each field."""
 
 
 def cid_of(text: str) -> bytes:
@@ -121,6 +133,33 @@ def pin_of_json(fields: object, options: Pin, *, now_ns: int) -> Pin:
     pin = options.replace(**changes, mode=mode, max_depth=DEPTH_OF_MODE[mode])
     _check(pin, now_ns)
     return pin
+
+
+def with_given_options(
+    stored: Pin, pin: Pin, fields: Mapping[str, object], query: QueryParams, *, now_ns: int
+) -> Pin:
+    """Return ``stored`` with those options of ``pin`` that ``fields`` or ``query`` name.
+
+    Raises:
+        APIError: these options do not fit the stored pin.
+
+    """
+    changes = {
+        name: getattr(pin, name)
+        for name, keys in _QUERY_NAMES.items()
+        if (name in fields or any(map(query.get, keys)))
+        and getattr(pin, name) != getattr(stored, name)
+    }
+    if "mode" in changes:
+        changes["max_depth"] = pin.max_depth
+    if pin.metadata:
+        changes["metadata"] = {**(stored.metadata or {}), **pin.metadata}
+    changed = stored.replace(**changes)
+    if changed != stored:
+        if stored.type != PinType.DATA:
+            raise APIError(409, "the CID is a part of a sharded pin, whose options cannot change")
+        _check(changed, now_ns)
+    return changed
 
 
 def _check(pin: Pin, now_ns: int) -> None:

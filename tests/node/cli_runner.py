@@ -12,7 +12,16 @@ import trio
 
 from node.http.app import build_app
 from node.http.server import APIServer
-from tests.node.fakes import FakeConsensus, FakeDirectory, FakeTracker, api_config, fake_backend
+from pinstate.pin import Pin
+from pinstate.state import PinState
+from tests.node.fakes import (
+    FakeClusterPins,
+    FakeConsensus,
+    FakeDirectory,
+    FakeTracker,
+    api_config,
+    fake_backend,
+)
 
 
 class Ran(NamedTuple):
@@ -22,6 +31,16 @@ class Ran(NamedTuple):
 
 
 Run = Callable[..., Ran]
+
+
+class SyncedPins(FakeClusterPins):
+    """The pins of a peer that is always in sync."""
+
+    async def latest_state(self, *, timeout_s: float) -> PinState:
+        return self.consensus.pins
+
+    async def ensure(self, pin: Pin, *, timeout_s: float) -> Pin:
+        return self.find(pin.cid) or await self.pin(pin, timeout_s=timeout_s)
 
 
 @contextmanager
@@ -35,7 +54,7 @@ def serving(
     config = api_config(folder, listen_multiaddrs=("/ip4/127.0.0.1/tcp/0",), **changes)
     server = APIServer.bind(config)
     parts = {"directory": directory or FakeDirectory(), "tracker": tracker or FakeTracker()}
-    app = build_app(fake_backend(consensus, config, **parts))
+    app = build_app(fake_backend(consensus, config, pins=SyncedPins(consensus), **parts))
     started = threading.Event()
     scope = trio.CancelScope()
     tokens: list[trio.lowlevel.TrioToken] = []

@@ -112,7 +112,7 @@ def test_repair_removes_fields_about_which_members_disagree(run: Run, daemon: Fa
 
     (pin_written,) = written(daemon)
     assert 0 == code
-    assert {"cid", "name", "mode", "max_depth", "timestamp"} == pin_written.keys()
+    assert {"cid", "name", "mode", "max_depth", "timestamp", "expected"} == pin_written.keys()
 
 
 def test_repair_restores_a_direct_pin(run: Run, daemon: FakeDaemon) -> None:
@@ -140,3 +140,13 @@ def test_repair_is_refused_under_a_go_leader(run: Run, daemon: FakeDaemon) -> No
     assert 1 == code
     assert "the leader is a Go peer" in error
     assert [] == written(daemon)
+
+
+@pytest.mark.parametrize(("leader", "name"), [(A, "own"), (B, "other")])
+def test_repair_expects_the_pin_as_the_leader_has_it(
+    run: Run, daemon: FakeDaemon, leader: str, name: str
+) -> None:
+    change = differing(B, pin(CID_V0), pin(CID_V0, name="other"))
+    repair(run, daemon, member(B, ALL), change, leader=leader)
+
+    assert [pin(CID_V0, name=name)] == [found["expected"] for found in written(daemon)]

@@ -210,3 +210,22 @@ def test_exported_pins_are_imported_through_the_http_api(
 
     assert ((0, "2 removed\n", ""), (0, "2 added\n", "")) == (removed, imported)
     assert ["n", "n"] == [pin.name for pin in consensus.pins.list()]
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "sent"),
+    [
+        (CID_V0, 0, []),
+        (f"{CID_V0} new", 0, [("new", "2")]),
+        (json.dumps({"cid": CID_V1, "type": "shard-pin"}), 1, []),
+    ],
+)
+def test_import_at_a_go_peer_keeps_options_and_refuses_shards(
+    run: Run, daemon: FakeDaemon, line: str, code: int, sent: list[tuple[str, str]]
+) -> None:
+    daemon.answers[f"GET /allocations/{CID_V0}"] = ndjson(daemon.example("allocations"))
+
+    ran = run("--host", daemon.url, "pin", "import", "-", stdin=line.encode())
+
+    queries = [each.query for each in daemon.requests if each.name.startswith("POST /pins/")]
+    assert (code, sent) == (ran.code, [(q.get("name"), q.get("replication-max")) for q in queries])

@@ -11,9 +11,12 @@ import pytest
 from node import limits
 from node.http.app import build_app
 from pinstate.cid import cid_text, parse_cid
-from pinstate.pin import Pin, PinMode
+from pinstate.pin import Pin, PinMode, PinType
+from pinstate.pin_json import pin_to_json
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoLeader, OutcomeUnknown, RaftError
+from tests.node.cli_runner import SyncedPins
+from tests.node.cluster_fakes import THIRD, Member
 from tests.node.fakes import (
     CID_ABSENT,
     CID_V0,
@@ -37,7 +40,7 @@ async def _results(
     query: str = "",
     pins: FakeClusterPins | None = None,
 ) -> list[dict[str, Any]]:
-    async with api_client(consensus, folder, pins=pins) as client:
+    async with api_client(consensus, folder, pins=pins or SyncedPins(consensus)) as client:
         answer = await client.request(method, f"/pins{query}", content="\n".join(lines))
     assert answer.status_code in {200, 204}
     return [json.loads(line) for line in answer.text.splitlines()]
@@ -122,7 +125,8 @@ async def test_malformed_line_is_reported_and_the_others_are_pinned(
 async def test_line_that_is_too_long_is_reported_and_the_next_one_pinned(
     tmp_path: Path, autojump_clock: object
 ) -> None:
-    app = build_app(fake_backend(FakeConsensus(), api_config(tmp_path)))
+    consensus = FakeConsensus()
+    app = build_app(fake_backend(consensus, api_config(tmp_path), pins=SyncedPins(consensus)))
     long = json.dumps({"cid": CID_V0, "other": "x" * 3 * limits.MAX_PIN_LINE_BYTES})
     body = f'{long}\n{{"cid": "{CID_V1}"}}'.encode()
     head = b"POST /pins HTTP/1.1\r\n%bContent-Length: %d\r\n\r\n" % (HOST, len(body))
@@ -134,7 +138,7 @@ async def test_line_that_is_too_long_is_reported_and_the_next_one_pinned(
     assert "longer than 65536 bytes" in results[0]["error"]
 
 
-class _FailingPins(FakeClusterPins):
+class _FailingPins(SyncedPins):
     """Fails with each of ``errors`` before it works."""
 
     errors: list[RaftError]
@@ -200,3 +204,67 @@ async def test_malformed_option_in_the_url_refuses_the_whole_request(tmp_path: P
 
 async def test_empty_list_changes_nothing(tmp_path: Path) -> None:
     assert [] == await _results(FakeConsensus(), tmp_path, [])
+
+
+_STORED = Pin.of(
+    parse_cid(CID_V0),
+    name="old",
+    replication_factor_min=1,
+    replication_factor_max=1,
+    allocations=[THIRD.multihash],
+    expire_at=2**32 * 10**9,
+    metadata={"k": "v"},
+)
+
+
+async def _import_over(
+    stored: Pin | None, folder: Path, fields: dict[str, object], query: str = ""
+) -> tuple[str, Pin | None]:
+    """Return the error of one line, and the pin after it without its time."""
+    member = Member().answer_statuses()
+    member.consensus.pins = PinState([stored] if stored else [])
+    line = json.dumps({"cid": CID_V0} | fields)
+    [result] = await _results(member.consensus, folder, [line], query=query, pins=member.pins())
+    pin = member.consensus.pins.get(_STORED.cid)
+    return result["error"], pin and pin.replace(timestamp=None)
+
+
+def _as_stored(pin: Pin | None) -> Pin | None:
+    return pin and PinState([pin]).get(pin.cid)
+
+
+@pytest.mark.parametrize(
+    ("fields", "query", "changes"),
+    [
+        ({}, "", {}),
+        ({"name": "new"}, "", {"name": "new"}),
+        ({}, "?name=new&meta-a=b", {"name": "new", "metadata": {"k": "v", "a": "b"}}),
+        ({"expire_at": None}, "", {"expire_at": None}),
+        ({"type": "pin"}, "?replication=1", {"name": "", "metadata": None, "expire_at": None}),
+    ],
+)
+async def test_import_changes_only_the_given_options_of_an_existing_pin(
+    tmp_path: Path, fields: dict[str, object], query: str, changes: dict[str, object]
+) -> None:
+    expected = _as_stored(_STORED.replace(**changes))
+
+    assert ("", expected) == await _import_over(_STORED, tmp_path, fields, query)
+
+
+@pytest.mark.parametrize("fields", [{}, {"name": "new"}, {"type": "pin"}, {"type": "shard-pin"}])
+async def test_import_leaves_a_shard_as_it_is(tmp_path: Path, fields: dict[str, object]) -> None:
+    shard = _STORED.replace(type=PinType.SHARD, max_depth=1)
+
+    error, pin = await _import_over(shard, tmp_path, fields)
+
+    assert (bool(fields), _as_stored(shard)) == ("sharded" in error, pin)
+
+
+@pytest.mark.parametrize("stored", [_STORED, _STORED.replace(name="later"), None])
+async def test_correction_does_not_undo_a_later_write(tmp_path: Path, stored: Pin | None) -> None:
+    seen = pin_to_json(_STORED)
+
+    error, pin = await _import_over(stored, tmp_path, seen | {"name": "", "expected": seen})
+
+    assert (stored != _STORED) == ("meanwhile" in error)
+    assert _as_stored(stored if error else _STORED.replace(name="")) == pin
