@@ -287,7 +287,10 @@ def _failure(response: httpx.Response) -> RequestFailed:
     if not isinstance(body, dict) or not isinstance(body.get("message"), str):
         body = {"message": f"{response.url} answered {status} {response.reason_phrase}"}
     if status == httpx.codes.NOT_FOUND and response.url.path.startswith("/raft/"):
-        body["message"] = "the daemon is a Go peer, which has no such information; use --host"
+        if "outcome" not in body:
+            body["message"] = "the daemon is a Go peer, which has no such information; use --host"
+        elif body["message"] == "not found":
+            body["message"] = "the daemon is of an earlier release, which lacks this; use --host"
     code = _EXIT_CODES.get(body.get("outcome", ""), ExitCode.NOT_DONE)
     if status in _USAGE_STATUSES:
         code = ExitCode.USAGE

@@ -20,7 +20,7 @@ _COMMANDS: Final = {
     "daemon": ("node.cli.daemon", "Run the peer of a folder."),
     "id": ("node.cli.peers", "Show a peer's ID, name and addresses."),
     "status": ("node.cli.status", "Show the leader, the members and how far they lag."),
-    "peers": ("node.cli.peers", "List, add and remove members of the cluster."),
+    "peers": ("node.cli.peers", "List, add, drain and remove members of the cluster."),
     "leader": ("node.cli.peers", "Transfer leadership to another peer."),
     "pin": ("node.cli.pin", "Add, remove and list pins, and see who holds them."),
     "add": ("node.cli.add", "Upload files or folders, and pin them."),

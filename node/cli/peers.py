@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, cast
+import time
+from contextlib import closing, suppress
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import click
 
-from node.cli.console import new_console, print_answer, print_json, print_table
+from node.cli.console import new_console, print_answer, print_json, print_table, warn
 from node.cli.options import Options, api_options
+from node.cli.rounds import STALL_TIMEOUT, Progress, count_of, read_round, run_rounds
 from node.cli.status import find_overview, get_status
 from node.errors import ExitCode, NodeError, RequestFailed
 from node.escaping import escape_controls
 
 if TYPE_CHECKING:
     from node.cli.api_client import APIClient
+
+COUNT_S: Final = 10.0
+"""How long ``peers rm`` counts pins. A large pinset or a silent member must not hold up a removal."""
 
 
 @click.command("id")
@@ -39,7 +45,7 @@ def version_command(options: Options) -> None:
 
 @click.group("peers")
 def peers_command() -> None:
-    """List, add and remove members of the cluster."""
+    """List, add, drain and remove members of the cluster."""
 
 
 @peers_command.command("ls")
@@ -87,19 +93,82 @@ def peers_add(options: Options, *, peer: str) -> None:
     print_answer(added, f"{name} is a voter", is_json=options.is_json)
 
 
+@peers_command.command("drain", short_help="Move a member's content to other members.")
+@click.argument("peer", metavar="ID|NAME")
+@click.option("--cancel", is_flag=True, help="Let the member take new pins again.")
+@STALL_TIMEOUT
+@api_options
+def peers_drain(options: Options, *, peer: str, cancel: bool, stall_timeout: float | None) -> None:
+    """Move the content of the member with this ID or name to other members.
+
+    The member takes no new pins from now on, and keeps each copy until its new holders store it.
+    Exit code 0 means that the member may be removed. If this command is interrupted, run it again
+    on any member.
+
+    --cancel moves nothing back, and moves that have begun are completed.
+    """
+    with options.client() as client:
+        peer_id = _find_member(client, peer)
+        path = f"/raft/drain/{peer_id}"
+        if cancel:
+            client.change("DELETE", path)
+            answer = {"id": peer_id, "draining": False}
+            print_answer(answer, f"{peer} takes new pins again", is_json=options.is_json)
+            return
+        unfinished = (
+            f"do not remove {peer} yet. Run this command again to continue, or with --cancel"
+        )
+        try:
+            last = run_rounds(client, "POST", path, options, stall_s=stall_timeout)
+        except KeyboardInterrupt:
+            raise NodeError(f"interrupted: {unfinished}") from None
+    if last["warning"]:
+        warn(last["warning"])
+    if not last["is_done"]:
+        raise NodeError(f"{count_of(last['unfinished'])} left: {unfinished}")
+    if not options.is_json:
+        click.echo(f"{peer} is drained and may be removed: raft-node peers rm {peer_id}")
+
+
 @peers_command.command("rm", short_help="Remove a peer, whether it runs or not.")
 @click.argument("peer", metavar="ID|NAME")
 @api_options
 def peers_rm(options: Options, *, peer: str) -> None:
     """Remove the peer with this ID or name from the cluster, whether it runs or not.
 
+    Run `raft-node peers drain` first. This command says how many pins no other member stores, but
+    removes the peer all the same.
+
     The peer's folder is not changed. The peer can be added again, with this folder or an empty one.
     If the leader is removed, another peer becomes the leader.
     """
     with options.client() as client:
         peer = _find_member(client, peer)
+        counted = _count_pins_without(client, peer)
         client.change("DELETE", f"/peers/{peer}")
-    print_answer({"id": peer, "removed": True}, f"{peer} is removed", is_json=options.is_json)
+    is_exact = counted.get("is_complete", False)
+    count = counted.get("without_copy", 0)
+    answer = {"id": peer, "removed": True, "pins_without_holder": count if is_exact else None}
+    print_answer(answer, f"{peer} is removed", is_json=options.is_json)
+    advice = "Keep the removed peer's IPFS daemon running, and run `raft-node pin repair --wait`"
+    if count:
+        warn(f"{'' if is_exact else 'at least '}{count_of(count)} left without a holder. {advice}")
+    elif not is_exact:
+        warn(f"could not count the pins that are left without a holder. {advice}")
+    elif not options.is_json:
+        click.echo("0 pins left without a holder", err=True)
+
+
+def _count_pins_without(client: APIClient, peer: str) -> Progress:
+    """Count the pins that no member but ``peer`` stores, as far as that is possible in time."""
+    limit_s = min(COUNT_S, client.timeout_s)
+    deadline = time.monotonic() + limit_s
+    counted: Progress = {}
+    steps = read_round(client, "GET", f"/raft/drain/{peer}", timeout_s=limit_s)
+    with suppress(NodeError), closing(steps):
+        while time.monotonic() < deadline and not counted.get("is_complete"):
+            counted = next(steps)
+    return counted
 
 
 @click.group("leader")

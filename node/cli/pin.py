@@ -12,6 +12,7 @@ from urllib.parse import quote
 import click
 
 from node.cli.console import print_answer, print_json, warn
+from node.cli.leftovers import leftovers_command
 from node.cli.options import Options, api_options, combined
 from node.cli.pin_list import SKIP, change_list
 from node.cli.pin_options import (
@@ -30,6 +31,7 @@ from node.cli.pin_status import (
     wait_until,
     wait_until_removed,
 )
+from node.cli.repair import repair_command
 from node.errors import ExitCode, NodeError, RequestFailed
 from node.escaping import escape_controls
 
@@ -68,6 +70,8 @@ def pin_command() -> None:
 
 pin_command.add_command(status_command)
 pin_command.add_command(recover_command)
+pin_command.add_command(repair_command)
+pin_command.add_command(leftovers_command)
 
 
 @pin_command.command("add")
@@ -145,7 +149,10 @@ def pin_import(options: Options, *, file: BinaryIO, skip: int) -> None:
 
     Each line is a pin in JSON, as `ipfs-cluster-service state export` and `raft-node pin ls --json`
     write it, or a CID with an optional name after it. All lines are checked before the first one is
-    sent. Adding a pin again is harmless.
+    sent.
+
+    A CID that is pinned already keeps the options that its line does not give. An exported pin gives
+    all options. Parts of sharded pins are refused.
     """
     with options.client() as client:
         change_list(client, "POST", file, {}, skip=skip, options=options)

@@ -11,7 +11,9 @@ from node.http.backend import Backend
 from node.http.bulk import BulkHandlers
 from node.http.check import CheckHandlers
 from node.http.health import HealthHandlers
+from node.http.leftovers import LeftoverHandlers
 from node.http.metrics import MetricsHandlers
+from node.http.moves import MoveHandlers
 from node.http.page.handlers import PageHandlers
 from node.http.peers import PeerHandlers
 from node.http.pin_status import PinStatusHandlers
@@ -34,6 +36,8 @@ def build_app(backend: Backend) -> Starlette:
         RaftHandlers(backend),
         SnapshotHandlers(backend),
         CheckHandlers(backend),
+        MoveHandlers(backend),
+        LeftoverHandlers(backend),
         PageHandlers(),
     )
     app = build_application([r for each in handlers for r in each.routes()], backend.config)

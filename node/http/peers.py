@@ -67,15 +67,15 @@ class PeerHandlers:
         name, text = _peer_in_body(await read_body(request))
         timeout_s = timeout_of(request.query_params, self._timeout_s)
         if name == "peer_multiaddress":
-            peer = _parse_peer_id(_split_multiaddr(text)[0])
+            peer = parse_peer_id(_split_multiaddr(text)[0])
             await self._consensus.log_add_peer(text, timeout_s=timeout_s)
         else:
-            peer = _parse_peer_id(text)
+            peer = parse_peer_id(text)
             await self._consensus.add_peer(peer, timeout_s=timeout_s)
         return json_response(_to_json(await self._directory.describe_peer(peer)))
 
     async def _remove(self, request: Request) -> Response:
-        peer = _parse_peer_id(request.path_params["peer"])
+        peer = parse_peer_id(request.path_params["peer"])
         deadline = trio.current_time() + timeout_of(request.query_params, self._timeout_s)
         # Move its pins while it can still provide the content, as IPFS Cluster does. The members move
         # the rest after the removal.
@@ -86,7 +86,7 @@ class PeerHandlers:
 
     async def _transfer(self, request: Request) -> Response:
         text = request.query_params.get("to", "")
-        target = _parse_peer_id(text) if text else None
+        target = parse_peer_id(text) if text else None
         timeout_s = timeout_of(request.query_params, self._timeout_s)
         leader = await self._leadership.transfer(target, timeout_s=timeout_s)
         return json_response({"leader": str(leader)})
@@ -115,6 +115,7 @@ def _split_multiaddr(text: str) -> tuple[str, str]:
         return split_peer_address(text)
 
 
-def _parse_peer_id(text: str) -> PeerID:
+def parse_peer_id(text: str) -> PeerID:
+    """Return the peer ID in a request, or raise APIError."""
     with bad_request("error decoding peer ID"):
         return PeerID.parse(text)

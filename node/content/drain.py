@@ -1,0 +1,172 @@
+"""Moves the content of a member to other members, so that it can be removed.
+
+A drain has no state of its own: moves are in the pinset, and the member remembers that it takes no new pins.
+So any member can run the next round.
+
+A member also keeps copies that are not allocated to it, such as an upload whose holders still fetch it, and
+its status does not show them. So it is drained only when other members confirm *every* pin.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Sequence
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from keys.peer_id import PeerID
+from node.content.pin_survey import CALL_FAILED, is_holder, reason_of
+from node.content.progress import Progress
+from node.content.repair import NO_COPY, NOT_STORED, TOO_FEW, Plan, Repair, content_batches
+from node.rpc.client import CallOutcomeUnknown
+from pinstate.pin import Pin
+from pinstate.state import PinState
+from raft_over_libp2p.errors import NotAMember, OutcomeUnknown, ProposalRefused
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+    from node.content.cluster_pins import ClusterPins
+    from node.content.intake import Intake
+
+EVERYWHERE_COPIES: Final = 2
+"""Copies that a pin for all peers needs on other members, if so many take pins. Uploads need the same."""
+INTAKE_S: Final = 60.0
+"""For the last metrics of a drained member to expire. They last 30 s by default."""
+SETTLE_S: Final = 0.5
+"""For the holders to store the newest pins before they are asked. A busy cluster always has new ones."""
+MAX_PASSES: Final = 3
+"""Of one round: the first checks all pins, and each other one those that were written meanwhile."""
+
+BLOCKED: Final = "another holder is down or full, and no member can replace it; start or remove it"
+NOT_HELD: Final = "the holders lack copies, and the drained member may keep one for them"
+
+
+class Drain:
+    """Drains members. Methods raise ``RaftError``, such as ``NotAMember``."""
+
+    def __init__(self, consensus: Consensus, pins: ClusterPins, intake: Intake) -> None:
+        self._consensus = consensus
+        self._pins = pins
+        self._intake = intake
+        self._repair = Repair(consensus, pins)
+
+    async def run_round(
+        self, peer: PeerID, *, retries: bool = False, timeout_s: float
+    ) -> AsyncGenerator[Progress]:
+        """Advance the move of each pin, and yield the progress after each batch.
+
+        ``peer`` may be removed if the last progress ``is_done``. The arguments are as in ``Repair``.
+        """
+        await self._pins.latest_state(timeout_s=timeout_s)
+        self._check_member(peer)
+        progress = Progress(total=0, warning=await self._stop_intake(peer))
+        checked = PinState()
+        for _ in range(MAX_PASSES):
+            state = await self._pins.latest_state(timeout_s=timeout_s)
+            if state is checked or progress.unfinished:
+                break
+            await trio.sleep(SETTLE_S)
+            progress.total, progress.checked = len(state), 0
+            for batch in content_batches(state.unordered(), progress):
+                written = [pin for pin in batch if pin != checked.get(pin.cid)]
+                await self._move(written, peer, progress, retries=retries)
+                yield progress
+            checked = state
+        await progress.complete(self._pins)
+        yield progress
+
+    async def count(self, peer: PeerID, *, timeout_s: float) -> AsyncGenerator[Progress]:
+        """Count, as ``without_copy``, the pins that no member but ``peer`` stores. Change nothing."""
+        state = await self._pins.latest_state(timeout_s=timeout_s)
+        progress = Progress(total=len(state))
+        for batch in content_batches(state.unordered(), progress):
+            copies = await self._copies_without(peer, batch)
+            progress.without_copy += sum(not holders for holders in copies.values())
+            yield progress
+        progress.is_complete = True
+        yield progress
+
+    async def cancel(self, peer: PeerID) -> None:
+        """Let ``peer`` take new pins again."""
+        self._check_member(peer)
+        try:
+            await self._intake.set_draining(peer, is_draining=False)
+        except CallOutcomeUnknown as error:
+            raise OutcomeUnknown(f"{peer} may still take no pins: {error}") from error
+        except CALL_FAILED as error:
+            raise ProposalRefused(f"the drain was not cancelled: {reason_of(error)}") from error
+
+    def _check_member(self, peer: PeerID) -> None:
+        if peer not in self._consensus.peers():
+            raise NotAMember(f"{peer} is not a member of this cluster")
+
+    async def _stop_intake(self, peer: PeerID) -> str:
+        """Wait until ``peer`` gets no new pins. Return a warning if it cannot be stopped."""
+        advice = "Add no pins between the end of the drain and `peers rm`"
+        try:
+            if not await self._intake.set_draining(peer, is_draining=True):
+                return f"a Go peer, or one of an earlier release, still takes new pins. {advice}"
+        except CALL_FAILED as error:
+            return f"the member could not be told to take no new pins: {reason_of(error)}. {advice}"
+        with trio.move_on_after(INTAKE_S):
+            while peer.multihash in self._repair.able_members():  # noqa: ASYNC110 - metrics expire silently
+                await trio.sleep(SETTLE_S / 5)
+            return ""
+        raise ProposalRefused(
+            f"{peer} gets new pins until its last metrics expire; try again later"
+        )
+
+    async def _copies_without(
+        self, peer: PeerID, pins: Sequence[Pin]
+    ) -> dict[bytes, frozenset[bytes]]:
+        """Return the other members that store each pin. ``peer`` is not asked: it may be down."""
+        others = [member for member in self._consensus.peers() if member != peer]
+
+        def on_others(pin: Pin) -> Pin:
+            if not is_holder(peer, pin):
+                return pin
+            holders = tuple(other.multihash for other in others if is_holder(other, pin))
+            return pin.replace(allocations=holders, replication_factor_min=1)
+
+        return await self._pins.holders.confirmed([on_others(pin) for pin in pins])
+
+    async def _move(
+        self, pins: Sequence[Pin], peer: PeerID, progress: Progress, *, retries: bool
+    ) -> None:
+        """Add holders to ``pins``, drop ``peer`` where that is safe, and count the rest."""
+        leaving = {peer.multihash}
+        pins = [found for pin in pins if (found := self._pins.find(pin.cid))]
+        confirmed = await self._copies_without(peer, pins)
+        able = set(self._repair.able_members()) - leaving
+        plans = []
+        for pin in pins:
+            copies = confirmed[pin.cid]
+            progress.without_copy += not copies
+            if pin.is_everywhere:
+                copies &= able  # Two drained members must not rely on each other.
+                is_safe = len(copies) >= max(1, min(EVERYWHERE_COPIES, len(able)))
+            else:
+                has_copies = len(copies) >= max(1, pin.replication_factor_min)
+                is_safe = has_copies and not is_holder(peer, pin)
+            if not is_safe:
+                plans.append(self._repair.plan(pin, copies, excluded=leaving))
+        progress.changed += await self._repair.commit(plans)
+        await self._repair.retry(plans if retries else ())
+        ready = [p.new for p in plans if not (p.is_fetching or p.has_too_few_holders)]
+        moved = {pin.cid for pin in await self._pins.moves.finish(ready, leaving=leaving)}
+        for plan in plans:
+            if plan.old.cid not in moved:
+                _count_unfinished(plan, peer, progress)
+
+
+def _count_unfinished(plan: Plan, peer: PeerID, progress: Progress) -> None:
+    pin = plan.new
+    others = [holder for holder in pin.allocations or () if holder != peer.multihash]
+    if plan.has_too_few_holders:
+        progress.add(pin, TOO_FEW, is_stuck=True, is_waiting=plan.is_fetching)
+    elif not is_holder(peer, pin):
+        progress.add(pin, NOT_HELD)
+    elif plan.is_fetching or plan.holders.issuperset(others[: pin.replication_factor_max]):
+        progress.add(pin, NOT_STORED if plan.copies else NO_COPY)
+    else:
+        progress.add(pin, BLOCKED, is_stuck=True, is_waiting=False)

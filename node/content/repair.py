@@ -1,0 +1,140 @@
+"""Brings pins up to their replication factor, at the operator's request.
+
+A repair only adds holders. A member that it replaces stays allocated behind the others, and the duties
+drop it when these store the content (see ``node.content.moves``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from node import limits
+from node.content.allocation import NotEnoughPeers
+from node.content.progress import Progress
+from pinstate.pin import Pin, PinType
+from raft_over_libp2p.raft.single_error import single_error
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+    from node.content.cluster_pins import ClusterPins
+
+BATCH_PINS: Final = 128
+"""Pins that are checked and committed together."""
+
+TOO_FEW: Final = (
+    "too few members take pins (see `status`); add one, or lower the replication factor"
+)
+NOT_STORED: Final = "a holder does not store the content yet"
+NO_COPY: Final = "no holder stores the content yet; an IPFS daemon that has it must be reachable"
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The best holders that a pin can get now. Members are multihashes."""
+
+    old: Pin
+    new: Pin
+    holders: frozenset[bytes]
+    """The members that store the content or can fetch it, and that are to keep it."""
+    copies: frozenset[bytes]
+    """The allocated members that store the content."""
+
+    @property
+    def has_too_few_holders(self) -> bool:
+        return len(self.holders) < max(1, self.old.replication_factor_min)
+
+    @property
+    def is_fetching(self) -> bool:
+        return not self.holders <= self.copies
+
+
+class Repair:
+    """Gives pins the holders that they lack."""
+
+    def __init__(self, consensus: Consensus, pins: ClusterPins) -> None:
+        self._consensus = consensus
+        self._pins = pins
+
+    async def run_round(
+        self, *, is_dry_run: bool = False, retries: bool = True, timeout_s: float
+    ) -> AsyncGenerator[Progress]:
+        """Check each pin once, and yield the progress after each batch. Raises ``RaftError``.
+
+        With ``retries``, holders that lack content are asked to fetch it now. ``timeout_s`` limits the
+        wait for an up-to-date pinset.
+        """
+        state = await self._pins.latest_state(timeout_s=timeout_s)
+        progress = Progress(total=len(state))
+        for batch in content_batches(state.unordered(), progress):
+            copies = await self._pins.holders.confirmed(batch)
+            plans = [self.plan(pin, copies[pin.cid]) for pin in batch]
+            if is_dry_run:
+                progress.changed += sum(plan.new != plan.old for plan in plans)
+            else:
+                progress.changed += await self.commit(plans)
+                await self.retry(plans if retries else ())
+            for plan in plans:
+                progress.without_copy += not plan.copies
+                if plan.has_too_few_holders:
+                    progress.add(plan.old, TOO_FEW, is_stuck=True, is_waiting=plan.is_fetching)
+                elif plan.is_fetching:
+                    progress.add(plan.old, NOT_STORED if plan.copies else NO_COPY)
+            yield progress
+        await progress.complete(self._pins)
+        yield progress
+
+    def plan(self, pin: Pin, copies: frozenset[bytes], *, excluded: Collection[bytes] = ()) -> Plan:
+        """Choose holders for a stored ``pin``, of which the members ``copies`` store the content.
+
+        Unlike ``Moves.plan``, this accepts too few holders, and counts a full member that has a copy.
+        """
+        most = max(1, pin.replication_factor_max)
+        allocated = pin.allocations or ()
+        able = [peer for peer in self.able_members(pin.cid) if peer not in excluded]
+        if pin.is_everywhere:
+            return Plan(pin, pin, copies.difference(excluded).union(able), copies)
+        usable = copies.intersection(allocated[:most]).difference(excluded).union(able)
+        holders = list(dict.fromkeys(p for p in (*allocated, *able) if p in usable))[:most]
+        new = self._pins.moves.with_old_holders(pin.replace(allocations=tuple(holders)), pin)
+        if not holders or (len(new) <= most and set(new) == set(allocated)):
+            return Plan(pin, pin, frozenset(holders), copies)
+        return Plan(pin, pin.replace(allocations=new), frozenset(holders), copies)
+
+    def able_members(self, cid: bytes = b"") -> Sequence[bytes]:
+        """Return the members that take new pins, beginning with the best one for ``cid``."""
+        count = len(self._consensus.peers())
+        on_all = Pin(cid=cid, replication_factor_min=1, replication_factor_max=count)
+        try:
+            return self._pins.moves.allocate(on_all, None)
+        except NotEnoughPeers:
+            return ()
+
+    async def commit(self, plans: Iterable[Plan]) -> int:
+        """Commit the new holders of the pins that are unchanged, and return their number."""
+        return sum(await self._pins.moves.commit([(p.old, p.new) for p in plans if p.new != p.old]))
+
+    async def retry(self, plans: Iterable[Plan]) -> None:
+        """Have holders fetch missing content now, for example after their IPFS daemon was emptied."""
+        # The commit of a changed pin has the same effect.
+        cids = iter([plan.old.cid for plan in plans if plan.is_fetching and plan.new == plan.old])
+
+        async def recover() -> None:
+            for cid in cids:
+                await self._pins.recover(cid)
+
+        with single_error():
+            async with trio.open_nursery() as nursery:
+                for _ in range(limits.MAX_CONCURRENT_STATUSES):
+                    nursery.start_soon(recover)
+
+
+def content_batches(pins: Iterator[Pin], progress: Progress) -> Iterator[list[Pin]]:
+    """Yield ``pins`` in batches and count them. The root of a sharded file has no content of its own."""
+    while batch := list(islice(pins, BATCH_PINS)):
+        progress.checked += len(batch)
+        yield [pin for pin in batch if pin.type != PinType.META]

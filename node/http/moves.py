@@ -1,0 +1,93 @@
+"""``/raft/drain/{peer}`` and ``/raft/repair``: move content away from a member, and add missing copies.
+
+- ``POST /raft/drain/{peer}`` runs one round of a drain, and ``DELETE`` lets the member take new pins again.
+- ``GET /raft/drain/{peer}`` only counts the pins that no other member stores, as ``without_copy``.
+- ``POST /raft/repair`` runs one round of a repair, and ``GET`` a dry run.
+
+Each line of a round is a :class:`node.content.progress.Progress` with the counts so far. The last one has
+``is_complete``, or is an ``error`` with its ``outcome``. Repeat a round until ``is_done``, with
+``?retry=false``, so that holders do not begin their fetches again. IPFS Cluster has no such paths.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from dataclasses import asdict
+
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from node.content.drain import Drain
+from node.content.progress import Progress
+from node.content.repair import Repair
+from node.http.backend import Backend
+from node.http.errors import EXPECTED_ERRORS, Failure
+from node.http.json_objects import JSONObject, StreamResponse
+from node.http.peers import parse_peer_id
+from node.http.pin_options import timeout_of
+
+
+class MoveHandlers:
+    """Handlers of requests that change the holders of many pins."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._drain = Drain(backend.consensus, backend.pins, backend.intake)
+        self._repair = Repair(backend.consensus, backend.pins)
+        self._timeout_s = backend.config.operation_timeout_s
+
+    def routes(self) -> list[Route]:
+        return [
+            Route("/raft/drain/{peer}", self._drain_round, methods=["GET", "POST"]),
+            Route("/raft/drain/{peer}", self._cancel_drain, methods=["DELETE"]),
+            Route("/raft/repair", self._repair_round, methods=["GET", "POST"]),
+        ]
+
+    async def _drain_round(self, request: Request) -> StreamResponse:
+        peer = parse_peer_id(request.path_params["peer"])
+        timeout_s = timeout_of(request.query_params, self._timeout_s)
+        if request.method != "POST":
+            return StreamResponse(
+                _lines(self._drain.count(peer, timeout_s=timeout_s), _count_to_json)
+            )
+        steps = self._drain.run_round(peer, retries=_retries(request), timeout_s=timeout_s)
+        return StreamResponse(_lines(steps, _to_json))
+
+    async def _cancel_drain(self, request: Request) -> Response:
+        await self._drain.cancel(parse_peer_id(request.path_params["peer"]))
+        return Response(status_code=204, media_type="application/json")
+
+    async def _repair_round(self, request: Request) -> StreamResponse:
+        steps = self._repair.run_round(
+            is_dry_run=request.method != "POST",
+            retries=_retries(request),
+            timeout_s=timeout_of(request.query_params, self._timeout_s),
+        )
+        return StreamResponse(_lines(steps, _to_json))
+
+
+def _retries(request: Request) -> bool:
+    return request.query_params.get("retry") != "false"
+
+
+async def _lines(
+    steps: AsyncGenerator[Progress], to_json: Callable[[Progress], JSONObject]
+) -> AsyncGenerator[list[JSONObject]]:
+    async with aclosing(steps):
+        yield [to_json(await anext(steps))]  # An error up to here gets an HTTP status.
+        try:
+            async for progress in steps:
+                yield [to_json(progress)]
+        except EXPECTED_ERRORS as error:
+            failure = Failure.of(error)
+            yield [{"error": failure.message, "outcome": failure.outcome}]
+
+
+def _count_to_json(progress: Progress) -> JSONObject:
+    names = ("total", "checked", "without_copy", "is_complete")
+    return {name: getattr(progress, name) for name in names}
+
+
+def _to_json(progress: Progress) -> JSONObject:
+    return asdict(progress) | {"is_done": progress.is_done}

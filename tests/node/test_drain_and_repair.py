@@ -1,0 +1,281 @@
+"""Drains and repairs, with the real allocation and moves of one member."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+
+import pytest
+import trio
+
+from keys.peer_id import PeerID
+from node.content.drain import BLOCKED, NOT_HELD, Drain
+from node.content.progress import MAX_EXAMPLES, Progress
+from node.content.repair import BATCH_PINS, NO_COPY, NOT_STORED, TOO_FEW, Repair
+from node.rpc.client import CallNotSent
+from pinstate.cid import raw_sha256_cid
+from pinstate.pin import Pin, PinType
+from pinstate.state import PinState
+from raft_over_libp2p.errors import NotAMember, ProposalRefused
+from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member
+
+CID = raw_sha256_cid(b"content")
+
+
+def pin_on(*holders: PeerID, least: int = 0, most: int = 0, cid: bytes = CID) -> Pin:
+    least = least or len(holders) or -1
+    return Pin.of(
+        cid,
+        allocations=[peer.multihash for peer in holders],
+        replication_factor_min=least,
+        replication_factor_max=most or least,
+    )
+
+
+def member_with(*pins: Pin, lacking: tuple[PeerID, ...] = ()) -> Member:
+    member = Member(lacking={(peer, pin.cid) for peer in lacking for pin in pins}).answer_statuses()
+    member.consensus.pins = PinState(pins)
+    return member
+
+
+def holders(member: Member) -> list[PeerID]:
+    return [PeerID(peer) for peer in member.consensus.pins.get(CID).allocations]
+
+
+@dataclass
+class Intake:
+    member: Member
+    is_go: bool = False
+    is_late: bool = False
+    """The member's metrics do not expire."""
+
+    async def set_draining(self, peer: PeerID, *, is_draining: bool) -> bool:
+        if peer in self.member.monitor.silent:
+            raise CallNotSent("connection refused")
+        if not is_draining:
+            self.member.monitor.space[peer] = 1
+        elif not (self.is_go or self.is_late):
+            self.member.monitor.space.pop(peer, None)
+        return not self.is_go
+
+
+def drain_of(member: Member, **intake: bool) -> Drain:
+    return Drain(member.consensus, member.pins(), Intake(member, **intake))
+
+
+async def last_of(steps: AsyncIterator[Progress]) -> Progress:
+    return [progress async for progress in steps][-1]
+
+
+async def drain(member: Member, **intake: bool) -> Progress:
+    return await last_of(drain_of(member, **intake).run_round(THIRD, timeout_s=5))
+
+
+async def repair(member: Member, **options: bool) -> Progress:
+    return await last_of(Repair(member.consensus, member.pins()).run_round(timeout_s=5, **options))
+
+
+@pytest.mark.parametrize("is_go", [False, True])
+async def test_drained_member_stays_allocated_until_the_new_holder_confirms(
+    autojump_clock: object, is_go: bool
+) -> None:
+    member = member_with(pin_on(THIRD), lacking=(OWN,))
+    for _ in range(2):
+        progress = await drain(member, is_go=is_go)
+        assert (False, [OWN, THIRD]) == (progress.is_done, holders(member))
+    assert "pinning" in str(progress.reasons[NO_COPY].examples)
+
+    member.lacking.clear()
+    progress = await drain(member, is_go=is_go)
+
+    assert (True, [OWN], 2) == (progress.is_done, holders(member), len(member.consensus.committed))
+    assert is_go == ("still takes new pins" in progress.warning)
+
+
+@pytest.mark.parametrize(
+    ("pin", "lacking", "reason"),
+    [
+        (pin_on(), (OWN, OTHER), NO_COPY),
+        (pin_on(), (OTHER,), NOT_STORED),
+        (pin_on(OWN), (OWN,), NOT_HELD),
+        (pin_on(OWN, OTHER), (OWN,), NOT_HELD),
+    ],
+)
+async def test_drain_waits_for_pins_that_do_not_name_the_member(
+    autojump_clock: object, pin: Pin, lacking: tuple[PeerID, ...], reason: str
+) -> None:
+    member = member_with(pin, lacking=lacking)
+    assert [reason] == list((await drain(member)).reasons)
+
+    member.lacking.clear()
+
+    assert (await drain(member)).is_done
+
+
+async def test_drain_does_not_rely_on_another_drained_member(autojump_clock: object) -> None:
+    member = member_with(pin_on(), lacking=(OWN,))
+    del member.monitor.space[OTHER]
+
+    assert not (await drain(member)).is_done
+
+
+async def test_drain_gives_holders_to_restored_pins(autojump_clock: object) -> None:
+    member = member_with(pin_on(OTHER))
+    member.consensus.members.remove(OTHER)
+    del member.monitor.space[OTHER]
+
+    assert [False, True] == [(await drain(member)).is_done for _ in range(2)]
+    assert [OWN] == holders(member)
+
+
+async def test_drain_notices_a_pin_that_is_added_during_its_round(autojump_clock: object) -> None:
+    member = member_with(pin_on(OWN, cid=raw_sha256_cid(b"earlier")))
+    steps = drain_of(member, is_go=True).run_round(THIRD, timeout_s=5)
+    await anext(steps)
+    await member.consensus.log_pin(pin_on(THIRD))
+
+    assert not (await last_of(steps)).is_done
+
+
+async def test_drain_does_not_end_while_the_member_is_still_given_pins(
+    autojump_clock: object,
+) -> None:
+    with pytest.raises(ProposalRefused, match="gets new pins until"):
+        await drain(member_with(), is_late=True)
+
+
+async def test_dead_member_is_drained_if_others_have_its_content(autojump_clock: object) -> None:
+    member = member_with(pin_on(THIRD, OTHER))
+    member.monitor.silent.add(THIRD)
+    await drain(member)
+
+    progress = await drain(member)
+
+    assert (True, [OTHER, OWN]) == (progress.is_done, holders(member))
+    assert "connection refused" in progress.warning
+    with pytest.raises(ProposalRefused, match="not cancelled"):
+        await drain_of(member).cancel(THIRD)
+
+
+@pytest.mark.parametrize(("least", "reason"), [(2, TOO_FEW), (1, BLOCKED)])
+async def test_drain_is_stuck_without_enough_working_members(
+    autojump_clock: object, least: int, reason: str
+) -> None:
+    member = member_with(pin_on(OWN, OTHER, THIRD, least=least, most=3))
+    member.monitor.silent.add(OTHER)
+
+    progress = await drain(member)
+
+    assert ([reason], 1, 0) == (list(progress.reasons), progress.stuck, progress.waiting)
+    assert THIRD in holders(member)
+
+
+async def test_drain_of_a_stranger_is_refused(autojump_clock: object) -> None:
+    member = member_with()
+    member.consensus.members.remove(THIRD)
+
+    with pytest.raises(NotAMember):
+        await drain(member)
+
+
+@pytest.mark.parametrize(
+    ("pin", "count"),
+    [(pin_on(THIRD), 1), (pin_on(OWN, THIRD), 1), (pin_on(OTHER, THIRD), 0), (pin_on(), 0)],
+)
+async def test_count_before_a_removal_goes_by_stored_copies(
+    autojump_clock: object, pin: Pin, count: int
+) -> None:
+    member = member_with(pin, lacking=(OWN,))
+
+    progress = await last_of(drain_of(member).count(THIRD, timeout_s=5))
+
+    assert (count, []) == (progress.without_copy, member.consensus.committed)
+
+
+async def test_repair_fills_a_pin_and_is_done_only_when_the_content_is_stored(
+    autojump_clock: object,
+) -> None:
+    member = member_with(pin_on(THIRD, most=2), lacking=(OWN,))
+    assert (1, [THIRD]) == ((await repair(member, is_dry_run=True)).changed, holders(member))
+
+    assert [False, False] == [(await repair(member)).is_done for _ in range(2)]
+    member.lacking.clear()
+
+    assert (True, [THIRD, OWN]) == ((await repair(member)).is_done, holders(member))
+
+
+async def test_repair_adds_what_it_can_if_members_are_too_few(autojump_clock: object) -> None:
+    member = member_with(pin_on(OTHER, THIRD))
+    member.consensus.members, member.monitor.space = [OWN], {OWN: 1}
+
+    progress = await repair(member)
+
+    assert (1, 1, 1) == (progress.stuck, progress.waiting, progress.without_copy)
+    assert ([OWN], 2) == (holders(member), member.consensus.pins.get(CID).replication_factor_min)
+
+
+async def test_repair_keeps_a_dead_holder_behind_its_replacement(autojump_clock: object) -> None:
+    member = member_with(pin_on(THIRD))
+    member.monitor.silent.add(THIRD)
+
+    await repair(member)
+
+    assert [OWN, THIRD] == holders(member)
+
+
+@pytest.mark.parametrize(("lacking", "expected"), [((), [THIRD]), ((THIRD,), [OWN, THIRD])])
+async def test_repair_replaces_a_full_holder_only_if_it_lacks_the_content(
+    autojump_clock: object, lacking: tuple[PeerID, ...], expected: list[PeerID]
+) -> None:
+    member = member_with(pin_on(THIRD), lacking=lacking)
+    del member.monitor.space[THIRD]
+
+    await repair(member)
+
+    assert expected == holders(member)
+
+
+async def test_repair_does_not_reverse_a_drain(autojump_clock: object) -> None:
+    member = member_with(pin_on(THIRD), lacking=(OWN,))
+    await drain(member)
+
+    assert 0 == (await repair(member)).changed
+
+
+async def test_repair_asks_an_emptied_holder_to_fetch_again(autojump_clock: object) -> None:
+    member = member_with(pin_on(OWN), lacking=(OWN,))
+
+    for options in ({"is_dry_run": True}, {"retries": False}, {}):
+        await repair(member, **options)
+
+    assert [CID] == member.tracker.recovered
+
+
+async def test_repair_does_not_bring_back_a_pin_that_is_removed_meanwhile(
+    autojump_clock: object,
+) -> None:
+    member = member_with(pin_on(THIRD, most=2))
+    member.consensus.commit_s = 2
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(repair, member)
+        await trio.sleep(1)
+        member.consensus.pins = PinState()
+
+    assert 0 == len(member.consensus.pins)
+
+
+async def test_root_of_a_sharded_file_needs_no_holder(autojump_clock: object) -> None:
+    member = member_with(pin_on(least=1).replace(type=PinType.META))
+
+    assert (True, True) == ((await repair(member)).is_done, (await drain(member)).is_done)
+
+
+async def test_repair_reports_each_batch_and_only_some_examples(autojump_clock: object) -> None:
+    count = BATCH_PINS + 1
+    pins = [pin_on(OWN, cid=raw_sha256_cid(b"%d" % number)) for number in range(count)]
+    member = member_with(*pins, lacking=(OWN,))
+    steps = Repair(member.consensus, member.pins()).run_round(timeout_s=5)
+
+    assert BATCH_PINS == (await anext(steps)).checked
+    unfinished = (await last_of(steps)).reasons[NO_COPY]
+    assert (count, MAX_EXAMPLES) == (unfinished.count, len(unfinished.examples))
