@@ -40,6 +40,7 @@ __all__ = [
     "NoProviderError",
     "RemovedBlock",
     "RepoStat",
+    "short_question",
 ]
 
 T = TypeVar("T")
@@ -400,6 +401,19 @@ def _checked(command: str, answer: object) -> Iterator[None]:
         raise IPFSError(
             f"the IPFS daemon gave an unexpected answer to {command}: {str(answer)[:200]}"
         ) from error
+
+
+@contextmanager
+def short_question() -> Iterator[None]:
+    """Limit the time of a short question to the IPFS daemon."""
+    try:
+        with trio.fail_after(limits.IPFS_ANSWER_S):
+            yield
+    except trio.TooSlowError:
+        raise IPFSUnavailable(
+            f"the IPFS daemon did not answer within {limits.IPFS_ANSWER_S:g} s; "
+            "it may be overloaded or hang"
+        ) from None
 
 
 def _http_client(address: str) -> HTTPClient:

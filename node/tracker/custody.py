@@ -209,24 +209,23 @@ class Custody:
             await self._record.add(cid, mode, is_named=is_named, is_upload=is_upload)
         return self._name if is_named else ""
 
-    async def unpin(self, cid: bytes, is_allowed: Callable[[], bool]) -> bool:
+    async def unpin(self, cid: bytes, is_allowed: Callable[[Pin | None], bool]) -> bool:
         """Remove the cluster's pin of ``cid``, if it belongs to this history.
 
-        Return False if it must wait: for an upload, or because ``is_allowed`` says so at the last moment.
+        Return False if it must wait: for an upload, or because ``is_allowed`` refuses the latest pin.
         """
         async with self._lock(cid):
             entry = self._record.get(cid)
             if entry is None or not entry.is_current:
                 return True
             held = await self._ipfs.held(cid)
-            if self.is_kept(cid) or self._record.get(cid) != entry or not is_allowed():
+            pin = self._pinset().get(cid)
+            if self.is_kept(cid) or self._record.get(cid) != entry or not is_allowed(pin):
                 return False
             self._in_doubt_until.pop(cid, None)
             if not (held and self._ipfs.is_unpin_disabled):
                 await self._remove(entry, held)
-            elif (
-                cid not in self._pinset()
-            ):  # One start without the setting must not empty an archive.
+            elif pin is None:  # One start without the setting must not empty an archive.
                 await self._record.leave(cid)
             return True
 

@@ -56,6 +56,7 @@ class World:
         self.floodsub = FakeFloodsub()
         self.ipfs = FakeIPFS()
         self.queue_length = 0
+        self.is_draining = False
         self.published: list[Metric] = []
 
     def publish(self, metric: Metric) -> None:
@@ -72,6 +73,7 @@ class World:
             metrics_config(**config),
             peer_id=OWN,
             peername="node0",
+            is_draining=lambda: self.is_draining,
             clock=wall_clock,
         )
         self._nursery.start_soon(informer.run)
@@ -219,3 +221,15 @@ async def test_many_subscriptions_do_not_cause_many_publications(
         await trio.sleep(0.1)
 
     assert 9 <= len(world.names()) / len(ALL) <= 11
+
+
+async def test_drained_member_lets_all_metrics_but_its_ping_expire(
+    autojump_clock, world: World
+) -> None:
+    await world.run(2.5)
+    world.is_draining = True
+
+    for seconds in (2, 60):
+        await trio.sleep(seconds)
+        latest = {metric.name: metric.expires for metric in world.published}
+        assert ["ping"] == [name for name, expires in latest.items() if expires > wall_clock()]

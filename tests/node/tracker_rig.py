@@ -153,7 +153,9 @@ class Peer:
         await self.until(lambda: {cid(name) for name in names} <= self.ipfs.pinned.keys())
 
     async def until_idle(self) -> None:
-        await self.until(lambda: not (self.tracker._reasons_to_compare or self.tracker._operations))
+        await self.until(
+            lambda: not (self.tracker._reasons_to_compare or self.tracker._workers.operations)
+        )
 
     async def statuses(self, wanted: TrackerStatus | None = None) -> dict[bytes, TrackerStatus]:
         return {info.cid: info.status async for info in self.tracker.status_all(wanted)}
