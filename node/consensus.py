@@ -491,8 +491,8 @@ class Consensus:
     async def ready(self, *, timeout_s: float | None = None) -> None:
         """Return when this peer is in sync (:meth:`wait_for_sync`).
 
-        Later calls return at once, unless the peer has a leader again after it lost one, and is still
-        catching up.
+        Later calls return at once, unless the peer has a leader and is not in sync with it
+        (``Raft.is_in_sync``).
 
         Raises:
             NoLeader, ProposalRefused: it was not in sync within ``timeout_s`` (None: no limit).
@@ -513,7 +513,7 @@ class Consensus:
     async def wait_for_sync(self, *, timeout_s: float | None = None) -> None:
         """Return when this peer has a leader, is no learner, and has applied the committed entries.
 
-        These include all that were committed when this peer first heard from its leader
+        These include all that the leader had acknowledged before this call
         (``Raft.wait_for_sync``). Without ``timeout_s`` only the wait for a leader is limited, to
         ``leader_timeout_s``.
 

@@ -72,6 +72,7 @@ from raft_over_libp2p.gate.gate import Gate
 from raft_over_libp2p.gate.standing import Standing
 from raft_over_libp2p.raft.disk_writer import PROBE, DiskWriter, DiskWriterThread
 from raft_over_libp2p.raft.forwarding import Forwarder, append_forwarded
+from raft_over_libp2p.raft.leader_commits import LeaderCommits
 from raft_over_libp2p.raft.metrics import Metrics
 from raft_over_libp2p.raft.observers import Observed, Observer, peer_changes
 from raft_over_libp2p.raft.pending import PendingProposals, PendingReads, Proposal, Waiter
@@ -178,6 +179,8 @@ class Driver:
     """What :meth:`run` raised."""
     synced_with: LeaderChanged | None = None
     """The contact with a leader during which ``Raft.wait_for_sync`` last returned."""
+    go_leader: LeaderChanged | None = None
+    """The last contact with a leader that turned out to have no read index."""
 
     def __init__(
         self,
@@ -235,6 +238,7 @@ class Driver:
         self._transfer: Waiter[ServerID] | None = None
         """Waits for the end of the transfer of leadership."""
         self._growth = LogGrowth()
+        self.leader_commits = LeaderCommits()
         self._changed = trio.Event()
         self._has_work = trio.Event()
         self.snapshots = SnapshotManager(
@@ -560,14 +564,25 @@ class Driver:
                 return
             if isinstance(event.request, ReadIndexRequest):
                 self.core.send_commit_promptly(event.peer)
-            elif self.leader is None and isinstance(event.request, AppendEntriesRequest):
-                self._report_if_untrusted(event.peer)
+            elif isinstance(event.request, AppendEntriesRequest):
+                self._note_append(event.peer, event.request, now)
         elif isinstance(event, (ResponseReceived, CallFailed)) and event.call < 0:
             self._forwarder.handle(event, now)
             return
         elif isinstance(event, (SnapshotTaken, SnapshotNotTaken)):
             self.snapshots.answer_waiters(event)
         self.core.handle(event, now)
+
+    def _note_append(self, peer: ServerID, request: AppendEntriesRequest, now: float) -> None:
+        if self.leader is None:
+            self._report_if_untrusted(peer)
+        elif (
+            self.go_leader is self.leader_changed
+            and (peer, request.term) == (self.leader, self.leader_changed.term)
+            and not request.is_heartbeat
+            and self.leader_commits.add(request.leader_commit_index, self.config, now)
+        ):
+            self._announce_change()
 
     def _report_if_untrusted(self, peer: ServerID) -> None:
         """Say once why the core refuses ``peer``, which claims to lead."""

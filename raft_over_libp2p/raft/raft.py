@@ -495,7 +495,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         """Wait until this server has applied everything that its leader had committed.
 
         Under a Python leader, this is a linearisable read. Under a Go leader, it waits for the commit
-        index of the leader's latest request.
+        index of a request that the leader built after this call, which takes three requests.
 
         Raises:
             NoLeader, ProposalRefused: this server was not in sync within ``timeout_s``.
@@ -506,8 +506,12 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
     @property
     def is_in_sync(self) -> bool:
-        """Whether :meth:`wait_for_sync` has returned since this server last lost or changed its leader."""
-        return self.leader() is not None and self._driver.synced_with is self._driver.leader_changed
+        """Whether :meth:`wait_for_sync` has returned since this server last lost or changed its leader.
+
+        It is also false while a Go leader sends only heartbeats. A server that is in sync may still lack
+        the latest writes; call :meth:`wait_for_sync` before you rely on the absence of one.
+        """
+        return syncing.is_in_sync(self._driver)
 
     # -- members
 

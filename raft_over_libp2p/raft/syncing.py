@@ -2,7 +2,9 @@
 
 A server's own commit index does not tell: a Python leader limits it to the entries that it has sent
 (mixed-cluster rule 1). So the server asks for a read index. A Go leader has none, but it sends its whole
-commit index with each AppendEntries.
+commit index with each AppendEntries. So the server waits for one that the leader built after the call
+(``leader_commits``). No majority confirms that index: a deposed Go leader states an old one until its
+lease ends.
 """
 
 from __future__ import annotations
@@ -45,6 +47,27 @@ async def _leader_commit_index(driver: Driver) -> Index:
     try:
         return await with_retries(driver, lambda _left_s: driver.read_index(), math.inf)
     except ReadIndexUnsupported as error:
-        return driver.core.leader_commit_index if error.leader == driver.leader else NO_INDEX
+        return await _go_commit_index(driver) if error.leader == driver.leader else NO_INDEX
     except ProposalRefused:
         return NO_INDEX
+
+
+async def _go_commit_index(driver: Driver) -> Index:
+    """Return a commit index that the Go leader had after this call began, or ``NO_INDEX``."""
+    leader = driver.go_leader = driver.leader_changed
+    fresh = driver.leader_commits.expect_fresh()
+    while driver.leader_changed is leader:
+        if driver.leader_commits.count >= fresh:
+            return driver.core.leader_commit_index
+        await driver.changed()
+    return NO_INDEX
+
+
+def is_in_sync(driver: Driver) -> bool:
+    """Return whether the server got in sync with its leader, and a Go leader still replicates to it."""
+    leader = driver.leader_changed
+    if driver.leader is None or driver.synced_with is not leader:
+        return False
+    return driver.go_leader is not leader or not driver.leader_commits.is_stalled(
+        driver.applied_index, trio.current_time()
+    )

@@ -12,7 +12,7 @@ import math
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 import trio
@@ -26,6 +26,7 @@ from raft_over_libp2p.core.events import (
     ResponseReceived,
 )
 from raft_over_libp2p.core.messages import (
+    AppendEntriesRequest,
     GoRequest,
     Greeting,
     InstallSnapshotRequest,
@@ -38,7 +39,7 @@ from raft_over_libp2p.limits import SNAPSHOT_CHUNK_BYTES
 from raft_over_libp2p.transport.interface import Deliver, Link, SnapshotExchange
 from raft_over_libp2p.transport.lanes import Lane, lane_of
 from raft_over_libp2p.transport.timing import TransportTiming
-from raft_over_libp2p.types import CallID, ServerID
+from raft_over_libp2p.types import NO_INDEX, CallID, ServerID
 
 
 @dataclass(slots=True, eq=False)
@@ -109,7 +110,10 @@ class MemoryNetwork:
         self.partition([server_id], [other for other in self._transports if other != server_id])
 
     def speak_only_go(self, server_id: ServerID) -> None:
-        """Make ``server_id`` support only Go's protocol, like a Go peer."""
+        """Make ``server_id`` support only Go's protocol, like a Go peer.
+
+        As a leader it also repeats its commit index when it is idle. Its heartbeats carry the index.
+        """
         self._go_only.add(server_id)
 
     def heal(self) -> None:
@@ -126,6 +130,10 @@ class MemoryNetwork:
     def others(self, server_id: ServerID) -> list[MemoryTransport]:
         """Return the transports of all other servers."""
         return [t for other, t in self._transports.items() if other != server_id]
+
+    def speaks_only_go(self, server_id: ServerID) -> bool:
+        """Tell whether :meth:`speak_only_go` was called for ``server_id``."""
+        return server_id in self._go_only
 
     def serves(self, server_id: ServerID, request: Request) -> bool:
         """Tell whether ``server_id`` supports the protocol of ``request``."""
@@ -157,6 +165,8 @@ class MemoryTransport:
         self.greeting_key = server_id.encode()
         self.is_running = False
         self._network = network
+        self._commit_index = NO_INDEX
+        """The highest commit index that this server has sent."""
         self._deliver: Deliver | None = None
         self._members: frozenset[ServerID] = frozenset()
         self._streams: dict[tuple[ServerID, Lane], _Stream] = {}
@@ -233,6 +243,10 @@ class MemoryTransport:
         call, peer, request = output.call, output.peer, output.request
         lane = lane_of(request)
         timeout_s = self._network.timing.call_timeout_s(lane)
+        if isinstance(request, AppendEntriesRequest):
+            self._commit_index = max(self._commit_index, request.leader_commit_index)
+            if request.is_heartbeat and self._network.speaks_only_go(self.server_id):
+                request = replace(request, leader_commit_index=self._commit_index)
         if isinstance(request, InstallSnapshotRequest):
             timeout_s = self._network.timing.snapshot_timeout_s(request.size_bytes)
             if (peer, lane) in self._streams:

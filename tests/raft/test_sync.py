@@ -86,3 +86,56 @@ def test_commit_index_of_a_go_leader_counts_once_it_covers_an_entry_of_its_term(
         known.append(solo.machine.leader_commit_index)
 
     assert [0, 0, 9, 9, 0] == known
+
+
+def back_off(cluster, follower, *, after: int = 0) -> None:
+    """Deliver ``after`` more requests with the present commit index, and then only heartbeats."""
+    transport = cluster.network.running(follower.server_id)
+    arrives = transport.request_arrives
+    stale = [follower.raft.commit_index] * after
+
+    def only_heartbeats(stream, call, request, snapshot) -> None:
+        if not isinstance(request, AppendEntriesRequest):
+            arrives(stream, call, request, snapshot)
+        elif not request.prev_log_index:
+            commit = stale.pop() if stale else 0
+            arrives(stream, call, replace(request, leader_commit_index=commit), snapshot)
+
+    transport.request_arrives = only_heartbeats
+
+
+def resume(cluster, follower) -> None:
+    del cluster.network.running(follower.server_id).request_arrives
+
+
+@pytest.mark.parametrize("in_flight", [0, 2])
+async def test_server_is_not_in_sync_while_a_go_leader_sends_only_heartbeats(
+    autojump_clock, in_flight
+) -> None:
+    async with memory_cluster(3, state_machine=Counters, config=SLOW, delay_s=0.01) as cluster:
+        leader = await cluster.leader()
+        late = cluster.others(leader)[0]
+        lead_like_go(cluster, leader)
+        await late.raft.wait_for_sync()
+        await trio.sleep(5)
+        assert late.raft.is_in_sync
+        back_off(cluster, late)
+        await leader.raft.apply_many([Add("n")] * 20)
+
+        async with trio.open_nursery() as nursery:
+
+            @nursery.start_soon
+            async def deliver_requests_from_before_the_writes() -> None:
+                await trio.sleep(1)
+                resume(cluster, late)
+                back_off(cluster, late, after=in_flight)
+
+            with pytest.raises(ProposalRefused, match="does not know how many are committed"):
+                await late.raft.wait_for_sync(timeout_s=4)
+        resume(cluster, late)
+
+        with trio.fail_after(60):
+            while late.raft.applied_index < leader.raft.applied_index:
+                assert not late.raft.is_in_sync
+                await late.raft.changed()
+        assert late.raft.is_in_sync
