@@ -2,11 +2,15 @@
 
 A metric is a value with an expiry time, such as the free space of a peer. All members publish theirs
 from time to time (``node.content.informer``). All times are in nanoseconds since 1970, as in IPFS Cluster.
+
+The expiry is a time on the publisher's clock, and either clock may be wrong. So a received metric counts
+at least as long as this peer's own metric of that name, and its age is measured on trio's clock.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
@@ -58,6 +62,13 @@ class Alert:
     triggered: int
 
 
+@dataclass(frozen=True, slots=True)
+class _Kept:
+    metric: Metric
+    deadline: float
+    """When the metric expires, on trio's clock."""
+
+
 class MetricStore:
     """Knows the newest metrics of all members, including this peer."""
 
@@ -74,17 +85,17 @@ class MetricStore:
         self._members = members
         self._config = config
         self._clock = clock
-        self._metrics: dict[PeerID, dict[str, Metric]] = {}
+        self._metrics: dict[PeerID, dict[str, _Kept]] = {}
         self._silent: set[PeerID] = set()
-        self._awaited: dict[PeerID, int] = {}
+        self._awaited: dict[PeerID, float] = {}
         """Members without a ping, and when this peer began to wait for the first one."""
         self._alerts: deque[Alert] = deque(maxlen=limits.MAX_ALERTS)
-        self._checked = 0
+        self._checked = -math.inf
         """The time of the last check."""
-        self._resumed = 0
-        """When this peer started, or when it ran again after a suspension or a change of its clock."""
+        self._resumed = 0.0
+        """When this peer started, or when it ran again after a suspension."""
         self.ignored = 0
-        """Received metrics that were ignored: malformed, expired, or about another peer."""
+        """Received metrics that were ignored: malformed, or about another peer."""
 
     def names(self) -> list[str]:
         """Return the names of the metrics that members publish."""
@@ -92,9 +103,9 @@ class MetricStore:
 
     def latest(self, name: str) -> dict[PeerID, Metric]:
         """Return the newest metric ``name`` of each member, without expired ones."""
-        now = self._clock()
+        now = trio.current_time()
         found = ((peer, self._metrics.get(peer, {}).get(name)) for peer in self._members())
-        return {peer: metric for peer, metric in found if metric and metric.expires > now}
+        return {peer: kept.metric for peer, kept in found if kept and kept.deadline > now}
 
     def silent_peers(self) -> set[PeerID]:
         """Return the members whose last ping expired, or from which none came for ``FIRST_PING_S``."""
@@ -114,7 +125,7 @@ class MetricStore:
     def publish(self, metric: Metric) -> None:
         """Send a metric of this peer to the other members, and keep it as if it was received."""
         self._floodsub.publish(encode_metric(metric))
-        self._keep(metric)
+        self._keep(metric, (metric.expires - self._clock()) / NANOSECONDS_PER_S)
 
     def _receive(self, publisher: PeerID, data: bytes) -> None:
         try:
@@ -123,12 +134,23 @@ class MetricStore:
             self.ignored += 1
             _log.debug("ignored a metric of %s: %s", publisher, error)
         else:
-            self._keep(metric)
+            self._keep(metric, self._lifetime_s(metric))
 
-    def _keep(self, metric: Metric) -> None:
+    def _lifetime_s(self, metric: Metric) -> float:
+        """Return how long a received metric counts."""
+        config = self._config
+        own_s = {
+            PING: 2 * config.ping_interval_s,
+            "pinqueue": config.pinqueue_metric_ttl_s,
+            "tag": config.tags_metric_ttl_s,
+        }.get(metric.name.partition(":")[0], config.disk_metric_ttl_s)
+        stated_s = (metric.expires - metric.received) / NANOSECONDS_PER_S
+        return stated_s if own_s < stated_s < limits.MAX_METRIC_LIFETIME_S else own_s
+
+    def _keep(self, metric: Metric, lifetime_s: float) -> None:
         metrics = self._metrics.setdefault(metric.peer, {})
         if metric.name in metrics or len(metrics) < limits.MAX_METRICS_PER_PEER:
-            metrics[metric.name] = metric
+            metrics[metric.name] = _Kept(metric, trio.current_time() + lifetime_s)
         if metric.name == PING:
             self._silent.discard(metric.peer)
             self._awaited.pop(metric.peer, None)
@@ -149,18 +171,18 @@ class MetricStore:
             del self._metrics[removed]
         if not self._is_up_to_date():
             return
-        now = self._clock()
+        now = trio.current_time()
         for peer, metrics in self._metrics.items():
-            for metric in [metric for metric in metrics.values() if metric.expires <= now]:
+            for metric in [kept.metric for kept in metrics.values() if kept.deadline <= now]:
                 del metrics[metric.name]
-                self._alerts.appendleft(Alert(metric, now))
+                self._alerts.appendleft(Alert(metric, self._clock()))
                 _log.info("the metric %s of %s expired", metric.name, peer)
                 if metric.name == PING:
                     self._silent.add(peer)
         for peer in members - self._silent:
             if PING not in self._metrics.get(peer, {}):
                 since = self._awaited.setdefault(peer, now)
-                if now - since >= limits.FIRST_PING_S * NANOSECONDS_PER_S:
+                if now - since >= limits.FIRST_PING_S:
                     self._silent.add(peer)
 
     def _is_up_to_date(self) -> bool:
@@ -168,13 +190,13 @@ class MetricStore:
 
         After a suspension, all metrics have expired, although the other members may run.
         """
-        now = self._clock()
+        now = trio.current_time()
         # A ping expires after two intervals, so a shorter suspension does no harm.
         longest_s = self._config.check_interval_s + self._config.ping_interval_s
-        if not 0 <= now - self._checked < longest_s * NANOSECONDS_PER_S:
+        if now - self._checked >= longest_s:
             self._resumed = now
         self._checked = now
-        return now - self._resumed >= 2 * self._config.ping_interval_s * NANOSECONDS_PER_S
+        return now - self._resumed >= 2 * self._config.ping_interval_s
 
 
 def encode_metric(metric: Metric) -> bytes:
@@ -198,7 +220,7 @@ def decode_metric(data: bytes, publisher: PeerID, *, now: int) -> Metric:
     """Decode a metric that ``publisher`` sent and this peer received ``now``.
 
     Raises:
-        ValueError: it is malformed, about another peer, expired, or expires in the far future.
+        ValueError: it is malformed, about another peer, or has no expiry.
 
     """
     value = go_msgpack.unpack_first(data)
@@ -208,9 +230,8 @@ def decode_metric(data: bytes, publisher: PeerID, *, now: int) -> Metric:
     if go_msgpack.read_bytes(fields.get(b"p")) != publisher.multihash:
         raise ValueError("it is about another peer")
     expires = go_msgpack.read_int(fields.get(b"e"))
-    left_s = (expires - now) / NANOSECONDS_PER_S
-    if not 0 < left_s < limits.MAX_METRIC_LIFETIME_S:
-        raise ValueError(f"it expires in {left_s:g} s; compare the clocks of both peers")
+    if expires <= 0:
+        raise ValueError("it has no expiry")
     return Metric(
         name=_text(fields[b"n"]),
         peer=publisher,

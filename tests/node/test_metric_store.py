@@ -35,8 +35,10 @@ class World:
     def clock(self) -> int:
         return wall_clock() + self.set_forward_s * NANOSECONDS_PER_S
 
-    async def receive(self, peer: PeerID, name: str = "ping", value: str = "") -> None:
-        expires = self.clock() + 30 * NANOSECONDS_PER_S
+    async def receive(
+        self, peer: PeerID, name: str = "ping", value: str = "", left_s: int = 30
+    ) -> None:
+        expires = self.clock() + left_s * NANOSECONDS_PER_S
         metric = Metric(name=name, peer=peer, value=value, expires=expires)
         self.floodsub.deliver(peer, encode_metric(metric))
         await trio.testing.wait_all_tasks_blocked()
@@ -90,9 +92,7 @@ RIGHT = {
         pytest.param({"d": False}, id="not valid"),
         pytest.param({"n": ""}, id="without a name"),
         pytest.param({"n": 5}, id="a number as the name"),
-        pytest.param({"e": START}, id="expired"),
         pytest.param({"e": None}, id="without expiry"),
-        pytest.param({"e": START + 90_000 * NANOSECONDS_PER_S}, id="expires tomorrow"),
         pytest.param({"e": 1 << 63}, id="expiry out of range"),
         pytest.param({"w": 1 << 63}, id="weight out of range"),
         pytest.param({"w": 0.5}, id="a fraction as the weight"),
@@ -231,10 +231,43 @@ async def test_suspended_peer_does_not_take_the_others_for_silent(
 ) -> None:
     """After a suspension, the pings of all members have expired."""
     await ping_for(world, 60, A, B)
-    world.set_forward_s = 300
+    autojump_clock.jump(300)
     await trio.sleep(14)
     await ping_for(world, 60, A, B)
     assert [] == world.alerts()
 
     await ping_for(world, 60, A)
     assert {B} == world.monitor.silent_peers()
+
+
+# -- wrong clocks
+
+
+@pytest.mark.parametrize("offset_s", [-400 * 86_400, -3600, -25, 400 * 86_400])
+async def test_member_with_a_wrong_clock_counts_until_it_stops(
+    autojump_clock, world: World, offset_s: int
+) -> None:
+    names = ["ping", "freespace", "pinqueue", "tag:group"]
+    for _ in range(5):
+        for name in names:
+            await world.receive(B, name, left_s=30 + offset_s)
+        await trio.sleep(15)
+        assert all(B in world.monitor.latest(name) for name in names)
+    assert [] == world.alerts()
+
+    await trio.sleep(31)
+    assert {B} == world.monitor.silent_peers()
+
+
+@pytest.mark.parametrize("step_s", [-3600, 3600])
+@pytest.mark.parametrize("left_s", [30, 300])
+async def test_step_of_the_own_clock_does_not_change_when_a_metric_expires(
+    autojump_clock, world: World, step_s: int, left_s: int
+) -> None:
+    await world.receive(B, "freespace", left_s=left_s)
+    world.set_forward_s = step_s
+
+    await trio.sleep(left_s - 1)
+    assert {B} == world.monitor.latest("freespace").keys()
+    await trio.sleep(2)
+    assert {} == world.monitor.latest("freespace")
