@@ -15,7 +15,7 @@ Invariants
 
 A Go leader, or a Python leader of an earlier release, checks nothing. Then the caller gets in sync,
 compares with its own pinset, and writes at once. That overwrites a write which reached the leader
-since the sync began.
+in between.
 """
 
 from __future__ import annotations

@@ -31,6 +31,16 @@ class PinCommands:
     async def log_unpin(self, pin: dict[str, Any]) -> None:
         await self._consensus.log_unpin(_pin(pin))
 
+    async def log_if_unchanged(
+        self, changes: list[list[dict[str, Any] | None]]
+    ) -> dict[str, object]:
+        pins = [(_pin(old) if old else None, _pin(new) if new else None) for old, new in changes]
+        return {"done": await self._consensus.log_if_unchanged(pins)}
+
+    async def synced_pinset(self) -> dict[str, object]:
+        await self._consensus.wait_for_sync()
+        return await self.pinset()
+
     async def rollback(self, pins: list[dict[str, Any]]) -> None:
         await self._consensus.rollback(PinState(map(_pin, pins)))
 
