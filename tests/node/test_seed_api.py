@@ -26,6 +26,9 @@ BEYOND_THE_SEED = {
     "raft",
     "is_trusted",
     "linearizable_state",
+    "history",
+    "log_if_unchanged",
+    "serve_log_if_unchanged",
     "transfer_leadership",
 }
 """Of ``Consensus``: what the seed had nothing like."""
