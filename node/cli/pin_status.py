@@ -161,7 +161,7 @@ def _may_still_unpin(peer: dict[str, Any], waited_s: float) -> bool:
 
 def _why_not_removed(cid: str, peer_id: str, peer: dict[str, Any]) -> str:
     status = peer["status"]
-    fate = "stays pinned" if status == "unpinned" else "may still be pinned"
+    fate = "not removed" if status == "unpinned" else "may still be pinned"
     lags = "its pinset still has the pin; it lags, or the CID was pinned again"
     reason = peer["error"] or (status if status.startswith("unpin") else lags)
     return escape_controls(f"{cid}  {fate} on {peer['peername'] or peer_id}: {reason}")

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from keys.peer_id import PeerID
 from node.content.census_round import CensusRound
 from node.content.copy_counts import CopyCounts, decode_counts, encode_counts
-from node.content.member_trackers import MemberTrackers
+from node.content.member_trackers import SILENCE_PER_PIN_S, MemberTrackers
 from node.content.pin_survey import CALL_FAILED
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.server import Method
@@ -66,7 +66,7 @@ class Census:
         self._clock = clock
         self._counts: CopyCounts | None = None
         self._counted_at = 0.0
-        self._last_cost_s: float | None = None
+        self._last_cost_s = 0.0
         self._obstacle = ""
         """Why this peer could not count."""
         self._latest: deque[bytes] = deque(maxlen=_LATEST_PINS)
@@ -128,11 +128,8 @@ class Census:
         await consensus.wait_for_sync(timeout_s=_CALL_S + counting.cost_s)
         counts = await counting.tally(self._clock())
         # One count that was slow by chance does not lengthen the pause.
-        cost_s = (
-            counting.cost_s
-            if self._last_cost_s is None
-            else min(counting.cost_s, self._last_cost_s)
-        )
+        expected_s = max(self._last_cost_s, len(self._state()) * SILENCE_PER_PIN_S)
+        cost_s = min(counting.cost_s, expected_s)
         self._last_cost_s = counting.cost_s
         took_s = trio.current_time() - started
         counts = replace(

@@ -36,6 +36,9 @@ NEW_PIN_S: Final = 600.0
 """Until a pin has this age, a copy that is being fetched does not count as missing."""
 PROBE_S: Final = 5.0
 """For a member to show that it has applied the latest pin."""
+MAX_RECHECKED_PINS: Final = 256
+"""Unexpectedly unpinned pins that a member is asked about again. A Go member gives that status to a pin
+that it finishes during the listing."""
 _PROBE_PAUSE_S: Final = 0.2
 _BATCH_PINS: Final = 128
 _BATCH_PAUSE_S: Final = 0.002
@@ -185,19 +188,27 @@ class CensusRound:
                 async with self._trackers.statuses(
                     peer, FAILED | FETCHING, timeout_s=timeout_s
                 ) as infos:
-                    count = 0
+                    count, doubtful = 0, list[PinInfo]()
                     async for info in infos:
-                        self._add(self._bits[peer.multihash], info)
+                        is_doubtful = info.status is TrackerStatus.UNEXPECTEDLY_UNPINNED
+                        if is_doubtful and len(doubtful) < MAX_RECHECKED_PINS:
+                            doubtful.append(info)
+                        else:
+                            self._add(peer, info)
                         count += 1
                         if count % limits.TRACKER_CHUNK_PINS == 0:
                             await trio.sleep(_BATCH_PAUSE_S * len(self._members))
+                for info in doubtful:
+                    again = await self._trackers.status(peer, info.cid)
+                    if again.status is not TrackerStatus.PINNED:
+                        self._add(peer, again)
                 most_s = 2 * timeout_s
                 return
             raise _NotTold(f"it did not list its pins within {2 * timeout_s:.0f} s")
         finally:
             self._listing_s = max(self._listing_s, min(trio.current_time() - started, most_s))
 
-    def _add(self, bit: int, info: PinInfo) -> None:
+    def _add(self, peer: PeerID, info: PinInfo) -> None:
         if info.status is TrackerStatus.CLUSTER_ERROR:
             raise _NotTold(info.error)
         if info.cid not in self._state:
@@ -205,6 +216,7 @@ class CensusRound:
         if info.cid not in self._lacking and len(self._lacking) >= MAX_LACKING_PINS:
             raise _NotTold(f"more than {MAX_LACKING_PINS} pins lack a copy")
         lacking, fetching = self._lacking.get(info.cid, (0, 0))
+        bit = self._bits[peer.multihash]
         is_fetching = info.status & FETCHING and not info.error
         self._lacking[info.cid] = lacking | bit, fetching | (bit if is_fetching else 0)
 
@@ -244,9 +256,11 @@ def _has_applied(info: PinInfo, pin: Pin) -> bool:
     if info.status & _NOT_IN_PINSET:
         # A member that gives up a moved pin has one of these statuses, too.
         return bool(theirs.allocations) and theirs.allocations == pin.allocations
-    # A Go member describes a running operation by the version that started it. A program's own tracker
+    # A Go member describes an operation by the version that started it. A program's own tracker
     # need not describe the pin at all.
-    if info.status & FETCHING or not (theirs.timestamp or theirs.allocations):
+    if info.status & (FETCHING | TrackerStatus.PIN_ERROR) or not (
+        theirs.timestamp or theirs.allocations
+    ):
         return True
     return (theirs.allocations or ()) == (pin.allocations or ()) and (
         (theirs.timestamp or 0) // NANOSECONDS_PER_S == (pin.timestamp or 0) // NANOSECONDS_PER_S

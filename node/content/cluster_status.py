@@ -18,6 +18,7 @@ from node.content.member_trackers import (
     first_pin_of,
     has_no_tracker,
     is_without_ipfs,
+    with_failure_shown,
 )
 from node.content.orphans import Orphans
 from node.content.pin_survey import (
@@ -109,7 +110,8 @@ class ClusterStatus:
             ignored = (FETCHING | TrackerStatus.PIN_ERROR) & ~wanted
             filters = [each for each in (wanted | ignored, wanted & _UNPINNING) if each]
         calls = [RemoteCall(PIN_TRACKER_STATUS_ALL, go_msgpack.pack_int(each)) for each in filters]
-        return self._survey(calls, self._tracker.status_all(wanted), wanted, is_local, ignored)
+        own = self._tracker.status_all(wanted and wanted | ignored)
+        return self._survey(calls, own, wanted, is_local, ignored)
 
     def recover_all(self, *, is_local: bool = False) -> AsyncIterator[GlobalPinInfo]:
         """Have all members retry failed operations, and iterate over the new status of these pins."""
@@ -164,9 +166,10 @@ class ClusterStatus:
 
         async def ask(peer: PeerID) -> None:
             try:
-                infos[peer] = await (
+                info = await (
                     ask_self(cid) if peer == own else self._call_tracker(peer, method, cid)
                 )
+                infos[peer] = with_failure_shown(info)
             except CALL_FAILED as error:
                 if pin or not has_no_tracker(error):
                     infos[peer] = self._info_of(
@@ -178,6 +181,10 @@ class ClusterStatus:
                 nursery.start_soon(ask, peer)
         if pin and not is_local:
             without_ipfs = [peer for peer in asked if is_without_ipfs(infos[peer])]
+            for peer in asked:
+                if infos[peer].status is TrackerStatus.REMOTE and peer not in without_ipfs:
+                    # This holder has not applied the move yet. Clients must wait for it, too.
+                    infos[peer] = replace(infos[peer], status=TrackerStatus.PIN_QUEUED)
             for peer, reason in Orphans(own, members, without_ipfs).errors_of(pin).items():
                 infos[peer] = self._info_of(peer, cid, TrackerStatus.CLUSTER_ERROR, reason)
         return GlobalPinInfo(cid, pin or Pin(), infos)

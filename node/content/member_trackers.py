@@ -50,6 +50,12 @@ def is_without_ipfs(info: PinInfo) -> bool:
     )
 
 
+def with_failure_shown(info: PinInfo) -> PinInfo:
+    """Return ``info`` with PIN_ERROR if the pin waits because of an error, such as a dead IPFS daemon."""
+    is_stuck = info.error and info.status & FETCHING
+    return replace(info, status=TrackerStatus.PIN_ERROR) if is_stuck else info
+
+
 class MemberTrackers:
     """The pin trackers of all members. The methods raise ``pin_survey.CALL_FAILED``."""
 

@@ -18,7 +18,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.member_trackers import silence_s
+from node.content.member_trackers import silence_s, with_failure_shown
 from node.content.orphans import Orphans
 from node.errors import IPFSError
 from node.forwarding import RemoteCall
@@ -190,7 +190,7 @@ class PinSurvey:
                 if count % limits.MAX_STREAM_CHUNK_PINS == 0:
                     await trio.lowlevel.checkpoint()
                 count += 1
-                info = decode(reply)
+                info = with_failure_shown(decode(reply))
                 if info.status & self._ignored:
                     continue
                 reports[info.cid] = (

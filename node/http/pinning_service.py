@@ -255,7 +255,7 @@ def _status(info: GlobalPinInfo) -> str:
     ):
         if found & status:
             return name
-    return "queued"  # The new holders have not applied the move yet.
+    return "queued"
 
 
 def _created(info: GlobalPinInfo) -> int:

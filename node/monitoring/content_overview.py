@@ -91,7 +91,8 @@ def content_problems(body: OverviewBody) -> Iterator[str]:
         if copies["none"]:
             yield f"{_pins_have(copies['none'])} no copy; see `raft-node pin status --filter error,queued`"
         if copies["too_few"]:
-            yield f"{_pins_have(copies['too_few'])} too few copies; see `raft-node pin repair --dry-run`"
+            pins_have = _pins_have(copies["too_few"])
+            yield f"{pins_have} too few copies; see `raft-node pin status`, `pin repair`"
     for member in body["members"]:
         if offset_s := member.get("clock_offset_s"):
             side = "ahead" if offset_s > 0 else "behind"

@@ -226,3 +226,19 @@ async def test_another_member_counts_when_the_counting_one_is_cut_off(autojump_c
 def test_malformed_counts_are_refused(text: bytes) -> None:
     with pytest.raises(MalformedMessage):
         decode_counts(encode_bytes(text))
+
+
+async def test_pin_that_a_go_member_finishes_during_its_listing_is_complete(autojump_clock) -> None:
+    async def status_all(_wanted: TrackerStatus) -> AsyncIterator[PinInfo]:
+        yield PinInfo(
+            cid=raw_sha256_cid(b""),
+            status=TrackerStatus.UNEXPECTEDLY_UNPINNED,
+            since=1,
+            peer=PEERS[1],
+        )
+
+    async with counting() as cluster:
+        await cluster.pin("b", 1)
+        cluster.trackers[1].status_all = status_all
+
+        assert {"complete": 1} == await cluster.count()

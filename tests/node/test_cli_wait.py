@@ -30,7 +30,7 @@ def _status(status: str, error: str = "") -> Answer:
 @pytest.mark.parametrize(
     ("command", "status", "error", "said"),
     [
-        ("rm", "unpinned", "unpin_disable", "stays pinned on node-b: unpin_disable"),
+        ("rm", "unpinned", "unpin_disable", "not removed on node-b: unpin_disable"),
         ("rm", "cluster_error", "refused", "may still be pinned on node-b: refused"),
         ("rm", "unpin_queued", "IPFS is down", "may still be pinned on node-b: IPFS is down"),
         ("rm", "pinned", "", "it lags, or the CID was pinned again"),

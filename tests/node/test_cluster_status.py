@@ -58,13 +58,13 @@ async def test_pin_that_no_member_holds_is_an_error(pin: Pin, peer: object, reas
         assert reason in found.peers[peer].error
 
 
-async def test_new_holder_that_has_not_applied_the_move_is_no_error() -> None:
+async def test_new_holder_that_has_not_applied_the_move_is_queued() -> None:
     member = _without_ipfs(_pin(OTHER.multihash))
     member.client.replies[OTHER, STATUS] = _reply(TrackerStatus.REMOTE, pin=_pin(OWN.multihash))
 
     found = await member.pins().status(CID)
 
-    assert not found.peers[OTHER].status & ANY_ERROR
+    assert TrackerStatus.PIN_QUEUED is found.peers[OTHER].status
 
 
 @pytest.mark.parametrize("pin", [_pin(), Pin.of(CID)])
@@ -108,3 +108,16 @@ async def test_filter_for_errors_makes_go_members_tell_queued_pins_and_failed_re
 
     filters = [go_msgpack.unpack_first(argument) for _, _, argument in member.client.calls]
     assert [FAILED | FETCHING, TrackerStatus.UNPIN_ERROR] == filters
+
+
+async def test_pin_that_waits_for_a_dead_ipfs_daemon_is_an_error() -> None:
+    member = Member()
+    member.consensus.pins, member.consensus.members = PinState([Pin.of(CID)]), [OWN]
+    member.tracker.infos[CID] = PinInfo(
+        cid=CID, status=TrackerStatus.PIN_QUEUED, since=1, peer=OWN, error="refused"
+    )
+
+    found = [info async for info in member.pins().status_all(FAILED)]
+    found.append(await member.pins().status(CID))
+
+    assert [TrackerStatus.PIN_ERROR] * 2 == [info.peers[OWN].status for info in found]
