@@ -7,7 +7,7 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-all docs check lint format types imports simulate simulate-server mutants model crash-images interop interop-cluster chaos fuzz bench bench-embedding lock clean
+.PHONY: run test test-all docs check lint format types imports simulate simulate-server simulate-content mutants model crash-images interop interop-cluster chaos fuzz bench bench-embedding lock clean
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
@@ -55,6 +55,11 @@ simulate: $(VENV)/.dev
 # Replay one: python -m tests.server_simulation --seed N.
 simulate-server: $(VENV)/.dev
 	@$(BIN)/python -m tests.server_simulation --seeds $(SEEDS) $(ARGS)
+
+# Members with a model of Kubo; SEEDS as above. ARGS=--faults runs the seeded faults instead.
+# Replay one: python -m tests.content_simulation --seed N.
+simulate-content: $(VENV)/.dev
+	@$(BIN)/python -m tests.content_simulation --seeds $(SEEDS) $(ARGS)
 
 # Raft in TLA+, within bounds and then at random; FULL=1: larger ones. Needs java and mvn.
 model: $(VENV)/.dev

@@ -1,4 +1,4 @@
-# New seeds for both simulations every night. A failure prints the command that replays its seed.
+# New seeds for all simulations every night. A failure prints the command that replays its seed.
 name: Simulate
 
 on:
@@ -33,3 +33,15 @@ jobs:
         with:
           python-version: "3.11"
       - run: make simulate-server SEEDS="${GITHUB_RUN_NUMBER}0000-${GITHUB_RUN_NUMBER}9999"
+
+  simulate-content:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: make simulate-content SEEDS="${GITHUB_RUN_NUMBER}0000-${GITHUB_RUN_NUMBER}2999"

@@ -1,0 +1,1 @@
+"""Simulates members with their IPFS daemons, and checks that no content is lost."""

@@ -1,0 +1,47 @@
+"""Splits a small file into the blocks that Kubo makes with ``ADD_OPTIONS``."""
+
+from __future__ import annotations
+
+from hashlib import sha256
+
+from pinstate.cid import raw_sha256_cid
+
+CHUNK_BYTES = 8
+ADD_OPTIONS = {"chunker": f"size-{CHUNK_BYTES}", "cid-version": "1"}
+MULTIPART = "multipart/form-data; boundary=boundary"
+
+_DAG_PB = b"\x01\x70\x12\x20"
+_LINK = b"\x12\x2a\x0a\x24"
+_LINK_BYTES = 44
+
+
+def node_cid(block: bytes) -> bytes:
+    return _DAG_PB + sha256(block).digest()
+
+
+def split(data: bytes) -> tuple[bytes, dict[bytes, bytes]]:
+    """Return the root of ``data``, and all blocks by CID. The root block comes last."""
+    assert CHUNK_BYTES < len(data) < 128, "each size has to fit into one byte"
+    chunks = [data[start : start + CHUNK_BYTES] for start in range(0, len(data), CHUNK_BYTES)]
+    links = (b"%b%b\x12\x00\x18%c" % (_LINK, raw_sha256_cid(c), len(c)) for c in chunks)
+    unixfs = b"\x08\x02\x18%c" % len(data) + b"".join(b"\x20%c" % len(c) for c in chunks)
+    root = b"%b\x0a%c%b" % (b"".join(links), len(unixfs), unixfs)
+    return node_cid(root), {raw_sha256_cid(c): c for c in chunks} | {node_cid(root): root}
+
+
+def links_of(block: bytes) -> list[bytes]:
+    """Return the CIDs that ``block`` refers to, each once."""
+    starts = (n for n in range(0, len(block), _LINK_BYTES) if block.startswith(_LINK, n))
+    return list(dict.fromkeys(block[start + 4 : start + 40] for start in starts))
+
+
+def multipart(data: bytes) -> bytes:
+    """Return a body of the type ``MULTIPART`` with one file."""
+    head = b'Content-Disposition: form-data; name="file"; filename="file"'
+    return b"--boundary\r\n%b\r\n\r\n%b\r\n--boundary--\r\n" % (head, data)
+
+
+def files_in(body: bytes) -> list[bytes]:
+    """Return the contents of the files in a multipart ``body``."""
+    boundary = body.partition(b"\r\n")[0]
+    return [part.partition(b"\r\n\r\n")[2][:-2] for part in body.split(boundary)[1:-1]]

@@ -1,0 +1,121 @@
+"""Follows the pins on all Kubo daemons, and checks each one that a member removes."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from typing import TYPE_CHECKING
+
+import trio
+
+from pinstate.cid import cid_text
+from pinstate.pin import Pin
+from tests.content_simulation.journal import Journal
+from tests.content_simulation.kubo import KuboPin
+from tests.content_simulation.pinset import Pinset, describe
+
+if TYPE_CHECKING:
+    from tests.content_simulation.machine import Machine
+
+EVIDENCE_S = 12.0
+"""The age that a member's evidence may have. It cannot read the pinset, ask the holders and unpin in
+one step, so the checks accept what was right at some moment in this time."""
+
+
+def is_allocated(machine: Machine, pin: Pin) -> bool:
+    return pin.is_everywhere or machine.peer.multihash in (pin.allocations or ())
+
+
+def stores(machine: Machine, pin: Pin) -> bool:
+    return machine.kubo.is_recursive(pin.cid) if pin.max_depth else pin.cid in machine.kubo.pins
+
+
+class Copies:
+    def __init__(self, journal: Journal, pinset: Pinset, machines: list[Machine]) -> None:
+        self._journal = journal
+        self._pinset = pinset
+        self._machines = list(machines)
+        self.operator_pins: set[tuple[Machine, bytes]] = set()
+        self.promised: dict[bytes, str] = {}
+        """The name of the latest pin of each CID whose upload succeeded."""
+        self._inherited: set[KuboPin] = set()
+        """The pins that are older than the current history."""
+        self._destroyed_at: dict[tuple[Machine, bytes], float] = defaultdict(lambda: -math.inf)
+        self._unpinned_at: dict[tuple[Machine, bytes], float] = defaultdict(lambda: -math.inf)
+        pinset.on_replaced = self._check_replaced
+
+    def begin_history(self) -> None:
+        self._inherited = {pin for machine in self._machines for pin in machine.kubo.pins.values()}
+
+    def destroy(self, machine: Machine) -> None:
+        """Give the Kubo of ``machine`` an empty repository."""
+        for cid in machine.kubo.pins:
+            self._destroyed_at[machine, cid] = self._unpinned_at[machine, cid] = trio.current_time()
+            self.operator_pins.discard((machine, cid))
+        machine.kubo.pins.clear()
+        machine.kubo.collect_garbage()
+
+    def holders(self, pin: Pin) -> list[Machine]:
+        """Return the machines that store ``pin``, or that a fault has just robbed of it."""
+        since = trio.current_time() - EVIDENCE_S
+        return [
+            m for m in self._machines if stores(m, pin) or self._destroyed_at[m, pin.cid] > since
+        ]
+
+    def holders_since(self, cid: bytes, since: float) -> list[Machine]:
+        """Return the machines that had a pin of ``cid`` at any time after ``since``."""
+        return [
+            m for m in self._machines if cid in m.kubo.pins or self._unpinned_at[m, cid] > since
+        ]
+
+    def on_change(self, machine: Machine, cid: bytes, old: KuboPin | None) -> None:
+        if new := machine.kubo.pins.get(cid):
+            self._journal.note(machine, "stores", f"{cid_text(cid)} {new.type}")
+            return
+        self._journal.note(machine, "unpins", cid_text(cid))
+        self._unpinned_at[machine, cid] = trio.current_time()
+        deed = f"{machine} unpinned {cid_text(cid)}"
+        self._journal.check(
+            (machine, cid) not in self.operator_pins, "an operator's pin stays", deed
+        )
+        if pin := self._pinset.state.get(cid):
+            if old.type == "recursive" or not pin.max_depth:
+                self._check_move(machine, pin)
+        elif cid in self._pinset.orphans and old in self._inherited:
+            self._journal.check(
+                self.holders(Pin(cid=cid)), "the last copy stays", f"{deed}, which no user removed"
+            )
+
+    def _check_move(self, machine: Machine, pin: Pin) -> None:
+        versions = self._pinset.versions(pin.cid, trio.current_time() - EVIDENCE_S)
+        deed = f"{machine} unpinned {describe(pin)}, and left copies on {self.holders(pin)}"
+        if None in versions:  # The member may not know yet that a user pinned it again.
+            is_promised = self.promised.get(pin.cid) == pin.name
+            self._journal.check(
+                self.holders(pin) or not is_promised, "an upload has its copies", deed
+            )
+            return
+        self._journal.check(any(map(self.holders, versions)), "the last copy stays", deed)
+        self._journal.check(
+            any(
+                not is_allocated(machine, v) and len(self.holders(v)) >= v.replication_factor_min
+                for v in versions
+            ),
+            "make before break",
+            deed,
+        )
+
+    def _check_replaced(self, old: Pin, successors: list[bytes]) -> None:
+        self._journal.events["replaces"] += 1
+        since = trio.current_time() - EVIDENCE_S
+        self._journal.check(
+            # A user who removes the replacement wants neither of the two.
+            any(
+                self.holders_since(c, since)
+                or None in self._pinset.versions(c, since)[1:]
+                or c not in self._pinset.state
+                for c in successors
+            ),
+            "make before break",
+            f"{describe(old)} was removed before its replacement was stored",
+        )

@@ -1,0 +1,129 @@
+"""Compares what the members report with what is on the Kubo daemons, after the faults have ended."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from node.content.replacing import successor_of
+from pinstate.cid import cid_text
+from pinstate.pin import Pin
+from tests.content_simulation.cluster import Cluster
+from tests.content_simulation.copies import is_allocated, stores
+from tests.content_simulation.machine import Machine
+from tests.content_simulation.pinset import describe
+from tests.node.fake_floodsub import wall_clock
+from tests.simulation.violation import violated
+
+_ERRORS = frozenset({"pin_error", "cluster_error", "unexpectedly_unpinned"})
+
+
+async def check_all(cluster: Cluster) -> None:
+    """Raise ``Violation`` unless the cluster has come to rest."""
+    for machine in cluster.machines:
+        if not (machine.backend and machine.backend.consensus.raft.is_in_sync):
+            violated("progress", f"{machine} is not in sync")
+    _check_pinset(cluster)
+    for machine in cluster.python_machines:
+        await _check_kubo(cluster, machine)
+    for machine in cluster.python_machines:
+        await _check_status(cluster, machine)
+        _check_counts(cluster, machine)
+
+
+def _check_pinset(cluster: Cluster) -> None:
+    for pin in cluster.pinset.state.list():
+        if pin.expire_at and pin.expire_at < wall_clock():
+            violated("progress", f"{describe(pin)} was not removed")
+        new = cluster.pinset.state.get(successor_of(pin) or b"")
+        if (
+            new
+            and not successor_of(new)
+            and _copies(cluster, new) >= max(1, new.replication_factor_min)
+        ):
+            violated("no pin stays behind", f"{describe(pin)} was replaced")
+        if any(stores(machine, pin) for machine in cluster.machines):
+            holders = [machine for machine in cluster.machines if is_allocated(machine, pin)]
+            if not all(stores(machine, pin) for machine in holders):
+                violated("progress", f"a holder does not fetch {describe(pin)}")
+            if not pin.is_everywhere and len(holders) > pin.replication_factor_max:
+                violated("progress", f"the move of {describe(pin)} does not end")
+
+
+async def _check_kubo(cluster: Cluster, machine: Machine) -> None:
+    custody = machine.backend.custody
+    leftovers = [cid async for batch in custody.leftovers() for cid, _ in batch]
+    if custody.leftover_count != len(leftovers):
+        violated(
+            "status is true",
+            f"{machine} counts {custody.leftover_count} of {len(leftovers)} leftovers",
+        )
+    for cid in leftovers:
+        if (
+            not machine.may_have_leftovers
+            or cid in cluster.pinset.state
+            or cid not in machine.kubo.pins
+        ):
+            violated("status is true", f"{cid_text(cid)} is no leftover on {machine}")
+    for cid in machine.kubo.pins:
+        if cid in leftovers or (machine, cid) in cluster.copies.operator_pins:
+            continue
+        pin = cluster.pinset.state.get(cid)
+        if not pin or not (
+            is_allocated(machine, pin) or _copies(cluster, pin) < pin.replication_factor_min
+        ):
+            violated(
+                "no pin stays behind", f"{machine} has {describe(pin) if pin else cid_text(cid)}"
+            )
+
+
+def _copies(cluster: Cluster, pin: Pin) -> int:
+    return sum(is_allocated(machine, pin) and stores(machine, pin) for machine in cluster.machines)
+
+
+async def _check_status(cluster: Cluster, asked: Machine) -> None:
+    listed, failed = await _statuses(asked, "/pins"), await _statuses(asked, "/pins?filter=error")
+    pins = {pin.cid_text: pin for pin in cluster.pinset.state.list()}
+    members = {machine.peer.multihash for machine in cluster.machines}
+    if listed.keys() != pins.keys():
+        violated("status is true", f"{asked} lists {sorted(listed)} instead of {sorted(pins)}")
+    for text, pin in pins.items():
+        has_lost_holder = not members.issuperset(pin.allocations or ())
+        if (text in failed) != (has_lost_holder or not _copies(cluster, pin)):
+            violated(
+                "status is true", f"{asked} lists the errors {failed.get(text)} for {describe(pin)}"
+            )
+        for statuses in (listed[text], (await _statuses(asked, f"/pins/{text}"))[text]):
+            for machine in cluster.machines:
+                expected = {"pinned"} if stores(machine, pin) else _ERRORS
+                if statuses.get(str(machine.peer)) not in (
+                    expected if is_allocated(machine, pin) else {"remote"}
+                ):
+                    violated(
+                        "status is true",
+                        f"{asked} is wrong about {describe(pin)} on {machine}: {statuses}",
+                    )
+
+
+def _check_counts(cluster: Cluster, asked: Machine) -> None:
+    expected: Counter[str] = Counter()
+    for pin in cluster.pinset.state.list():
+        wanted = max(
+            pin.replication_factor_min, min(len(pin.allocations or ()), pin.replication_factor_max)
+        )
+        copies = _copies(cluster, pin)
+        is_complete = copies >= (len(cluster.machines) if pin.is_everywhere else wanted)
+        expected["complete" if is_complete else "too_few" if copies else "none"] += 1
+    counts = asked.process.member._census.counts
+    names = ("complete", "too_few", "none", "unknown", "new")
+    if not counts or any(getattr(counts, name) != expected[name] for name in names):
+        violated("status is true", f"{asked} has {counts} instead of {dict(expected)}")
+
+
+async def _statuses(machine: Machine, path: str) -> dict[str, dict[str, str]]:
+    reply = await machine.request(f"GET {path}")
+    if not reply.is_success:
+        violated("status is true", f"{machine} answers {path} with {reply}")
+    return {
+        line["cid"]: {peer: info["status"] for peer, info in line["peer_map"].items()}
+        for line in reply.objects
+    }

@@ -1,0 +1,32 @@
+"""The members and files of all runs, and a journal that gives them short names."""
+
+from __future__ import annotations
+
+import re
+
+from keys.identity import Identity
+from pinstate.cid import cid_text
+from tests.content_simulation.blocks import split
+from tests.server_simulation import journal
+
+IDENTITIES = [Identity(bytes([n]) * 32) for n in range(1, 6)]
+"""The journal calls these members n1 to n5."""
+FILES = {split(data)[0]: data for data in (b"shared %dfile %03d" % (n % 3, n) for n in range(40))}
+"""The files f0 to f39 by CID. Each shares a block with others."""
+
+_NAMES = {str(identity.peer_id): f"n{n}" for n, identity in enumerate(IDENTITIES, 1)} | {
+    cid_text(cid): f"f{n}" for n, cid in enumerate(FILES)
+}
+_ANY_ID = re.compile("|".join(_NAMES))
+
+
+def _shorten(text: object) -> str:
+    return _ANY_ID.sub(lambda found: _NAMES[found[0]], str(text))
+
+
+class Journal(journal.Journal):
+    def note(self, subject: object, event: str, details: object = "") -> None:
+        super().note(subject, event, _shorten(details))
+
+    def fail(self, checker: str, message: str) -> None:
+        super().fail(checker, _shorten(message))

@@ -1,0 +1,211 @@
+"""One machine: its folders, its clock, its Kubo, and the process of its member."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+import traceback
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path, PurePosixPath
+from types import SimpleNamespace
+from typing import TYPE_CHECKING
+
+import trio
+from starlette.types import ASGIApp
+
+from keys.peer_id import PeerID
+from node.config import Folder
+from node.consensus import Consensus
+from node.http.app import build_app
+from node.http.backend import Backend
+from node.http.pinning_service import build_pinning_service
+from node.ipfs.daemon import IPFSDaemon
+from node.member import Member
+from node.monitoring.events import Events
+from pinstate.log_op import LogOp
+from raft_over_libp2p import DataFolder, LogEntry
+from tests.content_simulation.asgi import Reply, send_request
+from tests.content_simulation.go_tracker import GoTracker
+from tests.content_simulation.journal import IDENTITIES
+from tests.content_simulation.kubo import KuboModel
+from tests.content_simulation.kubo_client import KuboClient
+from tests.content_simulation.network import Host
+from tests.content_simulation.seams import CURRENT
+from tests.storage.fake_filesystem import FakeFileSystem
+
+if TYPE_CHECKING:
+    from tests.content_simulation.cluster import Cluster
+
+_RAFT = PurePosixPath("/raft")
+
+
+class Process:
+    """One run of a member. After a crash it runs to its end, but has no effect any more."""
+
+    def __init__(self, machine: Machine) -> None:
+        cluster = machine.cluster
+        self.machine = machine
+        self.has_crashed = False
+        self.member: Member | None = None
+        self.backend: Backend | None = None
+        """Set while the member serves requests."""
+        self._files = machine.files
+        self._config = replace(
+            cluster.config,
+            folder=Folder(machine.folder),
+            cluster=replace(cluster.config.cluster, peername=str(machine)),
+        )
+        self._host = Host(cluster.network, machine.peer)
+        self._kubo = KuboClient(machine.kubo)
+        self._serving = trio.CancelScope()
+        self._apps: dict[str, ASGIApp] = {}
+
+    async def run(self) -> None:
+        machine = self.machine
+        CURRENT.set(self)
+        try:
+            async with Consensus.open_on(
+                self._host,
+                machine.founders,
+                machine.peer,
+                _RAFT,
+                config=self._config.consensus,
+                addresses=self._host,
+                fs=self._files,
+                sync_inline=True,
+            ) as consensus:
+                with self._serving:
+                    await self._serve(consensus)
+        except Exception as error:  # noqa: BLE001 - every error is a violation
+            if not self.has_crashed:
+                machine.cluster.journal.fail(
+                    "no member fails", "".join(traceback.format_exception(error))
+                )
+        finally:
+            self._host.unplug()
+            if not self.has_crashed:
+                machine.process = None
+
+    async def _serve(self, consensus: Consensus) -> None:
+        machine, config, host = self.machine, self._config, self._host
+        ipfs = IPFSDaemon(self._kubo, config.ipfs)
+        tracker = GoTracker(consensus, ipfs, machine) if machine.is_go else None
+        swarm = SimpleNamespace(host=host, dial=None)
+        async with trio.open_nursery() as nursery:
+            await trio.lowlevel.checkpoint()
+            member = self.member = Member(
+                swarm, host, consensus, ipfs, config, machine.identity, Events(), tracker=tracker
+            )
+            self._apps = {
+                "rest": build_app(member.backend),
+                "pinning": build_pinning_service(member.backend.pins, config.pinning_service),
+            }
+            self.backend = member.backend
+            host.start_serving(nursery)
+            try:
+                await member.run()
+            finally:
+                self.stop()
+
+    def on_apply(self, ops: Sequence[LogOp], entries: Sequence[LogEntry]) -> None:
+        if not self.has_crashed:
+            for op, entry in zip(ops, entries, strict=True):
+                self.machine.cluster.pinset.apply(entry.index, op)
+
+    async def request(self, line: str, body: bytes, api: str) -> Reply:
+        reply, ended = Reply(), trio.Event()
+
+        async def serve() -> None:
+            nonlocal reply
+            try:
+                reply = await send_request(self._apps[api], line, body)
+            finally:
+                ended.set()
+
+        self._host.start_task(serve)
+        await ended.wait()
+        return Reply() if self.has_crashed else reply
+
+    def stop(self) -> None:
+        self.backend = None
+        self._host.stop_serving()
+        self._serving.cancel()
+
+    def kill(self) -> None:
+        self.has_crashed = True
+        self._host.unplug()
+        self._kubo.close()
+        self.stop()
+
+
+class Machine:
+    def __init__(self, cluster: Cluster, number: int) -> None:
+        profile = cluster.profile
+        self.cluster = cluster
+        self.identity = IDENTITIES[number - 1]
+        self.peer = self.identity.peer_id
+        self.is_go = profile.has_go_holder and number == profile.size
+        self.kubo = KuboModel(number, lambda: cluster.rng.random() ** 2 * profile.kubo_s)
+        self.clock_offset_s = 0.0
+        self.founders: list[PeerID] | None = [i.peer_id for i in IDENTITIES[: profile.size]]
+        self.files = FakeFileSystem()
+        """Contains the Raft folder."""
+        self.folder = self._new_folder()
+        """Contains the record of pins. SQLite needs real files."""
+        self.may_have_leftovers = False
+        self.process: Process | None = None
+        self.down_until = 0.0
+        self.crashes_at_next_pin = False
+        self._name = f"n{number}"
+
+    def __repr__(self) -> str:
+        return self._name
+
+    @property
+    def backend(self) -> Backend | None:
+        return self.process.backend if self.process else None
+
+    async def keep_running(self) -> None:
+        async with trio.open_nursery() as nursery:
+            while True:
+                if not self.process and trio.current_time() >= self.down_until:
+                    self.cluster.journal.note(self, "starts")
+                    self.process = Process(self)
+                    nursery.start_soon(self.process.run)
+                await trio.sleep(2)
+
+    async def request(self, line: str, body: bytes = b"", *, api: str = "rest") -> Reply:
+        """Send an HTTP request to the member. The journal gets all but reads."""
+        if not self.backend:
+            return Reply()
+        if line.startswith("GET"):
+            return await self.process.request(line, body, api)
+        self.cluster.journal.note(self, "gets", line)
+        reply = await self.process.request(line, body, api)
+        self.cluster.journal.note(self, "answers", f"{line}: {reply}")
+        return reply
+
+    def crash(self, down_s: float = 1) -> None:
+        self.cluster.journal.note(self, "crashes")
+        if self.process:
+            self.process.kill()
+        self.process, self.down_until = None, trio.current_time() + down_s
+        self.files = self.files.crash(self.cluster.rng)
+        self.folder = shutil.copytree(self.folder, self._new_folder(), dirs_exist_ok=True)
+
+    def lose_raft_folder(self) -> None:
+        self.crash()
+        self.cluster.journal.note(self, "loses its Raft folder")
+        self.files, self.founders, self.may_have_leftovers = FakeFileSystem(), None, True
+
+    def lose_record(self) -> None:
+        self.crash()
+        self.cluster.journal.note(self, "loses its record")
+        self.folder, self.may_have_leftovers = self._new_folder(), True
+
+    def open_raft_folder(self) -> DataFolder:
+        return DataFolder.open(_RAFT, str(self.peer), fs=self.files)
+
+    def _new_folder(self) -> Path:
+        return Path(tempfile.mkdtemp(dir=self.cluster.config.folder.path))

@@ -1,0 +1,93 @@
+"""The cluster, the settings, the requests and the faults that a seed draws."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from random import Random
+
+REQUESTS = (
+    "pin",
+    "upload",
+    "remove",
+    "pin_again",
+    "replace",
+    "pin_with_expiry",
+    "pin_on_kubo",
+    "read_status",
+    "race",
+)
+"""The methods of ``Users``."""
+FAULTS = (
+    "crash",
+    "crash_at_next_pin",
+    "restart",
+    "partition",
+    "partition_kubos",
+    "fill_kubo",
+    "stop_kubo",
+    "empty_kubo",
+    "shift_clock",
+)
+"""The methods of ``Nemesis``."""
+PROCEDURES = (
+    "drain",
+    "repair",
+    "remove_member",
+    "lose_raft_folder",
+    "lose_record",
+    "lose_folder",
+    "found_again",
+    "restore",
+    "recover_cluster",
+)
+"""The methods of ``Administrator``."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Profile:
+    size: int
+    has_go_holder: bool
+    files: int
+    requests: tuple[str, ...]
+    faults: tuple[str, ...]
+    procedures: tuple[str, ...]
+    loses_member: bool
+    """Whether one machine is lost for good at the end."""
+    faults_s: float
+    request_pause_s: float
+    """The mean time between two requests. The other pauses are means, too."""
+    fault_pause_s: float
+    garbage_pause_s: float
+    interference: float
+    """The probability that a user writes a pin at the same time as a duty."""
+    delay_s: float
+    """The time that a message between members takes."""
+    kubo_s: float
+    """The longest time that Kubo needs for one step."""
+    repins: bool
+    """The opposite of ``disable_repinning``."""
+    compacts_log: bool
+    """Whether a member that is behind gets a snapshot."""
+    max_append_entries: int
+
+    @staticmethod
+    def draw(rng: Random) -> Profile:
+        return Profile(
+            size=rng.choice([2, 3, 3, 3, 3, 4]),
+            has_go_holder=rng.random() < 0.25,
+            files=rng.choice([4, 12, 40]),
+            requests=("pin", *rng.sample(REQUESTS, rng.randint(3, len(REQUESTS)))),
+            faults=tuple(rng.sample(FAULTS, rng.randint(1, 5))),
+            procedures=tuple(rng.sample(PROCEDURES, rng.randint(0, 4))),
+            loses_member=rng.random() < 0.25,
+            faults_s=rng.choice([40, 80, 140]),
+            request_pause_s=rng.choice([0.7, 2, 5]),
+            fault_pause_s=rng.choice([5, 20]),
+            garbage_pause_s=rng.choice([1, 10, 100]),
+            interference=rng.choice([0, 0.3]),
+            delay_s=rng.choice([0.001, 0.02, 0.1]),
+            kubo_s=rng.choice([0.002, 0.05, 0.4]),
+            repins=rng.random() < 0.6,
+            compacts_log=rng.random() < 0.4,
+            max_append_entries=rng.choice([1, 64]),
+        )

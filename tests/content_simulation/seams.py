@@ -1,0 +1,129 @@
+"""Replaces what a ``Member`` gets from outside: libp2p, threads, clocks and random numbers."""
+
+from __future__ import annotations
+
+import inspect
+import logging
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, nullcontext
+from contextvars import ContextVar
+from functools import cache
+from random import Random
+from typing import TYPE_CHECKING, Any
+from unittest.mock import patch
+
+import trio
+
+from node.content.moves import Moves
+from raft_over_libp2p import DataFolder
+from raft_over_libp2p.oplog import OpFSM
+from tests.content_simulation.journal import Journal
+from tests.node.fake_floodsub import wall_clock
+
+if TYPE_CHECKING:
+    from tests.content_simulation.machine import Process
+
+CURRENT: ContextVar[Process | None] = ContextVar("process", default=None)
+"""The process to which the current task belongs."""
+_SEGMENT_BYTES = 8192
+_THREAD_S = 0.02
+
+
+class _Idle:
+    """Stands in for the parts that find members and their addresses, or that only log."""
+
+    def __init__(self, *_: object) -> None:
+        pass
+
+    def methods(self) -> dict[str, object]:
+        return {}
+
+    async def run(self, **_: object) -> None:
+        pass
+
+
+class _JournalHandler(logging.Handler):
+    def __init__(self, journal: Journal) -> None:
+        super().__init__(logging.WARNING)
+        self._journal = journal
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if (process := CURRENT.get()) and not process.has_crashed:
+            self._journal.note(process.machine, "logs", record.getMessage())
+
+
+def _time_ns() -> int:
+    process = CURRENT.get()
+    return wall_clock() + (int(process.machine.clock_offset_s * 1e9) if process else 0)
+
+
+@cache
+def _clock_defaults() -> list[tuple[dict[str, Any], str]]:
+    """Return where ``time.time_ns`` is the default of a method's keyword argument."""
+    found = []
+    for name, module in list(sys.modules.items()):
+        if name.startswith(("node.", "raft_over_libp2p.")):
+            classes = [
+                v for v in vars(module).values() if inspect.isclass(v) and v.__module__ == name
+            ]
+            for method in (method for each in classes for method in vars(each).values()):
+                defaults = getattr(inspect.unwrap(method), "__kwdefaults__", None) or {}
+                found += [(defaults, key) for key in defaults if defaults[key] is time.time_ns]
+    return found
+
+
+@contextmanager
+def replaced(rng: Random, journal: Journal) -> Iterator[None]:
+    """Make every member of the block depend on ``rng`` alone."""
+    apply, commit = OpFSM._apply, Moves.commit
+
+    async def commit_late(moves, changes):
+        if changes:
+            await CURRENT.get().machine.cluster.before_duty(rng.choice(changes)[0].cid)
+        return await commit(moves, changes)
+
+    def apply_and_report(fsm, ops, entries) -> None:
+        if process := CURRENT.get():
+            process.on_apply(ops, entries)
+        apply(fsm, ops, entries)
+
+    async def run_sync(work, *arguments, limiter=None, abandon_on_cancel=False):
+        await trio.lowlevel.checkpoint_if_cancelled()
+        async with limiter or nullcontext():
+            with trio.CancelScope(shield=not abandon_on_cancel):
+                await trio.sleep(rng.random() * _THREAD_S)
+                return work(*arguments)
+
+    stand_ins = {
+        "node.member.SwarmStreams": lambda host, _dial: host,
+        "node.member.Floodsub": lambda host, *_: host.floodsub,
+        "node.member.AddressSync": _Idle,
+        "node.member.MemberFinder": _Idle,
+        "node.monitoring.condition_monitor.ConditionMonitor.run": _Idle.run,
+        "node.content.moves.Moves.commit": commit_late,
+        "node.member.DHT": _Idle,
+        "raft_over_libp2p.oplog.OpFSM._apply": apply_and_report,
+        "raft_over_libp2p.raft.driver.SystemRandom": lambda: rng,
+        "raft_over_libp2p.raft.recover_cluster.token_bytes": rng.randbytes,
+        "raft_over_libp2p.gate.standing.token_bytes": rng.randbytes,
+        "pinstate.state.PinState.unordered": lambda state: iter(state.list()),
+        "secrets.token_bytes": lambda count: rng.randbytes(count or 32),
+        "time.time_ns": _time_ns,
+        "trio.to_thread.run_sync": run_sync,
+        "trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING": True,
+        "trio._core._run._r": Random(rng.random()),
+    }
+    with ExitStack() as stack:
+        for defaults, key in _clock_defaults():
+            stack.enter_context(patch.dict(defaults, {key: _time_ns}))
+        folder = {"segment_bytes": _SEGMENT_BYTES, "entropy": rng.randbytes}
+        stack.enter_context(patch.dict(DataFolder.open.__kwdefaults__, folder))
+        for name, stand_in in stand_ins.items():
+            stack.enter_context(patch(name, stand_in))
+        for log in map(logging.getLogger, ("node", "raft_over_libp2p")):
+            stack.enter_context(
+                patch.multiple(log, handlers=[_JournalHandler(journal)], propagate=False)
+            )
+        yield

@@ -1,0 +1,59 @@
+"""Fixed seeds of the content simulation."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.content_simulation.profiles import FAULTS, PROCEDURES, REQUESTS
+from tests.content_simulation.seeds import run_seed
+
+_SHORT = {"size": 3, "faults_s": 25, "requests": REQUESTS, "request_pause_s": 1}
+
+
+@pytest.mark.parametrize("has_go_holder", [False, True])
+def test_short_run_keeps_all_content(has_go_holder: bool) -> None:
+    faults = ("partition_kubos", "fill_kubo", "shift_clock")
+    journal = run_seed(0, **_SHORT, has_go_holder=has_go_holder, faults=faults, procedures=())
+
+    assert journal.violation is None, "\n".join(journal.lines)
+    assert journal.events["stores"]
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+def test_seeds_pass_and_reach_every_kind_of_event() -> None:
+    missing = {
+        *(f"begins {name}" for name in PROCEDURES),
+        *("stops", "is cut off", "are cut off", "collects garbage"),
+        *(f"has a {what}" for what in ("full Kubo", "dead Kubo", "wrong clock")),
+        *("upload succeeds", "moves", "expires", "replaces", "gets an operator's pin"),
+    }
+    for seed in range(40):
+        journal = run_seed(
+            seed, requests=REQUESTS, faults=FAULTS, procedures=PROCEDURES, request_pause_s=4
+        )
+        assert journal.violation is None, "\n".join(journal.lines)
+        missing -= journal.events.keys()
+        if not missing:
+            break
+
+    assert set() == missing
+
+
+@pytest.mark.slow
+def test_seed_gives_the_same_content_run_in_another_process() -> None:
+    replay = subprocess.run(
+        [sys.executable, "-m", "tests.content_simulation", "--seed", "1"],
+        cwd=Path(__file__).parents[2],
+        env=os.environ | {"PYTHONHASHSEED": "1"},
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+
+    assert [*run_seed(1).lines, "content: 1 seeds, 0 violations"] == replay.stdout.splitlines()

@@ -1,0 +1,171 @@
+"""Sends requests to the HTTP APIs of random members, and checks the responses."""
+
+from __future__ import annotations
+
+import json
+from contextvars import copy_context
+from functools import partial
+from urllib.parse import urlencode
+
+import trio
+
+from pinstate.cid import cid_text
+from pinstate.pin_json import time_text
+from tests.content_simulation.asgi import Reply
+from tests.content_simulation.blocks import ADD_OPTIONS, multipart, split
+from tests.content_simulation.cluster import Cluster
+from tests.content_simulation.copies import EVIDENCE_S
+from tests.content_simulation.journal import FILES
+from tests.content_simulation.kubo import KuboPin
+from tests.content_simulation.machine import Machine
+from tests.content_simulation.pinset import Write
+from tests.node.fake_floodsub import wall_clock
+
+_FACTORS = ((1, 1), (1, 1), (1, 1), (1, 2), (2, 2), (2, 3), (-1, -1))
+_UNKNOWN = (0, 504)
+
+
+class Users:
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._rng = cluster.rng
+        self._journal = cluster.journal
+        self._pinset = cluster.pinset
+        self._cids = list(FILES)[: cluster.profile.files]
+
+    async def run(self, until: float) -> None:
+        profile = self._cluster.profile
+        async with trio.open_nursery() as nursery:
+            self._cluster.interfere = partial(copy_context().run, nursery.start_soon, self._write)
+            while await self._cluster.pause(profile.request_pause_s, until):
+                nursery.start_soon(getattr(self, self._rng.choice(profile.requests)))
+            self._cluster.interfere = None
+
+    async def race(self) -> None:
+        """Write one pin three times, so quickly that the members still work on the previous write."""
+        cid, profile = self._pinned_cid(), self._cluster.profile
+        async with trio.open_nursery() as nursery:
+            for _ in range(3):
+                nursery.start_soon(self._write, cid)
+                await trio.sleep(self._rng.random() * 5 * (profile.delay_s + profile.kubo_s))
+
+    async def _write(self, cid: bytes) -> None:
+        await self._rng.choice([self._pin, self._pin, self.remove, self.upload])(cid)
+
+    async def pin(self) -> None:
+        await self._pin(self._provided_cid())
+
+    async def pin_again(self) -> None:
+        """Give a pin other replication factors, and perhaps other holders."""
+        await self._pin(self._pinned_cid())
+
+    async def pin_with_expiry(self) -> None:
+        """Pin for a while. Half of the users extend that at about the time of the expiry."""
+        cid = self._provided_cid()
+        for _ in range(self._rng.choice([1, 2])):
+            lifetime_s = self._rng.choice([10, 30, 3000])
+            await self._pin(cid, {"expire-at": time_text(wall_clock() + lifetime_s * 10**9)})
+            await trio.sleep(min(lifetime_s, 30) + self._rng.uniform(-2, 10))
+
+    async def remove(self, cid: bytes = b"") -> None:
+        write = self._pinset.expect(cid or self._pinned_cid(), is_removal=True)
+        reply = await self._send(
+            write, self._cluster.any_python(), f"DELETE /pins/{cid_text(write.cid)}"
+        )
+        if reply.is_success or reply.status == 404:
+            self._journal.check(
+                None in self._pinset.versions(write.cid, write.began_at),
+                "responses are true",
+                f"{cid_text(write.cid)} is in the pinset, but its removal got {reply}",
+            )
+
+    async def replace(self) -> None:
+        write = self._pinset.expect(self._provided_cid(), replaces=self._pinned_cid())
+        body = json.dumps({"cid": cid_text(write.cid), "name": write.name}).encode()
+        line = f"POST /pins/{cid_text(write.replaces)}"
+        self._journal.note("user", "asks for a replacement", body.decode())
+        await self._send(write, self._cluster.any_python(), line, body, api="pinning")
+
+    async def upload(self, cid: bytes = b"") -> None:
+        cid, machine = cid or self._rng.choice(self._cids), self._cluster.any_python()
+        write, is_local = self._pinset.expect(cid), self._rng.random() < 0.2
+        options = self._options(write) | ADD_OPTIONS | ({"local": "true"} if is_local else {})
+        self._journal.note("user", "uploads", cid_text(cid))
+        reply = await self._send(
+            write, machine, f"POST /add?{urlencode(options)}", multipart(FILES[cid])
+        )
+        # Many clients read no trailers, and take the root CID for a success.
+        if reply.status == 200 and any(line.get("cid") == cid_text(cid) for line in reply.objects):
+            self._journal.events["upload succeeds"] += 1
+            self._cluster.copies.promised[cid] = write.name
+            holders = self._cluster.copies.holders_since(cid, write.began_at)
+            needed = max(1, options["replication-min"])
+            if options["replication-min"] == -1 and not self._cluster.is_disturbed:
+                needed = 2
+            self._journal.check(
+                write.is_committed and (machine in holders if is_local else len(holders) >= needed),
+                "an upload has its copies",
+                f"{write.name} of {cid_text(cid)} succeeded with copies on {holders}",
+            )
+
+    async def read_status(self) -> None:
+        cid, began_at = self._pinned_cid(), trio.current_time()
+        reply = await self._cluster.any_python().request(f"GET /pins/{cid_text(cid)}")
+        if reply.is_success:
+            holders = {str(m.peer) for m in self._cluster.copies.holders_since(cid, began_at)}
+            for peer, info in reply.objects[0]["peer_map"].items():
+                is_true = info["status"] != "pinned" or peer in holders
+                self._journal.check(
+                    is_true, "status is true", f"{peer} has not pinned {cid_text(cid)}"
+                )
+
+    async def pin_on_kubo(self) -> None:
+        """Pin a file as an operator does with ``ipfs add``."""
+        cid, machine = self._rng.choice(self._cids), self._cluster.any_python()
+        kubo = machine.kubo
+        # Kubo has no conditional commands, so no member can spare a pin that races with its own.
+        if kubo.is_up and kubo.used_at[cid] < trio.current_time() - EVIDENCE_S:
+            self._journal.note(machine, "gets an operator's pin", cid_text(cid))
+            kubo.blocks |= split(FILES[cid])[1]
+            kubo.pins[cid] = KuboPin("recursive", self._rng.choice(["", "mine"]))
+            self._cluster.copies.operator_pins.add((machine, cid))
+
+    def _pinned_cid(self) -> bytes:
+        return self._rng.choice([pin.cid for pin in self._pinset.state.list()] or self._cids)
+
+    def _provided_cid(self) -> bytes:
+        """Return a file. Most are on one Kubo until its next garbage collection."""
+        cid = self._rng.choice(self._cids)
+        if self._rng.random() < 0.9:
+            self._rng.choice(self._cluster.machines).kubo.blocks |= split(FILES[cid])[1]
+        return cid
+
+    def _options(self, write: Write) -> dict[str, object]:
+        minimum, maximum = self._rng.choice(_FACTORS)
+        options = {"name": write.name, "replication-min": minimum, "replication-max": maximum}
+        if minimum > 0 and self._rng.random() < 0.3:
+            options["user-allocations"] = self._rng.choice(self._cluster.machines).peer
+        return options
+
+    async def _pin(self, cid: bytes, more: dict[str, str] | None = None) -> None:
+        write = self._pinset.expect(cid)
+        options = self._options(write) | (more or {})
+        if self._rng.random() < 0.05:
+            options["mode"] = "direct"
+        line = f"POST /pins/{cid_text(cid)}?{urlencode(options, safe=':')}"
+        reply = await self._send(write, self._cluster.any_python(), line)
+        if reply.status not in _UNKNOWN:
+            self._journal.check(
+                reply.is_success == write.is_committed,
+                "responses are true",
+                f"{write.name} got {reply}",
+            )
+
+    async def _send(
+        self, write: Write, machine: Machine, line: str, body: bytes = b"", api: str = "rest"
+    ) -> Reply:
+        is_down = not machine.backend
+        reply = await machine.request(line, body, api=api)
+        if is_down or not (reply.status in _UNKNOWN or reply.stream_error):
+            write.ended_at = trio.current_time()
+        return reply
