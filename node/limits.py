@@ -157,7 +157,7 @@ SWARM_CONNECT_S: Final = 30.0
 MAX_METRICS_PER_PEER: Final = 128
 """Names of metrics of one member. A peer publishes three metrics, and one for each of its tags."""
 MAX_METRIC_LIFETIME_S: Final = 86_400.0
-"""A metric that expires later than this is ignored. Metrics usually expire after 30 s."""
+"""A metric that expires later than this comes from a wrong clock. Metrics usually expire after 30 s."""
 FIRST_PING_S: Final = 600.0
 """For the first ping of a member that was added, or that was down when this peer started. Then its pins may
 be moved."""

@@ -31,7 +31,7 @@ from node.join import joining_methods, peer_add_method
 from node.monitoring.condition_monitor import ConditionMonitor
 from node.monitoring.content_overview import ContentSources
 from node.monitoring.events import Events
-from node.monitoring.ipfs_space import IPFSSpace
+from node.monitoring.ipfs_space import DISK_FULL, IPFSSpace
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
 from node.peer_description import encode_version
@@ -114,7 +114,7 @@ class Member:
             config.metrics,
             peer_id=consensus.peer_id,
             peername=peername,
-            is_draining=lambda: self._intake.is_draining,
+            is_closed=self._is_closed_to_pins,
         )
         self._pins = ClusterPins(
             consensus,
@@ -177,6 +177,10 @@ class Member:
             is_removed=lambda: self._raft_monitor.is_removed,
         )
         self._serve_rpc()
+
+    def _is_closed_to_pins(self) -> bool:
+        is_full = self._space.why_full(self._consensus.peer_id) == DISK_FULL
+        return is_full or self._intake.is_draining
 
     def _serve_rpc(self) -> None:
         backend = self.backend

@@ -29,7 +29,7 @@ class Informer:
     """Tells the members that this peer runs, and whether it can store content.
 
     Content is allocated only to peers with current metrics. Without an answer of the IPFS daemon,
-    and while it is drained, this peer publishes nothing but its ping.
+    and while it ``is_closed`` to new pins, this peer publishes nothing but its ping.
     """
 
     def __init__(
@@ -42,7 +42,7 @@ class Informer:
         *,
         peer_id: PeerID,
         peername: str,
-        is_draining: Callable[[], bool] = bool,
+        is_closed: Callable[[], bool] = bool,
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
         """Publish metrics of ``ipfs`` and of the pin tracker, whose ``queue_length`` is called."""
@@ -54,8 +54,8 @@ class Informer:
         self._peer_id = peer_id
         self._peername = peername
         self._clock = clock
-        self._is_draining = is_draining
-        self._was_draining = False
+        self._is_closed = is_closed
+        self._was_closed = False
         self._interval_s = min(
             config.ping_interval_s,
             config.disk_metric_ttl_s / 2,
@@ -73,7 +73,7 @@ class Informer:
             await self._publish_all()
             await trio.sleep(limits.MIN_METRICS_INTERVAL_S)
             with trio.move_on_at(next_time):
-                while not next_subscriber.is_set() and self._is_draining() == self._was_draining:
+                while not next_subscriber.is_set() and self._is_closed() == self._was_closed:
                     with trio.move_on_after(limits.MIN_METRICS_INTERVAL_S):
                         await next_subscriber.wait()
 
@@ -82,8 +82,8 @@ class Informer:
         self._last_identity = await self._ask(self._ipfs.identity) or self._last_identity
         self._publish(PING, self._ping_value(), 2 * config.ping_interval_s)
         repo = await self._ask(self._ipfs.repo_stat)
-        was_draining, self._was_draining = self._was_draining, self._is_draining()
-        if repo is None or (was_draining and self._was_draining):
+        was_closed, self._was_closed = self._was_closed, self._is_closed()
+        if repo is None or (was_closed and self._was_closed):
             return
         for tag, value in config.tags.items():
             self._publish(f"tag:{tag}", value, config.tags_metric_ttl_s, is_partitionable=True)
@@ -131,7 +131,7 @@ class Informer:
         is_partitionable: bool = False,
     ) -> None:
         now = self._clock()
-        if self._was_draining and name != PING:  # A metric cannot be withdrawn, only replaced.
+        if self._was_closed and name != PING:  # A metric cannot be withdrawn, only replaced.
             lifetime_s = limits.MIN_METRICS_INTERVAL_S
         self._monitor.publish(
             Metric(

@@ -3,7 +3,8 @@
 A pin's request ID is its CID, as in IPFS Cluster. In these points this API follows the standard, and
 IPFS Cluster does not: added pins are answered with 202, lists are sorted by time, so that clients can
 read them page by page, and contain only stored pins unless the client asks for others. Content that
-one allocated peer fails to store while others hold it counts as stored.
+one allocated peer fails to store while others hold it counts as stored. A replaced pin is hidden at once, but
+stays in the pinset until its successor is stored.
 
 Source: https://ipfs.github.io/pinning-services-api-spec (version 1.0.0).
 """
@@ -30,6 +31,7 @@ from node.config.settings import APIConfig
 from node.content.cluster_pins import ClusterPins
 from node.content.member_trackers import FAILED, FETCHING
 from node.content.pin_survey import GlobalPinInfo
+from node.content.replacing import successor_of
 from node.http.application import build_application
 from node.http.body import read_body
 from node.http.concurrent import call_each
@@ -119,7 +121,8 @@ class _Handlers:
     async def _get(self, request: Request) -> Response:
         cid = cid_of(request.path_params["request_id"])
         await self._sync_unless_pinned([cid])
-        if self._pins.find(cid) is None:
+        pin = self._pins.find(cid)
+        if pin is None or successor_of(pin):
             raise APIError(404, "pin is not part of the pinset")
         return json_response(_to_json(await self._pins.status(cid)))
 
@@ -141,7 +144,7 @@ class _Handlers:
         newest: list[tuple[int, bytes, GlobalPinInfo]] = []
         async with aclosing(self._candidates(wanted)) as candidates:
             async for info in candidates:
-                if not info.pin.cid or not wanted.matches(info):
+                if not info.pin.cid or successor_of(info.pin) or not wanted.matches(info):
                     continue
                 count += 1
                 heapq.heappush(newest, (_created(info), info.cid, info))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 import secrets
 from collections.abc import (
@@ -133,7 +134,7 @@ class IPFSDaemon:
             origins: multiaddrs of IPFS daemons that have the content.
             progress: called about twice a second with the number of blocks so far.
             name: the name of the pin on the daemon. An updated pin has that of the older version.
-            is_offline: fail at once if the daemon lacks a block.
+            is_offline: fail soon if the daemon lacks a block.
 
         Raises:
             NoProviderError: no block arrived for ``pin_timeout_s``.
@@ -151,7 +152,7 @@ class IPFSDaemon:
                 nursery.start_soon(self._try_to_connect, origin)
             try:
                 if update is None or not max_depth or not await self._update_pin(update, cid):
-                    await self._add_pin(query | {"progress": "true"}, progress)
+                    await self._add_pin(cid, query | {"progress": "true"}, progress)
             except IPFSError as error:
                 failure = error
             nursery.cancel_scope.cancel()
@@ -171,10 +172,10 @@ class IPFSDaemon:
             return True
         return await self.pin_mode(new) is PinMode.RECURSIVE
 
-    async def _add_pin(self, query: Query, progress: Callable[[int], None]) -> None:
+    async def _add_pin(self, cid: bytes, query: Query, progress: Callable[[int], None]) -> None:
         timeout_s = self._config.pin_timeout_s
-        blocks = 0
-        is_pinned = False
+        blocks, stalled_at = 0, math.inf
+        is_pinned, is_unchecked = False, "offline" in query
         with trio.move_on_after(timeout_s) as waiting:
             async with self._http.post(
                 "pin/add", query, timeout_s=self._request_timeout_s
@@ -184,7 +185,13 @@ class IPFSDaemon:
                     with _checked("pin/add", answer):
                         arrived = int(answer.get("Progress", 0))
                     if arrived > blocks:
-                        blocks = arrived
+                        blocks, stalled_at = arrived, trio.current_time() + limits.STALLED_PIN_S
+                        waiting.deadline = trio.current_time() + timeout_s
+                    elif is_unchecked and trio.current_time() > stalled_at:
+                        # Only the root is read offline. The daemon searches for other missing blocks.
+                        is_unchecked = False
+                        waiting.deadline = math.inf
+                        await self.check_complete(cid)
                         waiting.deadline = trio.current_time() + timeout_s
                     progress(blocks)
         if waiting.cancelled_caught:

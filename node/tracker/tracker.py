@@ -157,18 +157,17 @@ class IPFSTracker:
         operation = self._workers.operations.get(cid)
         modes = {cid: held.mode} if held else {}
         info = self._info(cid, self._state.get(cid) if operation else pin, operation, modes, outage)
-        return self._unpinned(info, held) if info.status == TrackerStatus.UNPINNED else info
+        return self._unpinned(info, held, outage) if info.status == TrackerStatus.UNPINNED else info
 
-    def _unpinned(self, info: PinInfo, held: HeldPin | None) -> PinInfo:
+    def _unpinned(self, info: PinInfo, held: HeldPin | None, outage: str) -> PinInfo:
         """Add to the status of a CID that is not in the pinset whether its pin is really gone."""
-        if held is None:
-            if not (
-                self._outage and self._ipfs.is_configured and self.custody.is_recorded(info.cid)
-            ):
-                return info
-        elif reason := self.custody.why_it_stays(info.cid, held):
+        if held and (reason := self.custody.why_it_stays(info.cid, held)):
             return replace(info, error=f"it stays pinned on the IPFS daemon: {reason}")
-        return replace(info, status=TrackerStatus.UNPIN_QUEUED, error=self._outage)
+        if held or (outage and self._ipfs.is_configured and self.custody.is_recorded(info.cid)):
+            return replace(info, status=TrackerStatus.UNPIN_QUEUED, error=outage)
+        if outage and self._identity.id:  # The operator may have a pin there.
+            return replace(info, error=f"the IPFS daemon was not checked: {outage}")
+        return info
 
     async def status_all(self, wanted: TrackerStatus | None = None) -> AsyncIterator[PinInfo]:
         self._catch_up()

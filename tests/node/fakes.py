@@ -19,6 +19,7 @@ from node.content.allocation import NotEnoughPeers
 from node.content.cluster_pins import NotPinned
 from node.content.metric_store import Alert, Metric
 from node.content.pin_survey import GlobalPinInfo
+from node.content.replacing import marked
 from node.errors import IPFSError
 from node.http.app import build_app
 from node.http.backend import Backend
@@ -301,7 +302,7 @@ class FakeClusterPins:
 
     async def replace(self, old: bytes, pin: Pin, *, timeout_s: float) -> Pin:
         pin = await self.update(old, pin, timeout_s=timeout_s)
-        await self.unpin(old, timeout_s=timeout_s)
+        await self.consensus.log_pin(marked(self._get(old), pin.cid), timeout_s=timeout_s)
         return pin
 
     async def unpin(self, cid: bytes, *, timeout_s: float) -> Pin:

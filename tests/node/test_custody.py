@@ -231,6 +231,16 @@ async def test_direct_pin_of_the_operator_stays_after_it_became_recursive(
         assert ({A: PinMode.RECURSIVE}, {A: "mine"}) == (peer.ipfs.pinned, peer.ipfs.names)
 
 
+async def test_daemon_that_just_stopped_is_not_called_free_of_a_pin(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path) as peer:
+        await peer.until_idle()
+        peer.ipfs.stop()
+
+        assert "was not checked" in (await peer.tracker.status(A)).error
+
+
 # -- uploads
 
 

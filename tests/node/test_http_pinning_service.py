@@ -224,14 +224,16 @@ async def test_new_pin_is_answered_when_this_peer_has_applied_it(
     assert added.json() == found.json()
 
 
-async def test_replaced_pin_is_removed(tmp_path: Path) -> None:
+async def test_replaced_pin_is_hidden_while_it_stays_in_the_pinset(tmp_path: Path) -> None:
     pins = FakeClusterPins(FakeConsensus(PinState([Pin.of(parse_cid(CID_V0), name="n")])))
 
     async with _client(tmp_path, pins) as client:
         answer = await client.post(f"/pins/{CID_V0}", json={"cid": CID_V1})
+        old, listed = await client.get(f"/pins/{CID_V0}"), await client.get("/pins")
 
     assert (202, CID_V1) == (answer.status_code, answer.json()["requestid"])
-    assert [(parse_cid(CID_V1), "n")] == [(p.cid, p.name) for p in pins.consensus.pins.list()]
+    assert [{"cid": CID_V1, "name": "n"}] == [found["pin"] for found in listed.json()["results"]]
+    assert (404, 2) == (old.status_code, len(pins.consensus.pins))
 
 
 async def test_pin_replaced_by_itself_is_kept(tmp_path: Path) -> None:

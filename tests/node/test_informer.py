@@ -73,7 +73,7 @@ class World:
             metrics_config(**config),
             peer_id=OWN,
             peername="node0",
-            is_draining=lambda: self.is_draining,
+            is_closed=lambda: self.is_draining,
             clock=wall_clock,
         )
         self._nursery.start_soon(informer.run)
