@@ -1,0 +1,153 @@
+"""Uploads to Python and Go holders whose IPFS daemons cannot reach each other."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pinstate.cid import cid_text, raw_sha256_cid
+from tests.interop_cluster.cluster import PATIENCE_S, Cluster, Member, open_cluster
+
+pytestmark = pytest.mark.ipfs_cluster
+
+_FORM = {"Content-Type": "multipart/form-data; boundary=end"}
+_HEAD = b'--end\r\nContent-Disposition: form-data; name="file"; filename="file"\r\n\r\n'
+_TAIL = b"\r\n--end--\r\n"
+
+
+@pytest.fixture(scope="module")
+def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with open_cluster(tmp_path_factory.mktemp("uploads"), "python python go") as cluster:
+        kubos = [member.kubo for member in cluster.members]
+        for kubo in kubos:
+            kubo.post("swarm/filters/add", arg="/ip4/0.0.0.0/ipcidr/0")
+            for other in kubos:
+                kubo.post("swarm/disconnect", arg=f"/p2p/{other.peer_id}")
+        yield cluster
+        assert not any(kubo.post("swarm/peers")["Peers"] for kubo in kubos)
+
+
+def new_text(size_bytes: int) -> str:
+    return os.urandom(size_bytes // 2).hex()
+
+
+def add(member: Member, query: str, body: str | Iterator[bytes]) -> dict[str, Any]:
+    """Upload a text or a raw body, and return the last line of the response."""
+    content = _HEAD + body.encode() + _TAIL if isinstance(body, str) else body
+    with member.daemon.http() as http:
+        answer = http.post(f"/add?{query}", content=content, headers=_FORM, timeout=PATIENCE_S)
+    return json.loads(answer.text.splitlines()[-1])
+
+
+def has_block(member: Member, cid: str) -> bool:
+    return "Key" in member.kubo.post("block/stat", arg=cid, offline="true")
+
+
+@pytest.mark.parametrize("number", [1, 2], ids=["python", "go"])
+def test_holder_has_a_folder_when_its_upload_succeeds(
+    cluster: Cluster, tmp_path: Path, number: int
+) -> None:
+    holder = cluster.members[number]
+    texts = {"empty": "", "small": new_text(10), "large": new_text(3_000_000)}
+    for name, text in texts.items():
+        (tmp_path / name).write_text(text)
+    options = f"-rQ --cid-version 1 --rmin 1 --rmax 1 --allocations {holder.peer_id}"
+
+    done = cluster.members[0].daemon.command("add", *options.split(), str(tmp_path))
+
+    cid = done.stdout.strip()
+    assert holder.holds(cid), done.stderr
+    holder.kubo.run("repo", "gc")
+    paths = [f"{cid}/{name}" for name in texts]
+    assert "".join(texts.values()) == holder.kubo.run("cat", "--offline", *paths)
+
+
+def test_upload_for_everywhere_has_two_copies_and_reaches_all(cluster: Cluster) -> None:
+    cid = add(cluster.members[0], "", new_text(1000))["cid"]
+
+    assert sum(member.holds(cid) for member in cluster.members) >= 2
+    cluster.wait_until(lambda: all(m.holds(cid) for m in cluster.members), "all members hold it")
+
+
+def test_local_upload_stays_pinned_while_its_holder_cannot_fetch_it(cluster: Cluster) -> None:
+    own, holder, _ = cluster.members
+    query = f"local=true&replication=1&user-allocations={holder.peer_id}"
+
+    cid = add(own, query, new_text(1000))["cid"]
+    own.kubo.run("repo", "gc")
+
+    assert (True, False) == (own.holds(cid), has_block(holder, cid))
+
+
+def test_upload_without_pin_puts_its_blocks_on_the_holder(cluster: Cluster) -> None:
+    own, other, holder = cluster.members
+    query = f"no-pin=true&replication=1&user-allocations={holder.peer_id}"
+
+    cid = add(own, query, new_text(1000))["cid"]
+
+    assert (True, False) == (has_block(holder, cid), has_block(other, cid))
+    assert cid not in own.pins()
+    assert not any(member.holds(cid) for member in cluster.members)
+
+
+def test_response_equals_that_of_go_whatever_kubo_is_set_to(cluster: Cluster) -> None:
+    own, _, go = cluster.members
+    own.kubo.run("config", "--json", "Import", '{"CidVersion": 1, "UnixFSFileMaxLinks": 4}')
+    query, text = f"chunker=size-100&replication=1&user-allocations={go.peer_id}", new_text(1000)
+
+    assert add(own, query, text) == add(go, query, text)
+
+
+def test_body_that_ends_within_the_head_of_its_second_file_is_refused(cluster: Cluster) -> None:
+    line = add(cluster.members[0], "", iter([_HEAD, b"first\r\n", _HEAD[:7]]))
+
+    assert (400, "not-done") == (line["code"], line["outcome"])
+
+
+def test_upload_fails_if_garbage_collection_removes_its_first_blocks(cluster: Cluster) -> None:
+    own, data = cluster.members[0], os.urandom(600_000)  # Kubo writes blocks in batches.
+    first = cid_text(raw_sha256_cid(data[:2000]))
+
+    def body() -> Iterator[bytes]:
+        yield _HEAD + data
+        cluster.wait_until(lambda: has_block(own, first), "the first block is stored")
+        own.kubo.run("repo", "gc")
+        yield _TAIL
+
+    line = add(own, "local=true&raw-leaves=true&chunker=size-2000", body())
+
+    assert (502, "not-done") == (line["code"], line["outcome"])
+    assert "garbage collection" in line["message"]
+
+
+def test_removal_of_a_sharded_file_spares_the_shards_of_another(cluster: Cluster) -> None:
+    own, _, go = cluster.members
+    query = (
+        f"shard=true&shard-size=1500&chunker=size-1000&replication=1&user-allocations={go.peer_id}"
+    )
+    shared = new_text(2000)
+
+    def sharded() -> dict[str, dict[str, Any]]:
+        return {p["cid"]: p for p in own.get("/allocations?filter=all") if p["type"] != "pin"}
+
+    def add_sharded(name: str) -> str:
+        dag = add(go, f"{query}&name={name}", shared + new_text(1000))["cid"]
+        cluster.wait_until(lambda: name in {p["name"] for p in sharded().values()}, "a meta pin")
+        # This peer gets the cluster DAG, but not the blocks of the shards.
+        assert dag == own.kubo.run("dag", "put", stdin=go.kubo.run("dag", "get", dag).encode())
+        return sharded()[dag]["reference"]
+
+    first = add_sharded("first")
+    parts = set(sharded())
+    second = add_sharded("second")
+    assert len(sharded()) < 2 * len(parts)
+
+    for root, left in ((second, parts), (first, set())):
+        assert 0 == own.ctl("pin", "rm", "--no-status", root).returncode
+        cluster.wait_until(lambda root=root: root not in sharded(), "the meta pin is removed")
+        assert left == set(sharded())
