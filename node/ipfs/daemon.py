@@ -256,11 +256,12 @@ class IPFSDaemon:
             IPFSError: also if the hash of ``data`` is not that of ``cid``.
 
         """
-        codec, multihash = block_format = _codec_and_multihash(cid)
+        codec, multihash = _codec_and_multihash(cid)
         hash_code, start = read_varint(multihash, 0)
         hash_bytes, _ = read_varint(multihash, start)
         query = {
-            "cid-codec": str(Code(codec)),
+            # A pin that waits for the block notices it only under the same CID version.
+            **({"format": "v0"} if cid == multihash else {"cid-codec": str(Code(codec))}),
             "mhtype": str(Code(hash_code)),
             "mhlen": str(hash_bytes),
             "pin": "false",
@@ -281,7 +282,7 @@ class IPFSDaemon:
             async for answer in answers:
                 with _checked("block/put", answer):
                     stored = parse_cid(answer["Key"])
-                if _codec_and_multihash(stored) != block_format:
+                if _codec_and_multihash(stored)[1] != multihash:
                     raise IPFSError(
                         f"the data of block {cid_text(cid)} is that of {cid_text(stored)}"
                     )

@@ -18,6 +18,7 @@ from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
 
 from node import limits
 from node.errors import IPFSError, IPFSUnavailable
+from node.swarm import sockets
 
 Query: TypeAlias = Mapping[str, object]
 """Arguments of a command. A list is sent as several arguments with the same name."""
@@ -150,6 +151,11 @@ class Exchange:
 
         Returns False if the daemon has closed the connection. Its response may say why.
         """
+        await trio.lowlevel.checkpoint()
+        if not self._stream.socket.is_readable():
+            data = sockets.send_nowait(self._stream, data)
+            if not data:
+                return True
         is_sent = False
         with _reported(), trio.fail_after(self._timeout_s):
             async with trio.open_nursery() as nursery:
@@ -184,7 +190,9 @@ class Exchange:
             self._parse()
             self._check()
             if self._is_complete:
-                return bytes(self._body[:-1])  # on_message_complete appended a line end.
+                # The parser and this object refer to each other, so they are freed late.
+                body, self._body = self._body, bytearray()
+                return bytes(body[:-1])  # on_message_complete appended a line end.
             await self._receive()
 
     async def _receive(self) -> None:

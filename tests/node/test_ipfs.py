@@ -16,7 +16,7 @@ from multiaddr import Multiaddr
 from node import limits
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.http_client import HTTPClient
+from node.ipfs.http_client import Exchange, HTTPClient
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from pinstate.pin import PinMode
 from tests.interop.go_build import build_ipfs, go_command
@@ -59,6 +59,36 @@ async def ipfs(request: pytest.FixtureRequest) -> AsyncIterator[IPFSDaemon]:
     config = replace(CONFIG, node_multiaddr=kubo.api_multiaddr)
     async with IPFSDaemon.open(config) as client:
         yield client
+
+
+@pytest.mark.go
+async def test_waiting_pin_of_a_cid_v0_notices_its_block(kubo: Kubo) -> None:
+    cid = parse_cid(kubo.add("arrives late"))
+    config = replace(CONFIG, node_multiaddr=kubo.api_multiaddr, pin_timeout_s=10)
+    async with IPFSDaemon.open(config) as ipfs:
+        [block] = [block async for block in ipfs.blocks(cid)]
+        kubo.post("block/rm", arg=cid_text(cid))
+        with pytest.raises(IPFSError, match="not found"):
+            await ipfs.check_complete(cid)
+        is_waiting = trio.Event()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(
+                lambda: ipfs.pin(cid, max_depth=-1, progress=lambda _: is_waiting.set())
+            )
+            await is_waiting.wait()
+            await ipfs.put_block(*block)
+
+        assert PinMode.RECURSIVE is await ipfs.pin_mode(cid)
+
+
+async def test_block_is_freed_without_the_cycle_collector() -> None:
+    ours, theirs = socket_streams()
+    async with ours, theirs:
+        await theirs.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n\na\0\n")
+        exchange = Exchange(ours, timeout_s=1)
+
+        assert b"\na\0\n" == await exchange.read()
+        assert not any(value for value in vars(exchange).values() if isinstance(value, bytearray))
 
 
 # -- the contract of both
