@@ -21,7 +21,13 @@ from node.content.pin_survey import CALL_FAILED, reason_of
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.repo_info import decode_repo_stat, encode_block
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
-from node.rpc.methods import BLOCK_STREAM, PIN_TRACKER_RECOVER, PIN_TRACKER_STATUS, REPO_STAT
+from node.rpc.methods import (
+    BLOCK_STREAM,
+    PIN_TRACKER_RECOVER,
+    PIN_TRACKER_STATUS,
+    REPO_STAT,
+    WAIT_FOR_SYNC,
+)
 from node.rpc.wire import EMPTY_STRUCT, ServiceID, encode_bytes
 from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
@@ -47,15 +53,20 @@ FAILED_SPARE_HOLDER_S: Final = 0.25
 REPORT_WAITS_S: Final = (2.0, 4.0, 8.0, 16.0, 32.0)
 """For a holder to report the pin. Between two waits it gets the blocks again. Each wait is longer by
 the time that the content took to arrive, because the holder reads all blocks to pin them."""
+STUCK_PIN_S: Final = 240.0
+"""For a holder to give up a pin that waits for blocks, which is twice Go's usual ``pin_timeout``.
+Such a pin does not notice blocks that arrive under another CID version, and Go cannot restart it."""
 MAX_FETCH_S: Final = 120.0
 """How long a holder's growing repository counts as a sign that the holder fetches the content."""
 _FIRST_RETRY_S: Final = 0.1
 """After a stream to a working holder broke. A peer resets streams while it serves too many."""
 _PROBE_PAUSES_S: Final = (0.0, 0.05, 0.15)
 """Before each attempt to reach a member. One broken connection does not show that it is down."""
+_SYNC_S: Final = 0.1
+"""For a holder to apply the pin before it is first asked for the status."""
 _MIN_POLL_S: Final = 0.005
-_POLL_SHARE: Final = 0.2
-"""The pause between two requests for a status, as a share of the time since the first one."""
+_POLL_GROWTH: Final = 1.2
+"""The pause between two requests for a status grows by this factor."""
 
 
 class TooFewCopies(Exception):
@@ -86,6 +97,9 @@ class _Holder:
     active_at: float | None = None
     """The time of the last progress, while blocks are sent to it."""
     reported: PinInfo | None = None
+
+    def reports(self, status: TrackerStatus) -> bool:
+        return self.reported is not None and bool(self.reported.status & status)
 
 
 class Delivery:
@@ -211,15 +225,23 @@ class Delivery:
     # -- the report of one holder
 
     async def _wait_until_stored(self, pin: Pin, holder: _Holder) -> None:
-        began = trio.current_time()
+        # A holder that took the blocks quickly pins them quickly, too.
+        pause_s = max(_MIN_POLL_S, min(holder.transfer_s / 2, _SYNC_S))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._supply, holder)
+            await self._hasten(holder)
             while True:
-                pause_s = max(_MIN_POLL_S, (trio.current_time() - began) * _POLL_SHARE)
-                await trio.sleep(min(pause_s, limits.MAX_STATUS_PAUSE_S))
+                await trio.sleep(pause_s)
+                pause_s = min(_POLL_GROWTH * pause_s, limits.MAX_STATUS_PAUSE_S)
                 if await self._is_stored(pin, holder):
                     break
             nursery.cancel_scope.cancel()
+
+    async def _hasten(self, holder: _Holder) -> None:
+        """Have a Python holder ask for the commit index, which a leader sends after ``commit_timeout``."""
+        if holder.peer != self._own:
+            with suppress(*CALL_FAILED):
+                await self._client.call(holder.peer, WAIT_FOR_SYNC, EMPTY_STRUCT, timeout_s=_SYNC_S)
 
     async def _is_stored(self, pin: Pin, holder: _Holder) -> bool:
         info = holder.reported = await self._ask_tracker(holder, PIN_TRACKER_STATUS)
@@ -244,21 +266,32 @@ class Delivery:
 
     async def _supply(self, holder: _Holder) -> None:
         """Help ``holder`` to store the pin until cancelled, or raise ``_GaveUp``."""
-        is_remote = holder.peer != self._own
-        if is_remote and not holder.has_blocks:
-            await (self._wait_for_fetch(holder) if holder.may_fetch else self._probe(holder))
-        for attempt, wait_s in enumerate(REPORT_WAITS_S):
-            if is_remote and holder.has_blocks and attempt:
-                await self._probe(holder)
-            is_queued = holder.reported is not None and holder.reported.status & QUEUED
-            if (attempt and not is_queued) or (is_remote and not holder.has_blocks):
-                if is_remote:
-                    await self._send_blocks(holder)
-                await self._ask_tracker(holder, PIN_TRACKER_RECOVER)
-            await trio.sleep(wait_s + holder.transfer_s)
+        if holder.peer != self._own and not holder.has_blocks:
+            if holder.may_fetch:
+                await self._wait_for_fetch(holder)
+            await self._retry(holder)
+        await self._wait_and_retry(holder)
+        if holder.reports(TrackerStatus.PINNING):
+            with trio.move_on_after(STUCK_PIN_S):
+                while holder.reports(TrackerStatus.PINNING):  # noqa: ASYNC110 - the status is polled
+                    await trio.sleep(limits.MAX_STATUS_PAUSE_S)
+            await self._wait_and_retry(holder)
         if (info := holder.reported) is None:
             raise _GaveUp("it does not report the status of the pin")
         raise _GaveUp(info.error or f"its status is still {str(info.status.name).lower()}")
+
+    async def _wait_and_retry(self, holder: _Holder) -> None:
+        for attempt, wait_s in enumerate(REPORT_WAITS_S):
+            if attempt:
+                await self._retry(holder)
+            await trio.sleep(wait_s + holder.transfer_s)
+
+    async def _retry(self, holder: _Holder) -> None:
+        if holder.peer != self._own:
+            await self._probe(holder)
+            if not (holder.has_blocks and holder.reports(QUEUED)):
+                await self._send_blocks(holder)
+        await self._ask_tracker(holder, PIN_TRACKER_RECOVER)
 
     async def _wait_for_fetch(self, holder: _Holder) -> None:
         """Wait while the repository of ``holder`` grows. A status does not tell a pin's progress."""

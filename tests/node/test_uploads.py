@@ -146,7 +146,9 @@ async def test_upload_without_reports_does_not_succeed_by_timeout(
         await store(cluster, factor)
 
 
-@pytest.mark.parametrize("fault", [{"collections": 3}, {"resets": 3}, {"is_connected": True}])
+@pytest.mark.parametrize(
+    "fault", [{"collections": 3}, {"stuck_until_s": 240}, {"resets": 3}, {"is_connected": True}]
+)
 async def test_holder_that_lacks_blocks_gets_them_again(
     cluster: Cluster, autojump_clock: object, fault: dict
 ) -> None:

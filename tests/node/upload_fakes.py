@@ -16,7 +16,7 @@ from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
 from node.peer_description import IPFSDescription, PeerDescription
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
-from node.rpc.methods import REPO_STAT
+from node.rpc.methods import PIN_TRACKER_RECOVER, REPO_STAT, WAIT_FOR_SYNC
 from node.rpc.wire import ErrorType, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
@@ -45,6 +45,8 @@ class Holder:
     """How often garbage collection removes the blocks before they are pinned."""
     resets: int = 0
     """How many streams it resets."""
+    stuck_until_s: float = 0.0
+    """Until then its pin ignores new blocks. Then the pin fails until it is recovered."""
     earlier: Pin | None = None
     """The pin that it reports, if it lags."""
 
@@ -112,6 +114,8 @@ class Cluster(FakeIPFS):
     ) -> bytes:
         holder, now = self.holders[peer], trio.current_time()
         await holder.reach(timeout_s)
+        if method == WAIT_FOR_SYNC:
+            raise RemoteError("rpc: can't find method WaitForSync", ErrorType.SERVER)
         if method == REPO_STAT:
             return encode_repo_stat(
                 RepoStat(size_bytes=int(1000 * now / holder.fetch_s), max_bytes=1)
@@ -120,7 +124,11 @@ class Cluster(FakeIPFS):
             holder.collections -= 1
             holder.blocks.clear()
         status = TrackerStatus.PINNING
-        if holder.is_queued:
+        if method == PIN_TRACKER_RECOVER and now >= holder.stuck_until_s:
+            holder.stuck_until_s = 0
+        if holder.stuck_until_s:
+            status = status if now < holder.stuck_until_s else TrackerStatus.PIN_ERROR
+        elif holder.is_queued:
             status = TrackerStatus.PIN_QUEUED
         elif peer in self.copies() or now >= holder.fetch_s:
             status = TrackerStatus.PINNED
