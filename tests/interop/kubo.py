@@ -120,21 +120,37 @@ class Kubo:
 
     def post(self, command: str, **query: str) -> Any:
         """Run a command through the HTTP API, and return the decoded response."""
-        url = f"http://127.0.0.1:{self._api_port}/api/v0/{command}"
-        return httpx.post(url, params=query, timeout=_START_S, trust_env=False).json()
+        return self._request(command, query).json()
 
-    def add(self, text: str) -> str:
+    def add(self, text: str, **options: str) -> str:
         """Store ``text`` without pinning it, and return its CID."""
-        url = f"http://127.0.0.1:{self._api_port}/api/v0/add"
-        file = {"file": text.encode()}
-        answer = httpx.post(
-            url, params={"pin": "false"}, files=file, timeout=_START_S, trust_env=False
-        )
+        answer = self._request("add", {"pin": "false"} | options, {"file": text.encode()})
         return str(answer.json()["Hash"])
+
+    def read(self, cid: str) -> str | None:
+        """Return the file ``cid`` from this daemon's own blocks, or None without its root."""
+        answer = self._request("cat", {"arg": cid, "offline": "true"})
+        return answer.text if answer.is_success else None
+
+    def collect_garbage(self) -> None:
+        """Remove all blocks that no pin needs."""
+        self._request("repo/gc", {}).raise_for_status()
 
     def connect(self, other: Kubo) -> None:
         """Connect to ``other``, so that both daemons can exchange content."""
-        self.run("swarm", "connect", other.swarm_multiaddr)
+        self._request("swarm/connect", {"arg": other.swarm_multiaddr}).raise_for_status()
+
+    def _request(
+        self, command: str, query: dict[str, str], files: dict[str, bytes] | None = None
+    ) -> httpx.Response:
+        return httpx.post(
+            f"http://127.0.0.1:{self._api_port}/api/v0/{command}",
+            params=query,
+            files=files,
+            timeout=_START_S,
+            trust_env=False,
+            verify=False,  # noqa: S501 - loading the certificates takes 40 ms, and this is HTTP
+        )
 
     def _answers(self) -> bool:
         try:

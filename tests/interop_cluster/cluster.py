@@ -10,7 +10,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from threading import Event, Thread
 from typing import Any, Final
+from uuid import uuid4
 
 import httpx
 
@@ -27,6 +29,8 @@ PATIENCE_S: Final = 60
 _LAUNCHER: Final = ("setpriv", "--pdeathsig", "KILL", "--")
 """Ends a daemon when the test process ends in any way."""
 _PYTHON: Final = (*_LAUNCHER, sys.executable, "-m", "node.cli.main")
+_PAUSE_S: Final = 0.03
+"""Between two pins of a client: without one a starting Go daemon never reaches the log's end."""
 _LOG_END_CHARS: Final = 3000
 _NEEDED_METRICS: Final = ("ping", "freespace", "tag:group")
 """A peer gets no allocations from members that lack one of these."""
@@ -90,7 +94,7 @@ class Member:
 
     def holds(self, *cids: str) -> bool:
         """Tell whether the IPFS daemon of this peer has pinned all of ``cids``."""
-        return self.kubo.post("pin/ls", type="recursive")["Keys"].keys() >= set(cids)
+        return self.kubo.post("pin/ls", type="recursive").get("Keys", {}).keys() >= set(cids)
 
     def pins(self) -> set[str]:
         """Return the CIDs in this peer's copy of the pinset."""
@@ -197,6 +201,49 @@ def running_kubo(folder: Path) -> Iterator[Kubo]:
         yield kubo
     finally:
         kubo.stop()
+
+
+@contextmanager
+def pinning(
+    member: Callable[[], Member], *, clients: int = 2, pause_s: float = _PAUSE_S
+) -> Iterator[set[str]]:
+    """Add and pin content at ``member`` until the block ends; yields what was acknowledged."""
+    acknowledged: set[str] = set()
+    is_over = Event()
+
+    def pin(name: str) -> None:
+        number = 0
+        while not is_over.wait(pause_s):
+            number += 1
+            asked = member()
+            cid = asked.kubo.add(f"{name} {number}")
+            try:
+                with asked.daemon.http() as http:
+                    if http.post(f"/pins/{cid}").is_success:
+                        acknowledged.add(cid)
+            except httpx.TransportError:
+                pass  # This member is being replaced. The pin may exist or not.
+
+    threads = [Thread(target=pin, args=(uuid4().hex,)) for _ in range(clients)]
+    for thread in threads:
+        thread.start()
+    try:
+        yield acknowledged
+    finally:
+        is_over.set()
+        for thread in threads:
+            thread.join()
+
+
+def replace(member: Member, language: str) -> None:
+    """Stop ``member``, convert its folder, and start the other daemon on it."""
+    member.daemon.stop()
+    folder = str(member.daemon.folder)
+    arguments = ("from-go", folder) if language == "python" else ("to-go",)
+    migrated = member.daemon.command("migrate", *arguments)
+    assert 0 == migrated.returncode, migrated.stderr
+    member.set_language(language)
+    member.daemon.start()
 
 
 def connect(kubos: Sequence[Kubo]) -> None:

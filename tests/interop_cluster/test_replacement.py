@@ -2,64 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from threading import Event, Thread
 from typing import Final
 
-import httpx
 import pytest
 
-from tests.interop_cluster.cluster import Member, open_cluster
+from tests.interop_cluster.cluster import Member, open_cluster, pinning, replace
 
 pytestmark = pytest.mark.ipfs_cluster
 
-_PAUSE_S: Final = 0.03
-"""Between two pins of a client: without one a starting Go daemon never reaches the log's end."""
 _PINS_BETWEEN: Final = 10
 """Before each replacement, so that there is something to lose."""
-
-
-@contextmanager
-def pinning(member: Callable[[], Member]) -> Iterator[set[str]]:
-    """Add and pin content at ``member`` until the block ends; yields what was acknowledged."""
-    acknowledged: set[str] = set()
-    is_over = Event()
-
-    def pin(name: str) -> None:
-        number = 0
-        while not is_over.wait(_PAUSE_S):
-            number += 1
-            asked = member()
-            cid = asked.kubo.add(f"{name} {number}")
-            try:
-                with asked.daemon.http() as http:
-                    if http.post(f"/pins/{cid}").is_success:
-                        acknowledged.add(cid)
-            except httpx.TransportError:
-                pass  # This member is being replaced. The pin may exist or not.
-
-    clients = [Thread(target=pin, args=(name,)) for name in ("a", "b")]
-    for client in clients:
-        client.start()
-    try:
-        yield acknowledged
-    finally:
-        is_over.set()
-        for client in clients:
-            client.join()
-
-
-def replace(member: Member, language: str) -> None:
-    """Stop ``member``, convert its folder, and start the other daemon on it."""
-    member.daemon.stop()
-    folder = str(member.daemon.folder)
-    arguments = ("from-go", folder) if language == "python" else ("to-go",)
-    migrated = member.daemon.command("migrate", *arguments)
-    assert 0 == migrated.returncode, migrated.stderr
-    member.set_language(language)
-    member.daemon.start()
 
 
 def make_leader(member: Member) -> None:

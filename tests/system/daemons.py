@@ -55,10 +55,16 @@ class Daemon:
 
     def set_secrets(self, secret: str, previous: str = "") -> None:
         """Change the cluster's secret, from the next start on."""
+        with self.settings() as service:
+            service["cluster"]["secret"] = secret
+            service["consensus"]["raft_node"]["previous_secret"] = previous
+
+    @contextmanager
+    def settings(self) -> Iterator[dict[str, Any]]:
+        """Yield the content of ``service.json``, and write it back."""
         path = self.folder / "service.json"
         service = json.loads(path.read_text())
-        service["cluster"]["secret"] = secret
-        service["consensus"]["raft_node"]["previous_secret"] = previous
+        yield service
         path.write_text(json.dumps(service))
 
     def start(self) -> None:

@@ -1,0 +1,196 @@
+"""The manual's procedures for a working cluster lose no content. Each test leaves three members."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+
+import httpx
+import pytest
+
+from keys.cluster_secret import ClusterSecret
+from tests.interop_cluster.cluster import ADDRESS, Cluster, open_cluster, pinning
+from tests.interop_cluster.manual import (
+    PATIENT,
+    empty_ipfs,
+    follows,
+    join,
+    repair,
+    run,
+    secret_of,
+    sole_copies,
+    start,
+    stop,
+    stored_pin,
+)
+from tests.system.daemons import free_ports
+
+pytestmark = pytest.mark.ipfs_cluster
+
+
+@pytest.fixture(scope="module")
+def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with open_cluster(tmp_path_factory.mktemp("routine"), "python python python") as cluster:
+        yield cluster
+
+
+@follows("Backup", "Lists of pins")
+def test_mistaken_removal_is_undone_and_a_list_keeps_options(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    first, second, _ = cluster.members
+    backup = str(tmp_path / "backup.tar")
+    with sole_copies(cluster) as files:
+        cid = files.add(second)
+        run(first, "snapshot", "save", backup)
+        run(first, "pin", "rm", "--wait", cid)
+        run(first, "pin", "import", "-", stdin=run(first, "snapshot", "inspect", "--pins", backup))
+        cluster.wait_until(lambda: second.holds(cid), "the pin is back")
+        before = first.get("/allocations")
+
+        run(first, "pin", "import", "-", stdin="\n".join(files.texts))
+
+        assert before == first.get("/allocations")
+        assert "kept" == stored_pin(first, cid)["name"]
+
+
+@follows("The pinning service", "Monitoring", "Transferring leadership")
+def test_remote_pin_is_kept_under_a_new_leader(cluster: Cluster) -> None:
+    first, _, user = cluster.members
+    with sole_copies(cluster) as files:
+        url = f"http://127.0.0.1:{first.daemon.pinning_port}"
+        user.kubo.run("pin", "remote", "service", "add", "cluster", url, "unused")
+        user.kubo.run("pin", "remote", "add", "--service=cluster", files.create(user))
+        follower = next(m for m in cluster.members if m.daemon.status()["role"] != "Leader")
+
+        assert follower.peer_id in run(first, "leader", "transfer", follower.name)
+        assert follower.name in run(first, "status")
+
+
+@follows("Who holds the content", "Repairing pins")
+def test_emptied_ipfs_daemon_gets_its_content_back(cluster: Cluster) -> None:
+    first, second, _ = cluster.members
+    with sole_copies(cluster) as files:
+        recovered, repaired = files.add(first, second), files.add(first, second)
+        for cid in (recovered, repaired):
+            second.kubo.post("pin/rm", arg=cid)
+        second.kubo.collect_garbage()
+
+        assert "too few copies     2 pins" in run(first, "pin", "repair", "--dry-run")
+        run(first, "pin", "recover", recovered)
+        cluster.wait_until(lambda: second.holds(recovered), "the content is fetched again")
+        repair(first)
+        assert second.holds(repaired)
+
+
+@follows(
+    "Draining a peer", "Removing a peer", "Moving a cluster", "Changing the replication factor"
+)
+def test_drained_peer_is_removed_with_its_disk_and_added_again(cluster: Cluster) -> None:
+    first, second, old = cluster.members
+    with sole_copies(cluster) as files:
+        on_all = files.add(*cluster.members)
+        assert "too few members" in run(first, "peers", "drain", old.name, *PATIENT, code=1)
+        run(first, "pin", "add", "--replication", "2", "-", stdin=on_all)
+
+        assert "may be removed" in run(second, "peers", "drain", old.name, *PATIENT)
+        assert "\n0 pins left without a holder" in run(first, "peers", "rm", old.name)
+        empty_ipfs(old)
+        files.read_back(first, second)
+
+        run(first, "peers", "add", old.daemon.multiaddr)
+        run(first, "peers", "drain", "--cancel", old.peer_id)
+
+
+@follows("Replacing a lost peer", "Adding a peer")
+def test_lost_peer_is_replaced_and_its_pins_are_repaired(cluster: Cluster) -> None:
+    first, second, lost = cluster.members
+    with sole_copies(cluster) as files:
+        only_there = next(cid for cid in files.texts if lost.holds(cid))
+        files.add(*cluster.members)
+        files.add(second, lost)
+        lost.daemon.stop(signal.SIGKILL)
+        empty_ipfs(lost)
+        first.daemon.wait_until(lambda status: status["leader"] not in {None, lost.peer_id})
+
+        assert "1 pin left without a holder" in run(first, "peers", "rm", lost.peer_id)
+        assert only_there in first.daemon.command("pin", "status", "--filter", "error").stdout
+        join([lost], first)
+        cluster.wait_until_ready()
+        second.kubo.add(files.texts[only_there], chunker="size-16")
+        repair(first)
+
+
+@follows("Moving a cluster", "Addresses", "After addresses changed")
+def test_peer_continues_in_another_folder_at_another_address(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    moved, other, _ = cluster.members
+    with sole_copies(cluster) as files:
+        stop(moved)
+        moved.daemon.folder = moved.daemon.folder.rename(tmp_path / moved.name)
+        address = f"/ip4/{ADDRESS}/tcp/{free_ports(1)[0]}"
+        moved.daemon.multiaddr = f"{address}/p2p/{moved.peer_id}"
+        with moved.daemon.settings() as service:
+            service["cluster"]["listen_multiaddress"] = [address]
+            service["cluster"]["announce_multiaddress"] = [address]
+        files.add(other)
+
+        start(moved)
+
+        moved.daemon.wait_until(lambda status: status["pins"] == len(files.texts))
+
+
+@follows("Without a quorum", "Settings", "Wide networks", "The HTTP API")
+@follows("Switching an API off", "Who may change the cluster")
+def test_voters_return_with_other_settings(cluster: Cluster) -> None:
+    first, *others = cluster.members
+    with sole_copies(cluster) as files:
+        stop(*others)
+        first.daemon.wait_until(lambda status: status["leader"] is None)
+        first.kubo.collect_garbage()
+        assert files.texts.keys() == first.pins()
+        for member in others:
+            with member.daemon.settings() as service:
+                service["api"]["pinsvcapi"] = None
+                service["consensus"]["raft"]["max_append_entries"] = 1024
+                service["consensus"]["raft"]["leader_lease_timeout"] = "1s"
+                service["consensus"]["raft_node"]["api_host_names"] = ["proxy"]
+                service["consensus"]["raft_node"]["trusted_peers"] = [first.peer_id]
+
+        start(*others)
+
+        with others[0].daemon.http() as http:
+            assert 200 == http.get("/id", headers={"Host": "proxy"}).status_code
+            with pytest.raises(httpx.ConnectError):
+                http.get(f"http://127.0.0.1:{others[0].daemon.pinning_port}/pins")
+
+
+@follows("Changing the cluster's secret", "Restarting and upgrading")
+@pytest.mark.timeout(240, func_only=True)
+def test_cluster_accepts_writes_while_its_secret_is_changed(cluster: Cluster) -> None:
+    members = cluster.members
+    old, new = secret_of(members[0]), ClusterSecret.generate().reveal_hex()
+
+    def wait_for_another(acknowledged: set[str]) -> None:
+        before = len(acknowledged)
+        cluster.wait_until(lambda: len(acknowledged) > before, "a pin is acknowledged")
+
+    def restart(number: int, previous: str) -> None:
+        member = members[number]
+        with pinning(lambda: members[number - 1], clients=1, pause_s=0.25) as acknowledged:
+            stop(member)
+            wait_for_another(acknowledged)
+            member.daemon.set_secrets(new, previous)
+            member.daemon.start()
+            wait_for_another(acknowledged)
+            earlier = acknowledged.copy()
+            cluster.wait_until(lambda: earlier <= member.pins(), "the peer has caught up")
+
+    with sole_copies(cluster):
+        for previous in (old, ""):
+            for number in range(len(members)):
+                restart(number, previous)
+
+    assert all("the previous cluster secret" in member.daemon.said() for member in members)
