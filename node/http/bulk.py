@@ -9,9 +9,7 @@ line for each object, in the same order::
 ``outcome`` is also one of those in :mod:`node.http.errors`. An error concerns only its own line, and
 adding or removing a pin again is harmless. IPFS Cluster has no such requests.
 
-A CID that is pinned already keeps the options that neither its line nor the URL names. A line with a
-``type`` is a whole pin, and replaces all options. A line with ``"expected": PIN`` is written only if the
-leader still has exactly that pin, and keeps its holders.
+:mod:`node.http.pin_import` describes what happens to a CID that is pinned already.
 
 Read the response while you send the body, or send a few thousand lines at a time: the server reads
 no more lines while the client reads no results.
@@ -19,7 +17,6 @@ no more lines while the client reads no results.
 
 from __future__ import annotations
 
-import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from typing import Final, NamedTuple, TypeAlias
@@ -34,15 +31,18 @@ from node.http.body import BodyStream
 from node.http.concurrent import call_each
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, in_batches, parse_object
-from node.http.pin_options import cid_of, pin_of_json, pin_options, timeout_of, with_given_options
-from pinstate.pin import Pin, PinMode, PinType
-from pinstate.pin_json import pin_from_json
+from node.http.pin_import import PinImport
+from node.http.pin_options import cid_of, timeout_of
 
 _RETRY_EVERY_S: Final = 0.5
 """An election takes about a second."""
 
 _Change: TypeAlias = Callable[[JSONObject, float], Awaitable[object]]
 """Changes the pin in a JSON object within a number of seconds."""
+_ChangeMany: TypeAlias = Callable[
+    [dict[int, JSONObject], float], Awaitable[dict[int, Failure | None]]
+]
+"""Changes some of the objects together, and returns their outcomes by line number."""
 
 
 class _Line(NamedTuple):
@@ -54,9 +54,8 @@ class BulkHandlers:
     """Handlers of requests that change many pins."""
 
     def __init__(self, backend: Backend) -> None:
-        self._consensus = backend.consensus
+        self._backend = backend
         self._pins = backend.pins
-        self._replication = backend.config.replication
         self._timeout_s = backend.config.operation_timeout_s
 
     def routes(self) -> list[Route]:
@@ -66,38 +65,8 @@ class BulkHandlers:
         ]
 
     async def _add(self, request: Request) -> StreamResponse:
-        query = request.query_params
-        options = pin_options(query, defaults=self._replication, now_ns=time.time_ns())
-
-        async def add(fields: JSONObject, timeout_s: float) -> None:
-            deadline = trio.current_time() + timeout_s
-            pin = pin_of_json(fields, options, now_ns=time.time_ns())
-            if "expected" in fields:
-                await self._correct(fields["expected"], pin, timeout_s)
-            elif fields.get("type") or pin.pin_update:
-                await self._pins.pin(pin, timeout_s=timeout_s)
-            else:
-                stored = await self._pins.ensure(pin, timeout_s=timeout_s)
-                pin = with_given_options(stored, pin, fields, query, now_ns=time.time_ns())
-                if pin != stored:
-                    left_s = deadline - trio.current_time()
-                    await self._pins.pin(pin.replace(pin_update=None), timeout_s=left_s)
-
-        return self._response(request, add)
-
-    async def _correct(self, expected: object, pin: Pin, timeout_s: float) -> None:
-        """Write ``pin`` in place of the ``expected`` one."""
-        with bad_request("error decoding the expected pin"):
-            old = pin_from_json(expected)
-        if (old.cid, old.type) != (pin.cid, PinType.DATA):
-            raise APIError(400, "the expected pin must have the same CID, and the type pin")
-        if old.mode == PinMode.RECURSIVE != pin.mode:
-            raise APIError(409, "a recursive pin cannot become a direct one; unpin it first")
-        if old.is_everywhere != pin.is_everywhere:
-            raise APIError(409, "the pin would need other holders; add it again with its options")
-        new = pin.replace(allocations=() if pin.is_everywhere else old.allocations)
-        if not all(await self._consensus.log_if_unchanged([(old, new)], timeout_s=timeout_s)):
-            raise APIError(409, "the pin was written or removed meanwhile, and stays as it is now")
+        pins = PinImport(self._backend, request.query_params)
+        return self._response(request, pins.add, pins.add_absent)
 
     async def _remove(self, request: Request) -> StreamResponse:
         async def remove(fields: JSONObject, timeout_s: float) -> None:
@@ -105,23 +74,50 @@ class BulkHandlers:
 
         return self._response(request, remove)
 
-    def _response(self, request: Request, change: _Change) -> StreamResponse:
+    def _response(
+        self, request: Request, change: _Change, many: _ChangeMany | None = None
+    ) -> StreamResponse:
         timeout_s = timeout_of(request.query_params, self._timeout_s)
-        return StreamResponse(_results(BodyStream(request), change, timeout_s))
+        return StreamResponse(_results(BodyStream(request), change, many, timeout_s))
 
 
 async def _results(
-    body: AsyncIterator[bytes], change: _Change, timeout_s: float
+    body: AsyncIterator[bytes], change: _Change, many: _ChangeMany | None, timeout_s: float
 ) -> AsyncGenerator[list[JSONObject]]:
     """Run ``change`` for each line of ``body``, many at a time, so that proposals share batches."""
-
-    async def run(line: _Line) -> JSONObject:
-        return await _result(line, change, timeout_s)
-
     async with aclosing(_read_lines(body)) as pieces:
         async for lines in pieces:
             for batch in in_batches(lines, limits.MAX_CONCURRENT_CHANGES):
-                yield await call_each(run, batch)
+                yield await _run_batch(batch, change, many, timeout_s)
+
+
+async def _run_batch(
+    batch: list[_Line], change: _Change, many: _ChangeMany | None, timeout_s: float
+) -> list[JSONObject]:
+    deadline = trio.current_time() + timeout_s
+    objects: dict[int, JSONObject] = {}
+    outcomes: dict[int, Failure | None] = {}
+    for line in batch:
+        try:
+            objects[line.number] = _parse(line.text)
+        except APIError as error:
+            outcomes[line.number] = Failure.of(error)
+    if many is not None:
+        outcomes |= await many(objects, timeout_s)
+
+    async def run(number: int) -> None:
+        outcomes[number] = await _outcome(objects[number], change, deadline)
+
+    await call_each(run, [number for number in objects if number not in outcomes])
+    return [
+        {
+            "line": number,
+            "cid": objects.get(number, {}).get("cid"),
+            "outcome": failure.outcome if failure else "done",
+            "error": failure.message if failure else "",
+        }
+        for number, failure in sorted(outcomes.items())
+    ]
 
 
 async def _read_lines(body: AsyncIterator[bytes]) -> AsyncGenerator[list[_Line]]:
@@ -136,21 +132,17 @@ async def _read_lines(body: AsyncIterator[bytes]) -> AsyncGenerator[list[_Line]]
         yield [_Line(number + 1, rest)]
 
 
-async def _result(line: _Line, change: _Change, timeout_s: float) -> JSONObject:
-    """Run ``change`` until it is done, may be done, or cannot be done within ``timeout_s``."""
-    deadline = trio.current_time() + timeout_s
-    result: JSONObject = {"line": line.number, "cid": None, "outcome": "done", "error": ""}
+async def _outcome(fields: JSONObject, change: _Change, deadline: float) -> Failure | None:
+    """Run ``change`` until it is done, may be done, or cannot be done before ``deadline``."""
     while True:
         try:
-            fields = _parse(line.text)
-            result["cid"] = fields.get("cid")
             await change(fields, deadline - trio.current_time())
         except EXPECTED_ERRORS as error:
             failure = Failure.of(error)
         else:
-            return result
+            return None
         if not failure.may_be_repeated or trio.current_time() + _RETRY_EVERY_S >= deadline:
-            return result | {"outcome": failure.outcome, "error": failure.message}
+            return failure
         await trio.sleep(_RETRY_EVERY_S)
 
 

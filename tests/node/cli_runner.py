@@ -12,7 +12,6 @@ import trio
 
 from node.http.app import build_app
 from node.http.server import APIServer
-from pinstate.pin import Pin
 from pinstate.state import PinState
 from tests.node.fakes import (
     FakeClusterPins,
@@ -38,9 +37,6 @@ class SyncedPins(FakeClusterPins):
 
     async def latest_state(self, *, timeout_s: float) -> PinState:
         return self.consensus.pins
-
-    async def ensure(self, pin: Pin, *, timeout_s: float) -> Pin:
-        return self.find(pin.cid) or await self.pin(pin, timeout_s=timeout_s)
 
 
 @contextmanager

@@ -15,14 +15,12 @@ from pinstate.pin import Pin, PinMode, PinType
 from pinstate.pin_json import pin_to_json
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoLeader, OutcomeUnknown, RaftError
-from tests.node.cli_runner import SyncedPins
-from tests.node.cluster_fakes import THIRD, Member
+from tests.node.cluster_fakes import THIRD, Consensus, Member
 from tests.node.fakes import (
     CID_ABSENT,
     CID_V0,
     CID_V1,
     FakeClusterPins,
-    FakeConsensus,
     api_client,
     api_config,
     fake_backend,
@@ -32,7 +30,7 @@ from tests.node.http_wire import HOST, ask
 
 
 async def _results(
-    consensus: FakeConsensus,
+    consensus: Consensus,
     folder: Path,
     lines: list[str],
     *,
@@ -40,14 +38,16 @@ async def _results(
     query: str = "",
     pins: FakeClusterPins | None = None,
 ) -> list[dict[str, Any]]:
-    async with api_client(consensus, folder, pins=pins or SyncedPins(consensus)) as client:
+    async with api_client(
+        consensus, folder, pins=pins or Member(consensus).answer_statuses().pins()
+    ) as client:
         answer = await client.request(method, f"/pins{query}", content="\n".join(lines))
     assert answer.status_code in {200, 204}
     return [json.loads(line) for line in answer.text.splitlines()]
 
 
 async def test_each_line_is_pinned_and_answered_in_order(tmp_path: Path) -> None:
-    consensus = FakeConsensus()
+    consensus = Consensus()
     cids = [cid_text(b"\x12\x20" + i.to_bytes(32, "big")) for i in range(1000)]
 
     results = await _results(consensus, tmp_path, [json.dumps({"cid": cid}) for cid in cids])
@@ -60,7 +60,7 @@ async def test_each_line_is_pinned_and_answered_in_order(tmp_path: Path) -> None
 
 
 async def test_exported_pins_keep_their_options(tmp_path: Path) -> None:
-    consensus = FakeConsensus()
+    consensus = Consensus()
     exported = REST_ANSWERS["allocations"]["body"].replace("2026-11-23", "2126-11-23")
 
     await _results(consensus, tmp_path, exported.splitlines(), query="?name=other")
@@ -76,7 +76,7 @@ async def test_exported_pins_keep_their_options(tmp_path: Path) -> None:
 
 
 async def test_options_in_the_url_apply_to_lines_without_them(tmp_path: Path) -> None:
-    consensus = FakeConsensus()
+    consensus = Consensus()
     lines = [json.dumps({"cid": CID_V0}), json.dumps({"cid": CID_V1, "name": "b"})]
 
     await _results(consensus, tmp_path, lines, query="?name=a&mode=direct&replication=1")
@@ -113,7 +113,7 @@ async def test_options_in_the_url_apply_to_lines_without_them(tmp_path: Path) ->
 async def test_malformed_line_is_reported_and_the_others_are_pinned(
     tmp_path: Path, line: str, named: str
 ) -> None:
-    consensus = FakeConsensus()
+    consensus = Consensus()
 
     results = await _results(consensus, tmp_path, ["", line, json.dumps({"cid": CID_V1})])
 
@@ -125,8 +125,12 @@ async def test_malformed_line_is_reported_and_the_others_are_pinned(
 async def test_line_that_is_too_long_is_reported_and_the_next_one_pinned(
     tmp_path: Path, autojump_clock: object
 ) -> None:
-    consensus = FakeConsensus()
-    app = build_app(fake_backend(consensus, api_config(tmp_path), pins=SyncedPins(consensus)))
+    consensus = Consensus()
+    app = build_app(
+        fake_backend(
+            consensus, api_config(tmp_path), pins=Member(consensus).answer_statuses().pins()
+        )
+    )
     long = json.dumps({"cid": CID_V0, "other": "x" * 3 * limits.MAX_PIN_LINE_BYTES})
     body = f'{long}\n{{"cid": "{CID_V1}"}}'.encode()
     head = b"POST /pins HTTP/1.1\r\n%bContent-Length: %d\r\n\r\n" % (HOST, len(body))
@@ -138,7 +142,7 @@ async def test_line_that_is_too_long_is_reported_and_the_next_one_pinned(
     assert "longer than 65536 bytes" in results[0]["error"]
 
 
-class _FailingPins(SyncedPins):
+class _FailingPins(FakeClusterPins):
     """Fails with each of ``errors`` before it works."""
 
     errors: list[RaftError]
@@ -152,10 +156,10 @@ class _FailingPins(SyncedPins):
 async def _results_with_errors(
     folder: Path, errors: list[RaftError], query: str = ""
 ) -> list[dict[str, Any]]:
-    consensus = FakeConsensus()
+    consensus = Consensus()
     pins = _FailingPins(consensus)
     pins.errors = errors
-    line = json.dumps({"cid": CID_V0})
+    line = json.dumps({"cid": CID_V0, "type": "pin"})
     return await _results(consensus, folder, [line], query=query, pins=pins)
 
 
@@ -185,7 +189,7 @@ async def test_pin_that_failed_is_reported_with_its_outcome(
 
 
 async def test_pins_are_removed_in_bulk(tmp_path: Path) -> None:
-    consensus = FakeConsensus(PinState([Pin.of(parse_cid(CID_V0))]))
+    consensus = Consensus(PinState([Pin.of(parse_cid(CID_V0))]))
     lines = [json.dumps({"cid": cid}) for cid in (CID_V0, CID_ABSENT)] + ['{"cid": 5}']
 
     results = await _results(consensus, tmp_path, lines, method="DELETE")
@@ -196,14 +200,14 @@ async def test_pins_are_removed_in_bulk(tmp_path: Path) -> None:
 
 
 async def test_malformed_option_in_the_url_refuses_the_whole_request(tmp_path: Path) -> None:
-    async with api_client(FakeConsensus(), tmp_path) as client:
+    async with api_client(Consensus(), tmp_path) as client:
         answer = await client.post("/pins?mode=shallow", content=json.dumps({"cid": CID_V0}))
 
     assert 400 == answer.status_code
 
 
 async def test_empty_list_changes_nothing(tmp_path: Path) -> None:
-    assert [] == await _results(FakeConsensus(), tmp_path, [])
+    assert [] == await _results(Consensus(), tmp_path, [])
 
 
 _STORED = Pin.of(
@@ -268,3 +272,38 @@ async def test_correction_does_not_undo_a_later_write(tmp_path: Path, stored: Pi
 
     assert (stored != _STORED) == ("meanwhile" in error)
     assert _as_stored(stored if error else _STORED.replace(name="")) == pin
+
+
+async def test_bare_cid_keeps_a_pin_that_this_peer_has_not_applied_yet(tmp_path: Path) -> None:
+    consensus = Consensus(unseen=PinState([_STORED]))
+
+    [result] = await _results(consensus, tmp_path, [json.dumps({"cid": CID_V0})])
+
+    assert ("done", []) == (result["outcome"], consensus.committed)
+
+
+@pytest.mark.parametrize(
+    ("error", "outcome", "sizes"),
+    [
+        (None, "done", [2]),
+        (OutcomeUnknown("lost"), "unknown", [2]),
+        (NoLeader("election"), "done", [2, 1, 1]),
+    ],
+)
+async def test_new_cids_share_one_conditional_write(
+    tmp_path: Path, error: RaftError | None, outcome: str, sizes: list[int]
+) -> None:
+    consensus, written = Consensus(), []
+
+    async def write(changes: list[object], *, timeout_s: float) -> list[bool]:
+        written.append(len(changes))
+        if error and len(written) == 1:
+            raise error
+        return [True] * len(changes)
+
+    consensus.log_if_unchanged = write
+    results = await _results(
+        consensus, tmp_path, [json.dumps({"cid": c}) + "\n" for c in (CID_V0, CID_V1)]
+    )
+
+    assert ([outcome] * 2, sizes) == ([each["outcome"] for each in results], written)
