@@ -127,6 +127,8 @@ def _parse(raw: bytes) -> PinFields | None:
             "it is not text. Pins from a backup: `raft-node snapshot inspect --pins FILE > LIST`"
         )
     text = raw.decode().strip()
+    if "\r" in text and not text.startswith("{"):
+        raise ValueError("it contains a carriage return; save the list with LF or CRLF line ends")
     if text.startswith("{"):
         pin: PinFields = json.loads(text)
         return pin

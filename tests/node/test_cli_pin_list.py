@@ -229,3 +229,12 @@ def test_import_at_a_go_peer_keeps_options_and_refuses_shards(
 
     queries = [each.query for each in daemon.requests if each.name.startswith("POST /pins/")]
     assert (code, sent) == (ran.code, [(q.get("name"), q.get("replication-max")) for q in queries])
+
+
+def test_lines_that_end_in_carriage_returns_are_not_taken_for_one_name(
+    run: Run, daemon: FakeDaemon
+) -> None:
+    ran = run("--host", daemon.url, "pin", "import", "-", stdin=f"{CID_V0} a\r{CID_V1} b".encode())
+
+    assert (2, []) == (ran.code, daemon.requests)
+    assert "carriage return" in ran.err
