@@ -122,12 +122,24 @@ def peers_drain(options: Options, *, peer: str, cancel: bool, stall_timeout: flo
             last = run_rounds(client, "POST", path, options, stall_s=stall_timeout)
         except KeyboardInterrupt:
             raise NodeError(f"interrupted: {unfinished}") from None
+        _warn_of_leftovers(client, peer_id)
     if last["warning"]:
         warn(last["warning"])
     if not last["is_done"]:
         raise NodeError(f"{count_of(last['unfinished'])} left: {unfinished}")
     if not options.is_json:
         click.echo(f"{peer} is drained and may be removed: raft-node peers rm {peer_id}")
+
+
+def _warn_of_leftovers(client: APIClient, peer: str) -> None:
+    with suppress(NodeError):  # The result of the drain is known all the same.
+        overview = find_overview(client)
+        for member in overview["members"] if overview else ():
+            if member["id"] == peer and (count := member.get("leftovers")):
+                warn(
+                    f"the member has {count_of(count, 'leftover')} outside of the pinset. To move them, "
+                    "run `raft-node pin leftovers --adopt` there, and drain it again"
+                )
 
 
 @peers_command.command("rm", short_help="Remove a peer, whether it runs or not.")

@@ -40,7 +40,14 @@ def test_drain_goes_on_through_an_election_until_it_is_done(run: Run, daemon: Fa
 
     assert (0, "waiting for 2 of 5 pins\n") == (ran.code, ran.err)
     assert "may be removed" in ran.out
-    assert [None, "false", "false"] == [each.query.get("retry") for each in daemon.requests]
+    assert [None, "false", "false"] == [each.query.get("retry") for each in daemon.requests[:3]]
+
+
+def test_drain_warns_of_leftovers(run: Run, daemon: FakeDaemon) -> None:
+    daemon.answers[f"POST /raft/drain/{C}"] = DONE
+    daemon.answers["GET /raft/overview"] = ndjson({"members": [{"id": C, "leftovers": 2}]})
+
+    assert "has 2 leftovers" in run("--host", daemon.url, "peers", "drain", C).err
 
 
 @pytest.mark.parametrize(
