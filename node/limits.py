@@ -49,8 +49,8 @@ MAX_CONCURRENT_CHANGES: Final = 256
 """Pins of one ``POST /pins`` that are proposed at the same time, and share a few log entries' syncs."""
 MAX_CONCURRENT_STATUSES: Final = 16
 """CIDs of one request whose status is asked for at the same time, each at all its peers."""
-ADDED_CONTENT_S: Final = 60.0
-"""For the allocated peers to fetch uploaded content before the upload is answered."""
+EVERYWHERE_COPIES: Final = 2
+"""Copies that an upload, a drain or a replacement waits for if the replication factor is -1."""
 MAX_STATUS_PAUSE_S: Final = 2.0
 """The longest interval at which an upload asks whether the allocated peers have the content."""
 GRAPH_CALL_S: Final = 15.0
@@ -78,8 +78,9 @@ CLIENT_POLL_S: Final = 1.0
 """The longest interval at which ``--wait`` asks for the status of a pin."""
 CLIENT_WATCH_S: Final = 2.0
 """The interval at which ``status --watch`` refreshes."""
-CLIENT_UPLOAD_S: Final = 600.0
-"""For ``add``: between two parts of an upload, and until the answer after it."""
+CLIENT_UPLOAD_S: Final = 86_400.0
+"""For ``add``: between two parts of an upload, and until the answer after it. The holders may need hours
+for large content, and the daemon ends an upload that makes no progress."""
 CLIENT_UPLOAD_CHUNK_BYTES: Final = 256 * KIB
 SNAPSHOT_S: Final = 600.0
 """For a peer to write the snapshot that ``snapshot save`` asks for, and for the command to wait."""

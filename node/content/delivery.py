@@ -17,6 +17,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.content.holders import is_version_of
 from node.content.pin_survey import CALL_FAILED, reason_of
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.repo_info import decode_repo_stat, encode_block
@@ -31,15 +32,13 @@ from node.rpc.methods import (
 from node.rpc.wire import EMPTY_STRUCT, ServiceID, encode_bytes
 from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
-from pinstate.pin import NANOSECONDS_PER_S, Pin
+from pinstate.pin import Pin
 
 if TYPE_CHECKING:
     from node.content.cluster_status import ClusterStatus
     from node.directory import Directory
     from node.ipfs.daemon import IPFSDaemon
 
-COPIES_FOR_EVERYWHERE: Final = 2
-"""Copies that an upload with the replication factor -1 waits for."""
 BATCH_BYTES: Final = 2 * 1024 * 1024
 BATCH_BLOCKS: Final = 64
 """A batch of blocks ends when it reaches one of these sizes. A holder acknowledges each batch, and only
@@ -199,7 +198,7 @@ class Delivery:
 
         def copies() -> int:
             working = sum(not isinstance(failed.get(peer), _NoDaemon) for peer in peers)
-            return max(1, min(COPIES_FOR_EVERYWHERE, working) if needed < 0 else needed)
+            return max(1, min(limits.EVERYWHERE_COPIES, working) if needed < 0 else needed)
 
         async with trio.open_nursery() as nursery:
             for holder in holders:
@@ -383,11 +382,3 @@ def _spare_wait_s(holders: Sequence[_Holder]) -> float:
     now = trio.current_time()
     waits_s = (h.active_at + h.patience_s - now for h in holders if h.active_at is not None)
     return max(waits_s, default=0.0)
-
-
-def is_version_of(reported: Pin, pin: Pin) -> bool:
-    """Tell whether ``reported`` comes from the commit of ``pin``. A tracker need not report a pin."""
-    if not reported.timestamp:
-        return True
-    seconds = {(version.timestamp or 0) // NANOSECONDS_PER_S for version in (reported, pin)}
-    return len(seconds) == 1 and (pin.is_everywhere or reported.allocations == pin.allocations)

@@ -78,7 +78,9 @@ class Handovers:
         copies = await self._pins.holders.confirmed([pin for pair in pairs for pin in pair if pin])
 
         def is_stored(old: Pin, new: Pin) -> bool:
-            everywhere = min(2, len(copies[old.cid])) if new.is_everywhere else 0
+            everywhere = (
+                min(limits.EVERYWHERE_COPIES, len(copies[old.cid])) if new.is_everywhere else 0
+            )
             return len(copies[new.cid]) >= max(1, new.replication_factor_min, everywhere)
 
         await self._pins.moves.commit(

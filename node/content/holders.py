@@ -72,10 +72,10 @@ class Holders:
         return await ask_status(self._client, peer, cid)
 
     def _is_recent(self, reported: Pin, pin: Pin) -> bool:
-        if _is_same_version(reported, pin):
+        if is_version_of(reported, pin):
             return True
         with suppress(RaftError):
-            return _is_same_version(reported, self._consensus.state().get(pin.cid) or pin)
+            return is_version_of(reported, self._consensus.state().get(pin.cid) or pin)
         return False
 
 
@@ -87,7 +87,7 @@ async def ask_status(client: RpcClient, peer: PeerID, cid: bytes) -> PinInfo:
     return decode_pin_info(reply)
 
 
-def _is_same_version(reported: Pin, pin: Pin) -> bool:
+def is_version_of(reported: Pin, pin: Pin) -> bool:
     """Compare the fields that ``pin`` has: a Go peer may fill empty ones from another pin."""
     if (
         not reported.timestamp and not reported.allocations

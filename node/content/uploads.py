@@ -27,7 +27,8 @@ from typing import TYPE_CHECKING, Final
 from keys.peer_id import PeerID
 from node.content.allocation import CannotAllocate, NotEnoughPeers
 from node.content.cluster_pins import ClusterPins, PinConflict
-from node.content.delivery import Delivery, TooFewCopies, is_version_of
+from node.content.delivery import Delivery, TooFewCopies
+from node.content.holders import is_version_of
 from node.content.pin_survey import is_holder
 from node.errors import IPFSError
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode

@@ -222,6 +222,14 @@ async def test_offline_pin_waits_for_blocks_below_the_root(kubo: API, data: byte
         assert {"Pins": [cid_text(root)]} == [answer async for answer in answers][-1]
 
 
+async def test_client_ends_an_offline_pin_that_waits_for_blocks(kubo: API, data: bytes) -> None:
+    root, blocks = split(data)
+    await kubo.daemon.put_block(root, blocks[root])
+
+    with pytest.raises(IPFSError, match="not found locally"):
+        await kubo.daemon.pin(root, max_depth=-1, is_offline=True)
+
+
 async def test_update_copies_the_name_of_the_old_pin(kubo: API, data: bytes) -> None:
     old, new = await kubo.add(data), await kubo.add(data + b"new")
     with pytest.raises(IPFSError, match="'from' cid was not recursively pinned"):
