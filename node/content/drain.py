@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from keys.peer_id import PeerID
+from node import limits
 from node.content.pin_survey import CALL_FAILED, is_holder, reason_of
 from node.content.progress import Progress
 from node.content.repair import NO_COPY, NOT_STORED, TOO_FEW, Plan, Repair, content_batches
@@ -28,8 +29,6 @@ if TYPE_CHECKING:
     from node.content.cluster_pins import ClusterPins
     from node.content.intake import Intake
 
-EVERYWHERE_COPIES: Final = 2
-"""Copies that a pin for all peers needs on other members, if so many take pins. Uploads need the same."""
 INTAKE_S: Final = 60.0
 """For the last metrics of a drained member to expire. They last 30 s by default."""
 SETTLE_S: Final = 0.5
@@ -144,7 +143,7 @@ class Drain:
             progress.without_copy += not copies
             if pin.is_everywhere:
                 copies &= able  # Two drained members must not rely on each other.
-                is_safe = len(copies) >= max(1, min(EVERYWHERE_COPIES, len(able)))
+                is_safe = len(copies) >= max(1, min(limits.EVERYWHERE_COPIES, len(able)))
             else:
                 has_copies = len(copies) >= max(1, pin.replication_factor_min)
                 is_safe = has_copies and not is_holder(peer, pin)

@@ -88,12 +88,10 @@ async def ask_status(client: RpcClient, peer: PeerID, cid: bytes) -> PinInfo:
 
 
 def is_version_of(reported: Pin, pin: Pin) -> bool:
-    """Compare the fields that ``pin`` has: a Go peer may fill empty ones from another pin."""
+    """Compare the time, and the allocations if ``pin`` has any: Go may fill in those of another pin."""
     if (
         not reported.timestamp and not reported.allocations
     ):  # A program's own tracker need not tell.
         return True
     seconds = {(version.timestamp or 0) // NANOSECONDS_PER_S for version in (reported, pin)}
-    return (not pin.timestamp or len(seconds) == 1) and (
-        not pin.allocations or reported.allocations == pin.allocations
-    )
+    return len(seconds) == 1 and (not pin.allocations or reported.allocations == pin.allocations)

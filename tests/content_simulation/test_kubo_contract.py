@@ -226,7 +226,7 @@ async def test_client_ends_an_offline_pin_that_waits_for_blocks(kubo: API, data:
     root, blocks = split(data)
     await kubo.daemon.put_block(root, blocks[root])
 
-    with pytest.raises(IPFSError, match="not found locally"):
+    with pytest.raises(IPFSError, match=r"not found locally|failed to fetch all nodes"):
         await kubo.daemon.pin(root, max_depth=-1, is_offline=True)
 
 

@@ -85,6 +85,12 @@ async def test_pins_follow_the_pinset_on_kubo(kubo: Kubo, tmp_path: Path) -> Non
         direct = old.replace(max_depth=0, mode=PinMode.DIRECT)
         consensus.pin(direct)
         await until(tracker, old, TrackerStatus.PINNED)
+        assert "recursive" == pins_of(kubo)[old.cid]
+
+        consensus.unpin(old)
+        await until(tracker, old, TrackerStatus.UNPINNED)
+        consensus.pin(direct)
+        await until(tracker, old, TrackerStatus.PINNED)
         assert "direct" == pins_of(kubo)[old.cid]
 
         consensus.pin(old)
