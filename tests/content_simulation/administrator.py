@@ -105,6 +105,25 @@ class Administrator:
             restore_cluster(stores, fsm, saved)
         await self._begin_history([machine], state, saved.index)
 
+    async def put_back_folders(self, _: Machine) -> None:
+        """Copy the Raft folders of all members, and later replace the folders by these copies."""
+        machines, pinset = self._cluster.machines, self._cluster.pinset
+        while not self._are_logs_equal():  # noqa: ASYNC110 - nothing tells when
+            await trio.sleep(0.5)
+        copies = {machine: machine.files.crash(self._rng) for machine in machines}
+        state, index = pinset.state, pinset.index
+        await trio.sleep(self._rng.choice([2, 10, 30]))
+        for machine, files in copies.items():
+            machine.lose_raft_folder()
+            machine.files = files
+        await self._begin_history(machines, state, index)
+
+    def _are_logs_equal(self) -> bool:
+        machines = self._cluster.machines
+        rafts = [machine.backend.consensus.raft for machine in machines if machine.backend]
+        indexes = {index for raft in rafts for index in (raft.last_index, raft.applied_index)}
+        return len(rafts) == len(machines) and len(indexes) == 1
+
     async def recover_cluster(self, machine: Machine) -> None:
         """Go on with one or two members, whose logs may lack the latest pins."""
         others = self._others(machine)

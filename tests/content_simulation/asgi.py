@@ -24,6 +24,12 @@ class Reply:
         return 200 <= self.status < 300 and not self.stream_error
 
     @property
+    def is_unknown(self) -> bool:
+        """Whether the request may still have an effect."""
+        outcomes = [line.get("outcome") for line in self.objects]
+        return self.status in {0, 504} or bool(self.stream_error) or "unknown" in outcomes
+
+    @property
     def objects(self) -> list[Any]:
         return [json.loads(line) for line in self.body.splitlines()]
 

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 EVIDENCE_S = 12.0
 """The age that a member's evidence may have. It cannot read the pinset, ask the holders and unpin in
 one step, so the checks accept what was right at some moment in this time."""
+_COMMAND_S = 0.5
+"""The longest way of a command to Kubo."""
 
 
 def is_allocated(machine: Machine, pin: Pin) -> bool:
@@ -86,8 +88,15 @@ class Copies:
                 self.holders(Pin(cid=cid)), "the last copy stays", f"{deed}, which no user removed"
             )
 
+    def _informed_at(self, machine: Machine) -> float:
+        """Return the time of the oldest pinset on which ``machine`` may act now."""
+        now = trio.current_time()
+        applied = machine.process.applied if machine.process else ()
+        known = (self._pinset.committed_at[index] for at, index in applied if at < now - _COMMAND_S)
+        return max([now - EVIDENCE_S, *known])
+
     def _check_move(self, machine: Machine, pin: Pin) -> None:
-        versions = self._pinset.versions(pin.cid, trio.current_time() - EVIDENCE_S)
+        versions = self._pinset.versions(pin.cid, self._informed_at(machine))
         deed = f"{machine} unpinned {describe(pin)}, and left copies on {self.holders(pin)}"
         if None in versions:  # The member may not know yet that a user pinned it again.
             is_promised = self.promised.get(pin.cid) == pin.name

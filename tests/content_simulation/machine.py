@@ -50,6 +50,8 @@ class Process:
         self.member: Member | None = None
         self.backend: Backend | None = None
         """Set while the member serves requests."""
+        self.applied: list[tuple[float, int]] = []
+        """When it applied each log index."""
         self._files = machine.files
         self._config = replace(
             cluster.config,
@@ -112,6 +114,7 @@ class Process:
         if not self.has_crashed:
             for op, entry in zip(ops, entries, strict=True):
                 self.machine.cluster.pinset.apply(entry.index, op)
+                self.applied.append((trio.current_time(), entry.index))
 
     async def request(self, line: str, body: bytes, api: str) -> Reply:
         reply, ended = Reply(), trio.Event()

@@ -44,6 +44,8 @@ class Pinset:
         self._journal = journal
         self.state = PinState()
         self.index = 0
+        self.committed_at: dict[int, float] = defaultdict(float)
+        """The time of each log index."""
         self.orphans: set[bytes] = set()
         """The CIDs that a new history lacks, although no user removed them."""
         self.on_replaced: Callable[[Pin, list[bytes]], None] = lambda _old, _successors: None
@@ -58,7 +60,7 @@ class Pinset:
 
     def versions(self, cid: bytes, since: float) -> list[Pin | None]:
         """Return each pin that ``cid`` had from the time ``since`` until now."""
-        return [*(pin for until, pin in self._past[cid] if until >= since), self.state.get(cid)]
+        return [*(pin for until, pin in self._past[cid] if until > since), self.state.get(cid)]
 
     def begin_history(self, state: PinState, index: int) -> None:
         for cid in {pin.cid for pin in (*self.state.list(), *state.list())}:
@@ -75,6 +77,7 @@ class Pinset:
         cid = op.subject.cid
         old = self.state.get(cid)
         self.state, self.index = self.state.apply([op]), index
+        self.committed_at[index] = trio.current_time()
         self._past[cid].append((trio.current_time(), old))
         if new := self.state.get(cid):
             self._journal.note("log", "pins", describe(new))

@@ -15,6 +15,7 @@ REQUESTS = (
     "pin_on_kubo",
     "read_status",
     "race",
+    "move",
 )
 """The methods of ``Users``."""
 FAULTS = (
@@ -38,6 +39,7 @@ PROCEDURES = (
     "lose_folder",
     "found_again",
     "restore",
+    "put_back_folders",
     "recover_cluster",
 )
 """The methods of ``Administrator``."""
@@ -69,6 +71,8 @@ class Profile:
     compacts_log: bool
     """Whether a member that is behind gets a snapshot."""
     max_append_entries: int
+    recovery_s: float = 1200
+    """For the cluster to come to rest. Longer than a member keeps an upload with an unknown outcome."""
 
     @staticmethod
     def draw(rng: Random) -> Profile:
@@ -76,8 +80,8 @@ class Profile:
             size=rng.choice([2, 3, 3, 3, 3, 4]),
             has_go_holder=rng.random() < 0.25,
             files=rng.choice([4, 12, 40]),
-            requests=("pin", *rng.sample(REQUESTS, rng.randint(3, len(REQUESTS)))),
-            faults=tuple(rng.sample(FAULTS, rng.randint(1, 5))),
+            requests=("upload", "move", *rng.sample(REQUESTS, rng.randint(3, len(REQUESTS)))),
+            faults=tuple(rng.sample(FAULTS, rng.randint(0, 5))),
             procedures=tuple(rng.sample(PROCEDURES, rng.randint(0, 4))),
             loses_member=rng.random() < 0.25,
             faults_s=rng.choice([40, 80, 140]),

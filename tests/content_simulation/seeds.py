@@ -20,8 +20,6 @@ from tests.content_simulation.users import Users
 from tests.simulation.violation import Violation
 
 _FOUNDING_S = 15
-_RECOVERY_S = 1200
-"""Longer than a member keeps the pin of an upload whose outcome is unknown."""
 _CHECK_EVERY_S = 20
 
 
@@ -53,7 +51,7 @@ async def _run(cluster: Cluster) -> None:
             nursery.start_soon(nemesis.collect_garbage)
             await trio.sleep(_FOUNDING_S)
             until = _FOUNDING_S + cluster.profile.faults_s
-            with trio.move_on_at(until + _RECOVERY_S) as waiting:
+            with trio.move_on_at(until + cluster.profile.recovery_s) as waiting:
                 async with trio.open_nursery() as actors:
                     for actor in (Users(cluster), nemesis, Administrator(cluster)):
                         actors.start_soon(actor.run, until)
@@ -69,7 +67,7 @@ async def _run(cluster: Cluster) -> None:
 
 
 async def _await_rest(cluster: Cluster) -> None:
-    deadline = trio.current_time() + _RECOVERY_S
+    deadline = trio.current_time() + cluster.profile.recovery_s
     while True:
         await trio.sleep(_CHECK_EVERY_S)
         try:

@@ -14,7 +14,6 @@ from pinstate.pin_json import time_text
 from tests.content_simulation.asgi import Reply
 from tests.content_simulation.blocks import ADD_OPTIONS, multipart, split
 from tests.content_simulation.cluster import Cluster
-from tests.content_simulation.copies import EVIDENCE_S
 from tests.content_simulation.journal import FILES
 from tests.content_simulation.kubo import KuboPin
 from tests.content_simulation.machine import Machine
@@ -22,7 +21,8 @@ from tests.content_simulation.pinset import Write
 from tests.node.fake_floodsub import wall_clock
 
 _FACTORS = ((1, 1), (1, 1), (1, 1), (1, 2), (2, 2), (2, 3), (-1, -1))
-_UNKNOWN = (0, 504)
+_QUIET_S = 3
+"""Longer than the time between two commands with which a member changes one pin."""
 
 
 class Users:
@@ -50,7 +50,7 @@ class Users:
                 await trio.sleep(self._rng.random() * 5 * (profile.delay_s + profile.kubo_s))
 
     async def _write(self, cid: bytes) -> None:
-        await self._rng.choice([self._pin, self._pin, self.remove, self.upload])(cid)
+        await self._rng.choice([self._pin, self.move, self.move, self.remove, self.upload])(cid)
 
     async def pin(self) -> None:
         await self._pin(self._provided_cid())
@@ -58,6 +58,17 @@ class Users:
     async def pin_again(self) -> None:
         """Give a pin other replication factors, and perhaps other holders."""
         await self._pin(self._pinned_cid())
+
+    async def move(self, cid: bytes = b"") -> None:
+        """Import a pin with holders of the user's choice."""
+        write, factor = self._pinset.expect(cid or self._pinned_cid()), self._rng.choice([1, 1, 2])
+        holders = [
+            str(machine.peer) for machine in self._rng.sample(self._cluster.machines, factor)
+        ]
+        body = json.dumps({"cid": cid_text(write.cid), "type": "pin", "allocations": holders})
+        line = f"POST /pins?name={write.name}&replication={factor}"
+        self._journal.note("user", "imports", body)
+        await self._send(write, self._cluster.any_python(), line, body.encode())
 
     async def pin_with_expiry(self) -> None:
         """Pin for a while. Half of the users extend that at about the time of the expiry."""
@@ -124,7 +135,7 @@ class Users:
         cid, machine = self._rng.choice(self._cids), self._cluster.any_python()
         kubo = machine.kubo
         # Kubo has no conditional commands, so no member can spare a pin that races with its own.
-        if kubo.is_up and kubo.used_at[cid] < trio.current_time() - EVIDENCE_S:
+        if kubo.is_up and kubo.used_at[cid] < trio.current_time() - _QUIET_S:
             self._journal.note(machine, "gets an operator's pin", cid_text(cid))
             kubo.blocks |= split(FILES[cid])[1]
             kubo.pins[cid] = KuboPin("recursive", self._rng.choice(["", "mine"]))
@@ -154,7 +165,7 @@ class Users:
             options["mode"] = "direct"
         line = f"POST /pins/{cid_text(cid)}?{urlencode(options, safe=':')}"
         reply = await self._send(write, self._cluster.any_python(), line)
-        if reply.status not in _UNKNOWN:
+        if not reply.is_unknown:
             self._journal.check(
                 reply.is_success == write.is_committed,
                 "responses are true",
@@ -166,6 +177,6 @@ class Users:
     ) -> Reply:
         is_down = not machine.backend
         reply = await machine.request(line, body, api=api)
-        if is_down or not (reply.status in _UNKNOWN or reply.stream_error):
+        if is_down or not reply.is_unknown:
             write.ended_at = trio.current_time()
         return reply

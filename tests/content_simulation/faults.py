@@ -1,0 +1,172 @@
+"""Breaks one rule about content at a time. The simulation must notice each."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from tests.content_simulation.seeds import run_seed
+from tests.simulation.faults import Fault, fault_of
+
+_fault = partial(fault_of, package="node", within_seeds=20)
+
+_LOST = ("the last copy stays", "make before break", "an upload has its copies")
+_UNDONE = ("no write is undone", "nothing expires early")
+
+
+def _world(*requests: str, **fields: object) -> dict[str, object]:
+    """Return the fields of a profile in which many seeds show a fault."""
+    calm = {
+        "faults": (),
+        "procedures": (),
+        "has_go_holder": False,
+        "loses_member": False,
+        "interference": 0,
+    }
+    short = {"size": 3, "faults_s": 60, "request_pause_s": 1, "fault_pause_s": 8, "files": 12}
+    return calm | short | {"requests": requests} | fields
+
+
+FAULTS = (
+    # Unpin only on evidence.
+    _fault(
+        "a new history counts as the old one",
+        "tracker.record:PinRecord.enter",
+        "if not is_same:",
+        "if False:",
+        *_LOST,
+        world=_world("upload", procedures=("found_again", "restore"), files=40, request_pause_s=2),
+    ),
+    _fault(
+        "a member unpins while it catches up",
+        "tracker.custody:Custody.is_in_sync",
+        "self._consensus.raft.is_in_sync",
+        "True",
+        *_LOST,
+        world=_world("upload", faults=("crash",), compacts_log=False, files=40),
+        with_=(
+            _fault(
+                "no sync", "tracker.releases:Releases._check", "await self._custody.sync()", "pass"
+            ),
+            _fault(
+                "no wait",
+                "tracker.tracker:IPFSTracker.run",
+                "await self._consensus.ready()",
+                "pass",
+            ),
+        ),
+    ),
+    _fault(
+        "a removed pin stays on Kubo",
+        "tracker.custody:Custody._remove",
+        "await self._ipfs.unpin(entry.cid)",
+        "pass",
+        "no pin stays behind",
+        world=_world("upload", "remove", faults_s=10, recovery_s=60),
+    ),
+    # Make before break.
+    _fault(
+        "allocated counts as stored",
+        "content.holders:Holders.confirmed",
+        "info.status == TrackerStatus.PINNED",
+        "True",
+        *_LOST,
+        world=_world("upload", "move", faults=("partition_kubos",)),
+    ),
+    _fault(
+        "a Go holder is dropped in the first commit",
+        "content.moves:Moves.with_old_holders",
+        "stored is None",
+        "True",
+        *_LOST,
+        world=_world("upload", "move", has_go_holder=True, size=2, files=40, faults_s=140),
+    ),
+    _fault(
+        "a replaced pin goes at once",
+        "content.handovers:Handovers._remove_replaced",
+        "is_stored(old, new)",
+        "True",
+        *_LOST,
+        world=_world("upload", "replace", faults=("partition_kubos",), files=40),
+    ),
+    _fault(
+        "a member removes the pin of an operator",
+        "tracker.custody:Custody._remove",
+        " and _is_ours(entry, held)",
+        "",
+        "an operator's pin stays",
+        world=_world("upload", "pin_on_kubo", "pin_on_kubo", "remove", request_pause_s=0.5),
+    ),
+    # A successful upload is safe.
+    _fault(
+        "an upload does not wait for its holders",
+        "content.uploads:Uploads._pin",
+        "if is_safe_here else",
+        "if True else",
+        "an upload has its copies",
+        world=_world("upload"),
+    ),
+    _fault(
+        "an upload makes no pin of its own",
+        "tracker.custody:Custody._pin_offline",
+        "held is not None and held.mode is PinMode.RECURSIVE",
+        "True",
+        "an upload has its copies",
+        world=_world("upload", files=40),
+    ),
+    # Status tells the truth.
+    _fault(
+        "status does not depend on Kubo",
+        "tracker.tracker:IPFSTracker._info",
+        "status, error = TrackerStatus.CLUSTER_ERROR, outage",
+        "status = TrackerStatus.PINNED",
+        "status is true",
+        world=_world("pin", "read_status", faults=("empty_kubo",), files=40),
+    ),
+    _fault(
+        "the census counts allocations",
+        "content.census_round:CensusRound._condition",
+        "self._lacking.get(pin.cid, (0, 0))",
+        "0, 0",
+        "status is true",
+        world=_world(
+            "pin", faults=("empty_kubo",), fault_pause_s=3, faults_s=12, files=40, recovery_s=60
+        ),
+    ),
+    _fault(
+        "a member that is behind denies a pin",
+        "content.cluster_pins:ClusterPins.unpin",
+        "await self._sync(deadline)",
+        "pass",
+        "responses are true",
+        world=_world("pin", "remove", faults=("crash", "partition")),
+    ),
+    # One wrong clock removes nothing.
+    _fault(
+        "a member expires pins by its own clock",
+        "content.clocks:Clocks.agreed_time",
+        "None if agreed is None else agreed + _elapsed_ns()",
+        "self._clock()",
+        "nothing expires early",
+        world=_world(
+            "pin_with_expiry", faults=("shift_clock",), files=40, request_pause_s=2, faults_s=140
+        ),
+    ),
+    _fault(
+        "a duty writes a pin that has changed",
+        "content.moves:Moves.commit",
+        "log_if_unchanged(changes,",
+        "log_if_unchanged([(self._consensus.state().get(o.cid) or o, n) for o, n in changes],",
+        *_UNDONE,
+        world=_world("pin_with_expiry", "pin_again", interference=1),
+    ),
+)
+
+
+def try_fault(fault: Fault) -> tuple[bool, str]:
+    """Return whether one of the checks that ``fault`` names catches it, and a line that says how."""
+    for seed in range(fault.within_seeds):
+        with fault.seeded():
+            violation = run_seed(seed, **fault.world).violation
+        if violation:
+            return violation.checker in fault.caught_by, f"{fault}: seed {seed}: {violation}"
+    return False, f"{fault}: not caught in {fault.within_seeds} seeds"
