@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
+from itertools import takewhile
 from typing import TYPE_CHECKING
 
 import trio
@@ -97,6 +98,10 @@ class Copies:
 
     def _check_move(self, machine: Machine, pin: Pin) -> None:
         versions = self._pinset.versions(pin.cid, self._informed_at(machine))
+        if machine.is_go:  # It acts on the entry that dropped it.
+            versions = list(
+                takewhile(lambda v: not (v and is_allocated(machine, v)), reversed(versions))
+            )
         deed = f"{machine} unpinned {describe(pin)}, and left copies on {self.holders(pin)}"
         if None in versions:  # The member may not know yet that a user pinned it again.
             is_promised = self.promised.get(pin.cid) == pin.name

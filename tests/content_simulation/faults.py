@@ -94,7 +94,17 @@ FAULTS = (
         " and _is_ours(entry, held)",
         "",
         "an operator's pin stays",
-        world=_world("upload", "pin_on_kubo", "pin_on_kubo", "remove", request_pause_s=0.5),
+        world=_world(
+            "upload",
+            "upload",
+            "pin_on_kubo",
+            "pin_on_kubo",
+            "pin_on_kubo",
+            "remove",
+            files=8,
+            size=2,
+            kubo_s=0.002,
+        ),
     ),
     # A successful upload is safe.
     _fault(

@@ -47,6 +47,7 @@ class Process:
         cluster = machine.cluster
         self.machine = machine
         self.has_crashed = False
+        self.fsm: object = None
         self.member: Member | None = None
         self.backend: Backend | None = None
         """Set while the member serves requests."""
@@ -77,6 +78,7 @@ class Process:
                 fs=self._files,
                 sync_inline=True,
             ) as consensus:
+                self.fsm = consensus._oplog._fsm
                 with self._serving:
                     await self._serve(consensus)
         except Exception as error:  # noqa: BLE001 - every error is a violation

@@ -85,7 +85,8 @@ def replaced(rng: Random, journal: Journal) -> Iterator[None]:
         return await commit(moves, changes)
 
     def apply_and_report(fsm, ops, entries) -> None:
-        if process := CURRENT.get():
+        # A leader also applies uncommitted entries to a copy, to check conditional writes.
+        if (process := CURRENT.get()) and process.fsm is fsm:
             process.on_apply(ops, entries)
         apply(fsm, ops, entries)
 
