@@ -185,6 +185,13 @@ TRACKER_CHUNK_PINS: Final = 64
 """Pins that the tracker handles at once, in a few milliseconds."""
 RECORD_PAGE_PINS: Final = 256
 """Entries of ``ipfs-pins.sqlite`` that are read or released together."""
+FIRST_BLOCK_S: Final = 0.4
+"""A pin without any block after this time waits for its root first. Kubo reports every half second."""
+OPERATOR_PIN_S: Final = 1.0
+"""For ``ipfs add`` to make its own pin after it has stored the root block."""
+CONCURRENT_UNPINS: Final = 8
+MAX_EVIDENCE_AGE_S: Final = 5.0
+"""If the unpin of a moved pin cannot begin within this time, the holders are asked again."""
 TRACKER_SYNC_S: Final = 10.0
 """For one attempt of the tracker to get in sync."""
 UPLOAD_IN_DOUBT_S: Final = 300.0

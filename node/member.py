@@ -97,14 +97,12 @@ class Member:
         self._floodsub = Floodsub(streams, identity, TOPIC, consensus.peers)
         self._monitor = MetricStore(self._floodsub, consensus.peers, config.metrics)
         self._tracker = tracker or IPFSTracker(
-            consensus,
-            ipfs,
-            config.tracker,
-            peername=peername,
-            record=config.folder.ipfs_pins,
-            holders=Holders(consensus, self.client),
+            consensus, ipfs, config.tracker, peername=peername, record=config.folder.ipfs_pins
         )
-        custody = self._tracker.custody if isinstance(self._tracker, IPFSTracker) else None
+        custody = None
+        if isinstance(self._tracker, IPFSTracker):
+            self._tracker.rely_on(Holders(consensus, self.client))
+            custody = self._tracker.custody
         self._intake = Intake(consensus.peer_id, self.client, config.folder.draining)
         self._informer = Informer(
             self._monitor,

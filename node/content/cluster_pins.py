@@ -26,7 +26,14 @@ from node.rpc.client import RpcClient
 from node.tracker.interface import PinTracker
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.state import PinState
-from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused, RaftError
+from raft_over_libp2p.errors import (
+    NoLeader,
+    NotLeader,
+    OutcomeUnknown,
+    ProposalRefused,
+    RaftError,
+    ReadIndexUnsupported,
+)
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -72,6 +79,7 @@ class ClusterPins(ClusterStatus):
         self.holders = Holders(consensus, client, tracker)
         self.moves = Moves(consensus, monitor, self.holders, allocate_by)
         self.clocks = Clocks(consensus, client, clock=clock)
+        self._term_of_go_leader = 0
 
     def allocate(self, pin: Pin) -> tuple[bytes, ...]:
         """Return the allocations that ``pin`` would get now. Raises ``CannotAllocate``."""
@@ -93,11 +101,11 @@ class ClusterPins(ClusterStatus):
         deadline = trio.current_time() + timeout_s
         if pin.expire_at:
             await self._check_clock(deadline)
-        stored = self.find(pin.cid)
-        # An old list of holders could take the pin away from the only one that is left.
-        if not self._consensus.raft.is_in_sync or (stored and not pin.is_everywhere):
+        if not self._consensus.raft.is_in_sync:
             await self._sync_for_write(deadline)
-            stored = self.find(pin.cid)
+        elif not pin.is_everywhere or pin.mode != PinMode.RECURSIVE:  # It could take content away.
+            await self._catch_up_on(pin.cid, deadline)
+        stored = self.find(pin.cid)
         _check_repin(stored, pin)
         return await self._commit(stored, pin, self.moves.allocate(pin, stored), deadline)
 
@@ -246,6 +254,27 @@ class ClusterPins(ClusterStatus):
         if pin is None:
             raise NotPinned
         return pin
+
+    async def _catch_up_on(self, cid: bytes, deadline: float) -> None:
+        """Apply the acknowledged writes of ``cid``.
+
+        A sync with a Go leader takes several of its ``commit_timeout``. So it is left out for a CID that
+        is neither in the pinset nor in this peer's log.
+        """
+        raft = self._consensus.raft
+        term = raft.current_term
+        if term != self._term_of_go_leader and not raft.is_disk_full:
+            try:
+                await raft.read_index(timeout_s=deadline - trio.current_time())
+            except ReadIndexUnsupported:
+                self._term_of_go_leader = term
+            except (NotLeader, NoLeader, ProposalRefused):
+                return await self._sync_for_write(deadline)
+            else:
+                return None
+        if self.find(cid) or raft.may_apply_soon(cid):
+            await self._sync_for_write(deadline)
+        return None
 
     async def _sync_for_write(self, deadline: float) -> None:
         """Get in sync, unless the disk is full: then the leader checks the write."""

@@ -173,7 +173,7 @@ class Duties:
                 if not _expired_s(pin, now):
                     new = moves.plan(pin, excluded=self._lost(pin, live), fill=False)
                     changes += [] if new == pin else [(pin, new)]
-                elif pin.type != PinType.META or await self._remove_parts(pin, now):
+                elif pin.type != PinType.META or await self._remove_parts(pin, now or 0):
                     changes.append((pin, None))
             except NotEnoughPeers:
                 results["lost a holder, and too few other peers can hold content"] += 1
@@ -184,14 +184,20 @@ class Duties:
             result = "allocated to other peers" if changed else "expired and removed"
             results[result if is_done else _FAILED] += 1
 
-    async def _remove_parts(self, root: Pin, now: int | None) -> bool:
+    async def _remove_parts(self, root: Pin, now: int) -> bool:
         """Remove the parts of an expired sharded file. Return False if a user added it again."""
         state = await self._pins.latest_state()
         if state.get(root.cid) != root:
             return False
-        for part in await parts_of(root, state, self._ipfs):
-            is_renewed = (part.expire_at or 0) > (now or 0)
-            if is_renewed or not all(await self._pins.moves.commit([(part, None)])):
+        parts = await parts_of(root, state, self._ipfs)
+        # Go writes the root last. So a later part belongs to an upload that is under way.
+        if any(
+            (part.timestamp or 0) > (root.timestamp or 0) and not 0 < (part.expire_at or 0) < now
+            for part in parts
+        ):
+            return False
+        for part in parts:
+            if not all(await self._pins.moves.commit([(part, None)])):
                 return False
         return True
 

@@ -201,6 +201,11 @@ class IPFSDaemon:
         if not is_pinned:
             raise IPFSError("the IPFS daemon ended the pin without a result")
 
+    async def fetch_block(self, cid: bytes) -> None:
+        """Wait until the daemon has the block ``cid``. The caller cancels this after ``pin_timeout_s``."""
+        timeout_s = self.pin_timeout_s + self._request_timeout_s
+        await self._http.read("block/get", {"arg": cid_text(cid)}, timeout_s=timeout_s)
+
     async def unpin(self, cid: bytes) -> None:
         """Remove the pin of ``cid``, if there is one."""
         try:

@@ -23,7 +23,7 @@ import trio
 
 from node import limits
 from node.errors import IPFSError
-from node.ipfs.daemon import HeldPin, IPFSDaemon
+from node.ipfs.daemon import HeldPin, IPFSDaemon, NoProviderError
 from node.tracker.record import Entry, PinRecord
 from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
@@ -114,9 +114,12 @@ class Custody:
         return self._has_history.is_set() and self._first_pinset is None
 
     async def list_daemon(self) -> Mapping[bytes, PinMode]:
-        """Return the daemon's pins. Before :meth:`sort`, this also restores lost entries of the record."""
+        """Return the daemon's pins. Once in each history, this also restores lost entries of the record.
+
+        It does not do so at each start, because ``ipfs pin update`` copies the name to the operator's pin.
+        """
         held, found = {}, []
-        is_first = self._first_pinset is not None
+        is_first = not self._record.is_searched
         for mode in PinMode:
             async with aclosing(self._ipfs.named_pins(mode, with_names=is_first)) as pins:
                 async for cid, name in pins:
@@ -126,8 +129,9 @@ class Custody:
                     if len(found) == limits.RECORD_PAGE_PINS:
                         await self._record.add_found(found)
                         found = []
-        if found:
+        if is_first:
             await self._record.add_found(found)
+            await self._record.end_search()
         return held
 
     async def sort(self, held: Mapping[bytes, PinMode]) -> None:
@@ -175,7 +179,42 @@ class Custody:
         return entry is not None and (is_moved or entry.is_current)
 
     async def pin(self, pin: Pin, progress: Callable[[int], None]) -> None:
-        """Fetch and pin the content of ``pin``, unless the daemon holds it."""
+        """Fetch and pin the content of ``pin``, unless the daemon holds it.
+
+        If nobody provides the content, the operator may add it. A waiting pin would then replace the
+        operator's. So this waits for the first block without a pin, and then looks again.
+        """
+        started = trio.current_time()
+
+        def report(blocks: int) -> None:
+            progress(blocks)
+            if not blocks and trio.current_time() - started >= limits.FIRST_BLOCK_S:
+                attempt.cancel()
+
+        with trio.CancelScope() as attempt:
+            return await self._pin(pin, report)
+        await self._wait_for_root(pin.cid, progress, started + self._ipfs.pin_timeout_s)
+        await trio.sleep(limits.OPERATOR_PIN_S)
+        return await self._pin(pin, progress)
+
+    async def _wait_for_root(
+        self, cid: bytes, progress: Callable[[int], None], deadline: float
+    ) -> None:
+        async def fetch() -> None:
+            with suppress(IPFSError):  # The pin that follows reports the error.
+                await self._ipfs.fetch_block(cid)
+            nursery.cancel_scope.cancel()
+
+        with trio.move_on_at(deadline) as waiting:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(fetch)
+                while True:
+                    await trio.sleep(limits.OPERATOR_PIN_S)
+                    progress(0)
+        if waiting.cancelled_caught:
+            raise NoProviderError("no connected IPFS peer provides it")
+
+    async def _pin(self, pin: Pin, progress: Callable[[int], None]) -> None:
         async with self._lock(pin.cid):
             held = await self._ipfs.held(pin.cid)
             if held is not None and covers(held.mode, pin):
@@ -223,6 +262,8 @@ class Custody:
             if self.is_kept(cid) or self._record.get(cid) != entry or not is_allowed(pin):
                 return False
             self._in_doubt_until.pop(cid, None)
+            if held and pin and held.mode is PinMode.RECURSIVE and not pin.max_depth:
+                return True  # The direct pins of the holders are no copies of this one.
             if not (held and self._ipfs.is_unpin_disabled):
                 await self._remove(entry, held)
             elif pin is None:  # One start without the setting must not empty an archive.

@@ -36,6 +36,8 @@ class Operation:
     """The pin that a worker makes."""
     moved: Pin | None = None
     """For an unpin: the version of the pin that is allocated to others, or None if it was removed."""
+    confirmed_time: float = 0
+    """When the holders of the moved pin confirmed it, on trio's clock."""
     blocks: int = 0
     """The most blocks that an attempt has fetched."""
     progress_time: float | None = None
@@ -93,7 +95,7 @@ class Operation:
 
 
 class OperationQueue:
-    """Waiting operations. Unpins come first, then pins with priority, then the others.
+    """Waiting operations. Pins with priority come first.
 
     Every second operation taken is the newest one. So a new pin does not wait until thousands of
     older ones are done.
@@ -102,7 +104,6 @@ class OperationQueue:
     """
 
     def __init__(self) -> None:
-        self._unpins: OrderedDict[bytes, Operation] = OrderedDict()
         self._priority_pins: OrderedDict[bytes, Operation] = OrderedDict()
         self._other_pins: OrderedDict[bytes, Operation] = OrderedDict()
         self._takes_newest = False
@@ -136,13 +137,11 @@ class OperationQueue:
     async def take(self) -> Operation:
         """Wait for an operation, and remove it from the queue."""
         while True:
-            for group in (self._unpins, self._priority_pins, self._other_pins):
+            for group in (self._priority_pins, self._other_pins):
                 if group and not self._is_paused:
                     self._takes_newest = not self._takes_newest
                     return group.popitem(last=self._takes_newest)[1]
             await self._workers.park()
 
     def _group(self, operation: Operation) -> OrderedDict[bytes, Operation]:
-        if not operation.is_pin:
-            return self._unpins
         return self._priority_pins if operation.is_priority else self._other_pins

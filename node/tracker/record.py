@@ -28,9 +28,10 @@ _SETUP: Final = """
     PRAGMA synchronous = NORMAL;
     BEGIN;
     CREATE TABLE IF NOT EXISTS history (
-        number INTEGER, log_id TEXT, cluster_id TEXT, applied_index INTEGER, earlier_pins INTEGER
+        number INTEGER, log_id TEXT, cluster_id TEXT, applied_index INTEGER, earlier_pins INTEGER,
+        is_searched INTEGER
     );
-    INSERT INTO history SELECT 1, '', '', 0, 0 WHERE NOT EXISTS (SELECT * FROM history);
+    INSERT INTO history SELECT 1, '', '', 0, 0, 0 WHERE NOT EXISTS (SELECT * FROM history);
     CREATE TABLE IF NOT EXISTS pins (
         cid BLOB PRIMARY KEY, history INTEGER DEFAULT 0, mode INTEGER,
         is_named INTEGER DEFAULT 0, is_upload INTEGER DEFAULT 0
@@ -162,6 +163,11 @@ class PinRecord:
         """The number of entries that are not of the current history."""
         return int(self._read("SELECT earlier_pins FROM history")[0][0])
 
+    @property
+    def is_searched(self) -> bool:
+        """Whether :meth:`end_search` was called in the current history."""
+        return bool(self._read("SELECT is_searched FROM history")[0][0])
+
     def _read(self, query: str, *parameters: object) -> list[sqlite3.Row]:
         try:
             return self._reader.execute(query, parameters).fetchall()
@@ -186,7 +192,9 @@ class PinRecord:
         )
         statement = "UPDATE history SET log_id = ?, cluster_id = ?"
         if not is_same:
-            statement += ", number = number + 1, earlier_pins = (SELECT count(*) FROM pins)"
+            statement += (
+                ", number = number + 1, is_searched = 0, earlier_pins = (SELECT count(*) FROM pins)"
+            )
         await self._write(statement, [(history.log_id, history.cluster_id)])
         self._history = history
         return not is_same
@@ -205,6 +213,10 @@ class PinRecord:
         """Record pins that have this peer's name on the IPFS daemon. Their history is not known."""
         statement = "INSERT OR IGNORE INTO pins (cid, is_named) VALUES (?, 1)"
         await self._write(statement, [(cid,) for cid in cids])
+
+    async def end_search(self) -> None:
+        """Record that :meth:`add_found` has got all such pins."""
+        await self._write("UPDATE history SET is_searched = 1", [()])
 
     async def join(self, pins: Iterable[tuple[bytes, PinMode]]) -> None:
         """Record that ``pins`` were seen in the pinset of the current history."""

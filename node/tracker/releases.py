@@ -39,14 +39,12 @@ class Witnesses(Protocol):
 class Releases:
     """The unpins that wait for their evidence."""
 
-    def __init__(
-        self, custody: Custody, holders: Witnesses | None, release: Callable[[Operation], None]
-    ) -> None:
-        """``release`` is called with each operation that may run. Without ``holders``, moved pins stay."""
+    def __init__(self, custody: Custody, release: Callable[[Operation], None]) -> None:
+        """``release`` is called with each operation that may run."""
         self.ipfs_id = ""
         """This peer's IPFS daemon. A member that shares it holds no other copy."""
         self._custody = custody
-        self._holders = holders
+        self.holders: Witnesses | None = None
         self._release = release
         self._operations: dict[bytes, Operation] = {}
         # A holder that does not answer must not delay removals.
@@ -86,6 +84,7 @@ class Releases:
                     and not self._custody.is_kept(cid)
                 ):
                     self.discard(cid)
+                    operation.confirmed_time = trio.current_time()
                     self._release(operation)
         except RaftError as error:
             logger.debug("%d pins are not released yet: %s", len(cids), error)
@@ -95,7 +94,7 @@ class Releases:
         await trio.sleep(pause_s)
 
     async def _stored_elsewhere(self, pins: Sequence[Pin]) -> set[bytes]:
-        if self._holders is None or not self.ipfs_id:
+        if self.holders is None or not self.ipfs_id:
             return set()
-        confirmed = await self._holders.confirmed(pins, apart_from=self.ipfs_id)
+        confirmed = await self.holders.confirmed(pins, apart_from=self.ipfs_id)
         return {p.cid for p in pins if len(confirmed[p.cid]) >= max(1, p.replication_factor_min)}

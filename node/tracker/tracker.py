@@ -60,11 +60,10 @@ class IPFSTracker:
         *,
         peername: str,
         record: Path,
-        holders: Witnesses | None = None,
         clock: Callable[[], int] = time_ns,
         inline: bool = False,
     ) -> None:
-        """``record`` and ``inline`` are for ``PinRecord.open``, and ``holders`` for ``Releases``."""
+        """``record`` and ``inline`` are for ``PinRecord.open``."""
         self.custody = Custody(consensus, ipfs, pinset=self._catch_up, review=self._review)
         self._clock = clock
         self._consensus = consensus
@@ -78,7 +77,6 @@ class IPFSTracker:
             self.custody,
             ipfs,
             config,
-            holders,
             find=self._find,
             wanted=self._wanted,
             report_outage=self._report_outage,
@@ -109,6 +107,10 @@ class IPFSTracker:
     def pinning(self) -> Sequence[PinInfo]:
         running = sorted(self._workers.running, key=lambda operation: operation.since)
         return [self._info(o.cid, o.pin, o, {}, "") for o in running if o.pin is not None]
+
+    def rely_on(self, holders: Witnesses) -> None:
+        """Ask ``holders`` about moved pins. Until this is called, they stay on the daemon."""
+        self._workers.releases.holders = holders
 
     async def run(self) -> None:
         """Follow the pinset until cancelled, or until ``consensus`` shuts down.
@@ -161,6 +163,10 @@ class IPFSTracker:
 
     def _unpinned(self, info: PinInfo, held: HeldPin | None, outage: str) -> PinInfo:
         """Add to the status of a CID that is not in the pinset whether its pin is really gone."""
+        if held and not self._consensus.raft.is_in_sync:
+            return replace(
+                info, status=TrackerStatus.CLUSTER_ERROR, error="this peer is not in sync"
+            )
         if held and (reason := self.custody.why_it_stays(info.cid, held)):
             return replace(info, error=f"it stays pinned on the IPFS daemon: {reason}")
         if held or (outage and self._ipfs.is_configured and self.custody.is_recorded(info.cid)):

@@ -16,7 +16,7 @@ from node.tracker.backlog import Backlog
 from node.tracker.custody import Custody, mode_of
 from node.tracker.interface import TrackerStatus
 from node.tracker.operations import Operation, OperationQueue
-from node.tracker.releases import Releases, Witnesses
+from node.tracker.releases import Releases
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from raft_over_libp2p.errors import RaftError
 
@@ -34,7 +34,6 @@ class Workers:
         custody: Custody,
         ipfs: IPFSDaemon,
         config: TrackerConfig,
-        holders: Witnesses | None,
         *,
         find: Callable[[bytes], Pin | None],
         wanted: Callable[[bytes], Pin | None],
@@ -57,9 +56,10 @@ class Workers:
         self._queue = OperationQueue()
         self._slow_queue = OperationQueue()
         """Retries, and pins that fetched nothing while others waited. They have workers of their own."""
+        self._unpin_queue = OperationQueue()
         self._stalled = Backlog()
         """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
-        self.releases = Releases(self._custody, holders, self._queue.put)
+        self.releases = Releases(self._custody, self._unpin_queue.put)
 
     @property
     def queue_length(self) -> int:
@@ -75,16 +75,20 @@ class Workers:
                 nursery.start_soon(self._work, self._queue)
             for _ in range(limits.SLOW_PINS):
                 nursery.start_soon(self._work, self._slow_queue)
+            for _ in range(limits.CONCURRENT_UNPINS):
+                nursery.start_soon(self._work, self._unpin_queue)
 
     def pause(self) -> None:
         """Begin no operation until :meth:`resume`."""
         self._queue.pause()
         self._slow_queue.pause()
+        self._unpin_queue.pause()
 
     def resume(self) -> None:
         """Let the waiting operations run."""
         self._queue.resume()
         self._slow_queue.resume()
+        self._unpin_queue.resume()
 
     # -- planning
 
@@ -138,6 +142,8 @@ class Workers:
             self._queue_of(operation).put(operation)
 
     def _queue_of(self, operation: Operation) -> OperationQueue:
+        if not operation.is_pin:
+            return self._unpin_queue
         return self._slow_queue if operation.is_slow else self._queue
 
     def restart(self, cid: bytes) -> bool:
@@ -188,6 +194,8 @@ class Workers:
 
     def _has_evidence(self, operation: Operation, pin: Pin | None) -> bool:
         """Tell whether the evidence that ``Releases`` found holds for the latest ``pin``."""
+        if pin and trio.current_time() - operation.confirmed_time > limits.MAX_EVIDENCE_AGE_S:
+            return False
         return pin == operation.moved and not operation.must_repeat and self._custody.is_in_sync()
 
     async def _pin(self, operation: Operation, pin: Pin) -> None:

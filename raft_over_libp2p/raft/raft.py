@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 import trio
 
+from raft_over_libp2p import limits
 from raft_over_libp2p.addresses import address_field
 from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.config import RaftConfig, ReloadableConfig
@@ -317,6 +318,16 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
             return tuple([encode_op(self._codec, op) for op in choose(entries)])
 
         return await choosing.apply_chosen(self._driver, encoded, timeout_s)
+
+    def may_apply_soon(self, text: bytes) -> bool:
+        """Tell whether an entry that is not applied yet contains ``text``, or if there are too many to look.
+
+        :meta private:
+        """
+        self._check_open()
+        return self.last_index - self.applied_index > limits.MAX_APPEND_ENTRIES or any(
+            text in entry.data for entry in self._driver.core.entries_after(self.applied_index)
+        )
 
     async def barrier(self, *, timeout_s: float = CALL_TIMEOUT_S) -> Index:
         """Wait until this leader has applied all earlier entries, and return an index (``Barrier``).

@@ -24,7 +24,7 @@ from pinstate.log_op import LogOp
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Changes
-from raft_over_libp2p.errors import NoState
+from raft_over_libp2p.errors import NoState, ReadIndexUnsupported
 from raft_over_libp2p.types import Configuration
 from tests.node.fakes import A, B, C, FakeConsensus
 
@@ -45,6 +45,7 @@ class Consensus(FakeConsensus):
     unseen: PinState | None = None
     """The pinset on the leader, if this peer has an older one."""
     is_in_sync: bool = True
+    leader_is_go: bool = False
     sync_s: float = 0.0
     commit_s: float = 0.0
     committed: list[Pin] = field(default_factory=list)
@@ -68,10 +69,18 @@ class Consensus(FakeConsensus):
     @property
     def raft(self) -> object:
         return SimpleNamespace(
+            current_term=1,
+            read_index=self._read_index,
+            may_apply_soon=lambda cid: cid in (self.unseen or ()),
             is_in_sync=self.is_in_sync,
             is_disk_full=self.is_disk_full,
             configuration=lambda: Configuration.of_voters(*map(str, self.members)),
         )
+
+    async def _read_index(self, *, timeout_s: float) -> None:
+        if self.leader_is_go:
+            raise ReadIndexUnsupported(B)
+        await self.wait_for_sync()
 
     def __post_init__(self) -> None:
         self._changes = Changes(lambda: self.pins, partial(trio.sleep, 1))

@@ -132,6 +132,11 @@ class FakeIPFS:
     async def _swarm_peers(self, _query: Query, _body: bytes) -> AsyncGenerator[Answer]:
         yield {"Peers": [{"Peer": PEER_IDS[1], "Addr": "/ip4/10.0.0.2/tcp/4001"}]}
 
+    async def _block_get(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
+        while parse_cid(query["arg"][0]) in self.missing:  # noqa: ASYNC110 - tests change a set
+            await trio.sleep(0.5)
+        yield {}
+
     async def _block_put(self, _query: Query, body: bytes) -> AsyncGenerator[Answer]:
         [(_, data)] = _files_in(body)
         self.blocks.add(raw_sha256_cid(data))

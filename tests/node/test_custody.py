@@ -197,7 +197,68 @@ async def test_confirmation_is_void_if_the_pin_came_back_meanwhile(
         assert {A} == peer.ipfs.pinned.keys()
 
 
+async def test_old_confirmation_is_no_evidence(tmp_path, autojump_clock) -> None:
+    others = [pin(n) for n in range(limits.CONCURRENT_UNPINS)]
+    async with running(tmp_path, pin("a"), *others) as peer:
+        await peer.until_idle()
+        peer.ipfs.unpin_s = 30
+        peer.consensus.unpin(*others)
+        await trio.sleep(1)
+        peer.consensus.pin(on_other_peer(pin("a")))
+        await trio.sleep(5)
+
+        peer.holders.lacking = {OTHER.multihash}
+        await trio.sleep(60)
+
+        assert {A} == peer.ipfs.pinned.keys()
+
+
+async def test_direct_pin_elsewhere_is_no_copy_of_a_recursive_one(tmp_path, autojump_clock) -> None:
+    ipfs = await _daemon_with(tmp_path, pin("a"))
+
+    async with running(tmp_path, on_other_peer(pin("a", max_depth=0)), ipfs=ipfs) as peer:
+        await peer.until_idle()
+
+        assert {A: PinMode.RECURSIVE} == ipfs.pinned
+
+
 # -- the operator's pins
+
+
+async def test_content_that_the_operator_adds_for_a_waiting_pin_stays_theirs(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        peer.ipfs.missing = {A}
+        await trio.sleep(5.2)
+        peer.ipfs.missing, peer.ipfs.pinned[A] = set(), PinMode.RECURSIVE
+        await peer.until_idle()
+
+        peer.consensus.unpin(pin("a"))
+        await trio.sleep(10)
+
+        assert {A} == peer.ipfs.pinned.keys()
+
+
+async def test_pin_that_inherited_the_name_is_not_taken_at_a_restart(
+    tmp_path, autojump_clock
+) -> None:
+    ipfs = await _daemon_with(tmp_path, pin("a"))
+    ipfs.pinned[B], ipfs.names[B] = PinMode.RECURSIVE, ipfs.names[A]
+
+    async with running(tmp_path, pin("a"), ipfs=ipfs) as peer:
+        await peer.until_idle()
+
+        assert set() == await _leftovers(peer)
+
+
+async def test_peer_that_is_not_in_sync_does_not_announce_an_unpin(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, ipfs=await _daemon_with(tmp_path, pin("a"))) as peer:
+        peer.consensus.is_ready, peer.consensus.raft.is_in_sync = trio.Event(), False
+
+        assert TrackerStatus.CLUSTER_ERROR is await peer.status("a")
 
 
 @pytest.mark.parametrize(

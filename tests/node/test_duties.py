@@ -19,7 +19,7 @@ from node.errors import IPFSUnavailable
 from node.peer_description import IPFSDescription
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import raw_sha256_cid
-from pinstate.pin import NANOSECONDS_PER_S, Pin
+from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoLeader, OutcomeUnknown
 from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member, MetricStore
@@ -302,6 +302,25 @@ async def test_duty_does_not_undo_a_write_that_overtakes_it(autojump_clock, expi
         await trio.sleep(60)
 
     assert later == member.consensus.pins
+
+
+@pytest.mark.parametrize(("written_s", "is_removed"), [(5, True), (50, False)])
+async def test_shards_expire_with_their_root_unless_they_are_added_again(
+    autojump_clock, monkeypatch, written_s, is_removed
+) -> None:
+    member, cids = Member(), _nearest_to(OWN_ID)[:3]
+    first = Pin(cid=cids[0], type=PinType.SHARD, expire_at=EXPIRY)
+    second = Pin(cid=cids[1], type=PinType.SHARD, timestamp=written_s * NANOSECONDS_PER_S)
+    root = Pin(cid=cids[2], type=PinType.META, expire_at=EXPIRY, timestamp=5 * NANOSECONDS_PER_S)
+
+    async def parts_of(*_):
+        return [first, second]
+
+    monkeypatch.setattr("node.content.duties.parts_of", parts_of)
+    async with _duties(member, first, second, root):
+        await trio.sleep(SYNC_S + 10)
+
+    assert (cids if is_removed else []) == member.consensus.unpinned
 
 
 # -- unfinished moves and replacements

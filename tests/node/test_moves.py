@@ -18,6 +18,7 @@ from pinstate.state import PinState
 from raft_over_libp2p.errors import ProposalRefused
 from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member
 from tests.node.memory_streams import MemorySwarm
+from tests.node.world import three_peers
 
 CID, NEW_CID = raw_sha256_cid(b"content"), raw_sha256_cid(b"new content")
 
@@ -102,16 +103,32 @@ async def test_holder_counts_only_with_this_version_and_its_own_copy(
 # -- old copies of the pinset
 
 
-@pytest.mark.parametrize(("known", "is_in_sync"), [([], False), ([_pin(1, OWN)], True)])
+@pytest.mark.parametrize("leader_is_go", [False, True])
+@pytest.mark.parametrize(("known", "is_in_sync"), [([], False), ([], True), ([_pin(1, OWN)], True)])
 async def test_pin_keeps_holders_that_this_peer_has_not_applied(
-    autojump_clock, known, is_in_sync
+    autojump_clock, known, is_in_sync, leader_is_go
 ) -> None:
     member = _member(*known)
+    member.consensus.leader_is_go = leader_is_go
     member.consensus.unseen, member.consensus.is_in_sync = PinState([_pin(1, THIRD)]), is_in_sync
 
     await member.pins().pin(_pin(1), timeout_s=5)
 
     assert [[THIRD]] == _commits(member)
+
+
+async def test_follower_knows_a_recursive_pin_that_the_leader_just_acknowledged(
+    autojump_clock,
+) -> None:
+    async with three_peers() as three:
+        await three.leader.log_pin(_pin(-1))
+        follower = three.followers[0]
+        assert [True, False] == [follower.raft.may_apply_soon(cid) for cid in (CID, NEW_CID)]
+
+        with pytest.raises(PinConflict, match="recursive mode"):
+            await (
+                Member(consensus=follower).pins().pin(Pin.of(CID, mode=PinMode.DIRECT), timeout_s=5)
+            )
 
 
 async def test_peer_that_catches_up_does_not_call_a_pin_absent(autojump_clock) -> None:

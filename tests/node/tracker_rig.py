@@ -192,9 +192,9 @@ async def running(
             config,
             peername="a",
             record=folder / "pinned",
-            holders=holders,
             inline=True,
         )
+        tracker.rely_on(holders)
         peer = Peer(consensus, fake, tracker, holders)
         nursery.start_soon(peer.run)
         yield peer
