@@ -96,7 +96,7 @@ def add_command(
         for item in added[-1:] if quieter else added:
             text = f"added {item['cid']} {item['name']}"
             print_answer(item, item["cid"] if quiet or quieter else text, is_json=options.is_json)
-        if wait and added:
+        if wait and added and not flags["no_pin"]:
             wait_until(client, fields | added[-1], "pinned", None, wait_timeout)
 
 

@@ -12,6 +12,7 @@ from typing import Any, Final, Self, TypeVar
 import httpx
 
 from node import limits
+from node.cli.console import warn
 from node.errors import ConfigError, ExitCode, NodeError, RequestFailed
 
 _T = TypeVar("_T", bound="dict[str, Any] | list[Any]")
@@ -78,7 +79,14 @@ class APIClient:
             verify=url.startswith("https:") if certificate is None else _trust(certificate),
             limits=httpx.Limits(max_connections=1),
             trust_env=False,  # Use no proxy.
+            event_hooks={"response": [self._warn_unless_in_sync]},
         )
+        self._has_warned = False
+
+    def _warn_unless_in_sync(self, response: httpx.Response) -> None:
+        if response.headers.get("X-Raft-In-Sync") == "false" and not self._has_warned:
+            self._has_warned = True
+            warn("the peer is not in sync, so its pins may be out of date; see `raft-node status`")
 
     def _timeout(self, method: str, read_s: float | None = None) -> httpx.Timeout:
         """``read_s`` is by default that of all requests, and a bit longer for a change."""

@@ -159,7 +159,8 @@ def peers_rm(options: Options, *, peer: str) -> None:
         counted = _count_pins_without(client, peer)
         client.change("DELETE", f"/peers/{peer}")
     is_exact = counted.get("is_complete", False)
-    count = counted.get("without_copy", 0)
+    elsewhere = counted.get("allocated_elsewhere", 0)
+    count = counted.get("without_copy", 0) - elsewhere
     answer = {"id": peer, "removed": True, "pins_without_holder": count if is_exact else None}
     print_answer(answer, f"{peer} is removed", is_json=options.is_json)
     advice = "Keep the removed peer's IPFS daemon running, and run `raft-node pin repair --wait`"
@@ -169,6 +170,11 @@ def peers_rm(options: Options, *, peer: str) -> None:
         warn(f"could not count the pins that are left without a holder. {advice}")
     elif not options.is_json:
         click.echo("0 pins left without a holder", err=True)
+    if elsewhere:
+        warn(
+            f"no copy is confirmed of {count_of(elsewhere)} of other holders. Keep the removed peer's "
+            "IPFS daemon if it may be their source; see `raft-node pin status --filter error,queued`"
+        )
 
 
 def _count_pins_without(client: APIClient, peer: str) -> Progress:

@@ -57,7 +57,7 @@ _waiting = combined(
         "--wl",
         type=int,
         metavar="N",
-        help="With --wait: wait for this many peers [--rmin].",
+        help="With --wait: wait for this many holders, at most all [--rmin].",
     ),
     WAIT_TIMEOUT,
 )
@@ -212,6 +212,9 @@ def _change_each(
                 text += f"  {describe(client.get(pin_path(pin['cid'])), wanted)}"
         print_answer(pin, text, is_json=options.is_json)
     if method == "DELETE" and flags["wait"]:
+        for pin in pins:
+            if pin.get("type") == "meta-pin":
+                warn(f"{pin['cid']} is sharded; --wait does not check that its shards are unpinned")
         wait_until_removed(client, [pin["cid"] for pin in pins], flags["wait_timeout"])
         return
     for pin in pins if flags["wait"] else ():

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import click
 
 from node import limits
-from node.cli.console import new_console, print_json
+from node.cli.console import new_console, print_json, warn
 from node.cli.options import Options, api_options
 from node.cli.pin_options import PinFields, pin_path
 from node.errors import NodeError
@@ -28,6 +28,10 @@ _APPLIED_S: Final = 0.5
 """Within this time, all members have usually applied a change of the pinset."""
 _LAG_S: Final = 30.0
 """For a member that lags to apply a change of the pinset."""
+_EXPLAIN_S: Final = 5.0
+"""How long a removal waits before it names the members that it waits for."""
+_UNPIN_STALL_S: Final = 600.0
+"""How long a removal without a timeout waits while no member finishes. Go tries for hours."""
 _UNPINNING: Final = "unpinning,unpin_queued,unpin_error"
 _FAILED: Final = frozenset({"cluster_error", "pin_error", "unpin_error", "unexpectedly_unpinned"})
 _LOCAL = click.option("--local", is_flag=True, help="Only on the contacted peer.")
@@ -50,12 +54,14 @@ def status_command(
 
     Peers to which the content is not allocated are only in the output of --json.
     """
+    if cids and statuses:
+        warn("--filter has no effect if CIDs are given")
     params = {"local": "true"} if local else {}
     with options.client() as client:
         if cids:
-            found: Iterable[PinStatus] = (client.get(pin_path(cid), params) for cid in cids)
+            found: Iterable[PinStatus] = (client.get(_cid_path(cid), params) for cid in cids)
         else:
-            found = client.stream("/pins", params | ({"filter": statuses} if statuses else {}))
+            found = _survey(client, "/pins", params | ({"filter": statuses} if statuses else {}))
         _print(found, is_json=options.is_json)
 
 
@@ -73,11 +79,25 @@ def recover_command(options: Options, *, cids: tuple[str, ...], local: bool) -> 
     with options.client() as client:
         if cids:
             found: Iterable[PinStatus] = (
-                client.change("POST", f"{pin_path(cid)}/recover", params) for cid in cids
+                client.change("POST", f"{_cid_path(cid)}/recover", params) for cid in cids
             )
         else:
-            found = client.stream("/pins/recover", params, method="POST")
+            found = _survey(client, "/pins/recover", params, method="POST")
         _print(found, is_json=options.is_json)
+
+
+def _cid_path(text: str) -> str:
+    cid = text.removeprefix("/ipfs/")
+    if not cid or "/" in cid:
+        raise click.UsageError(f"{text!r} is not a CID; `ipfs resolve` tells the CID of a path")
+    return pin_path(cid)
+
+
+def _survey(
+    client: APIClient, path: str, params: dict[str, str], method: str = "GET"
+) -> Iterator[PinStatus]:
+    """Read a list of statuses. The daemon sends nothing until all members have answered."""
+    return client.stream(path, params, method=method, timeout_s=limits.SURVEY_S + client.timeout_s)
 
 
 def wait_until(
@@ -92,9 +112,10 @@ def wait_until(
         NodeError: too many peers failed, or ``timeout_s`` is over.
 
     """
-    cid = pin["cid"]
+    cid, least = pin["cid"], 1
     if not limit and wanted == "pinned":
         limit = pin.get("replication_factor_min")
+        least = max(least, limit or 0)
     started = time.monotonic()
     deadline = started + (timeout_s or math.inf)
     pause_s = _FIRST_POLL_S
@@ -103,14 +124,14 @@ def wait_until(
             status = client.get(pin_path(cid))
             states = [peer["status"] for peer in _holders(status)]
             needed = min(limit, len(states)) if limit and limit > 0 else len(states)
-            if states.count(wanted) >= max(needed, 1) or "sharded" in states:
+            if states.count(wanted) >= max(needed, least) or "sharded" in states:
                 return status
             progress = f"{cid}  {describe(status, wanted)}"
             waited_s = time.monotonic() - started
             # A peer that still says "unpinned" is cut off, or somebody removed the pin.
             hopeless = _FAILED | {"unpinned"} if waited_s > _LAG_S else _FAILED
             alive = sum(state == wanted or state not in hopeless for state in states)
-            has_failed = alive < max(needed, 1) and waited_s > _APPLIED_S
+            has_failed = alive < max(needed, least) and waited_s > _APPLIED_S
             if has_failed or time.monotonic() > deadline:
                 raise NodeError(f"{progress}. See `raft-node pin status {cid}`")
             shown.update(progress)
@@ -128,12 +149,13 @@ def wait_until_removed(client: APIClient, cids: Iterable[str], timeout_s: float 
     started = time.monotonic()
     deadline = started + (timeout_s or math.inf)
     left, pause_s = list(cids), _FIRST_POLL_S
+    count, is_explained = 0, False
     while True:
         waited_s = time.monotonic() - started
         # A Go daemon calls a removed CID unpinned without asking the members. Only its list asks them.
         listed = {
             status["cid"]: status
-            for status in client.stream("/pins", {"filter": _UNPINNING})
+            for status in _survey(client, "/pins", {"filter": _UNPINNING})
             if status["cid"] in left
         }
         remaining = [
@@ -146,9 +168,15 @@ def wait_until_removed(client: APIClient, cids: Iterable[str], timeout_s: float 
             left = list(dict.fromkeys(cid for cid, _, _ in remaining))
             if not left:
                 return
+        if not timeout_s and len(remaining) != count:
+            count, deadline = len(remaining), time.monotonic() + _UNPIN_STALL_S
         is_final = not any(_may_still_unpin(peer, waited_s) for _, _, peer in remaining)
         if remaining and (is_final or time.monotonic() > deadline):
             raise NodeError("\n".join(_why_not_removed(*each) for each in remaining))
+        if waited_s > _EXPLAIN_S and not is_explained:
+            is_explained = True
+            names = sorted({peer["peername"] or peer_id for _, peer_id, peer in remaining})
+            click.echo(escape_controls(f"waiting for {', '.join(names)} to unpin"), err=True)
         time.sleep(pause_s)
         pause_s = min(2 * pause_s, limits.CLIENT_POLL_S)
 

@@ -90,7 +90,8 @@ def run_rounds(
             fewest, since = left, time.monotonic()
         stalled_s = time.monotonic() - since
         if not progress["waiting"] or stalled_s >= (STALL_S if stall_s is None else stall_s):
-            _explain(progress)
+            if progress["reasons"] != explained:
+                _explain(progress)
             return progress
         if has_advanced:
             click.echo(f"waiting for {left} of {count_of(progress['total'])}", err=True)

@@ -23,6 +23,7 @@ from node.content.member_trackers import (
     MemberTrackers,
     has_no_tracker,
     is_without_ipfs,
+    may_be_stored_directly,
     silence_s,
 )
 from node.content.pin_survey import CALL_FAILED, is_holder, reason_of
@@ -39,6 +40,10 @@ PROBE_S: Final = 5.0
 MAX_RECHECKED_PINS: Final = 256
 """Unexpectedly unpinned pins that a member is asked about again. A Go member gives that status to a pin
 that it finishes during the listing."""
+MAX_DIRECT_PINS: Final = 10_000
+"""Direct pins that a Go member is asked about, one at a time. A member with more is unknown."""
+_DIRECT_PIN_S: Final = 0.01
+"""The most that one of these questions adds to the cost of a listing that fails."""
 _PROBE_PAUSE_S: Final = 0.2
 _BATCH_PINS: Final = 128
 _BATCH_PAUSE_S: Final = 0.002
@@ -81,6 +86,9 @@ class CensusRound:
         """For each CID, the members that lack it, and those of them that are fetching it."""
         self._unknown = 0
         self._without_ipfs = 0
+        self._daemons: dict[str, int] = {}
+        """The members that use each IPFS daemon."""
+        self._shared: list[int] = []
         self._reasons: dict[str, str] = {}
         self._holders: list[str] = []
         self._listing_s = 0.0
@@ -92,6 +100,7 @@ class CensusRound:
             for peer in self._members:
                 nursery.start_soon(self._ask, peer)
         self.cost_s += self._listing_s
+        self._shared = [users for users in self._daemons.values() if users.bit_count() > 1]
 
     async def tally(self, now_ns: int) -> CopyCounts:
         """Return the counts. The caller syncs after :meth:`ask`, because members may have been ahead."""
@@ -175,6 +184,10 @@ class CensusRound:
             for sample in samples:
                 info, pin = await status(sample.cid), self._current().get(sample.cid)
                 if info and pin and is_holder(peer, pin):
+                    daemon = info.ipfs_id or str(peer)
+                    self._daemons[daemon] = (
+                        self._daemons.get(daemon, 0) | self._bits[peer.multihash]
+                    )
                     return not is_without_ipfs(info)
             reason = "its pins changed during the count"
         raise _NotTold(reason)
@@ -188,18 +201,23 @@ class CensusRound:
                 async with self._trackers.statuses(
                     peer, FAILED | FETCHING, timeout_s=timeout_s
                 ) as infos:
-                    count, doubtful = 0, list[PinInfo]()
+                    count, doubtful, direct = 0, list[bytes](), list[bytes]()
                     async for info in infos:
                         is_doubtful = info.status is TrackerStatus.UNEXPECTEDLY_UNPINNED
-                        if is_doubtful and len(doubtful) < MAX_RECHECKED_PINS:
-                            doubtful.append(info)
+                        if may_be_stored_directly(info, self._state):
+                            if len(direct) == MAX_DIRECT_PINS:
+                                raise _NotTold(f"it has more than {MAX_DIRECT_PINS} direct pins")
+                            direct.append(info.cid)
+                        elif is_doubtful and len(doubtful) < MAX_RECHECKED_PINS:
+                            doubtful.append(info.cid)
                         else:
                             self._add(peer, info)
                         count += 1
                         if count % limits.TRACKER_CHUNK_PINS == 0:
                             await trio.sleep(_BATCH_PAUSE_S * len(self._members))
-                for info in doubtful:
-                    again = await self._trackers.status(peer, info.cid)
+                most_s += len(direct) * _DIRECT_PIN_S
+                for cid in (*doubtful, *direct):
+                    again = await self._trackers.status(peer, cid)
                     if again.status is not TrackerStatus.PINNED:
                         self._add(peer, again)
                 most_s = 2 * timeout_s
@@ -220,12 +238,19 @@ class CensusRound:
         is_fetching = info.status & FETCHING and not info.error
         self._lacking[info.cid] = lacking | bit, fetching | (bit if is_fetching else 0)
 
+    def _copies(self, members: int) -> int:
+        """Count the IPFS daemons of ``members``."""
+        count = members.bit_count()
+        for users in self._shared:
+            count -= max((members & users).bit_count() - 1, 0)
+        return count
+
     def _condition(
         self, pin: Pin, now_ns: int
     ) -> Literal["complete", "too_few", "none", "unknown", "new"]:
         if pin.is_everywhere:
             holders = ((1 << len(self._members)) - 1) & ~self._without_ipfs
-            wanted = max(holders.bit_count(), 1)
+            wanted = max(self._copies(holders), 1)
         else:
             allocations = set(pin.allocations or ())
             holders = sum(self._bits.get(each, 0) for each in allocations) & ~self._without_ipfs
@@ -234,8 +259,8 @@ class CensusRound:
                 min(len(allocations), pin.replication_factor_max), pin.replication_factor_min, 1
             )
         lacking, fetching = self._lacking.get(pin.cid, (0, 0))
-        possible = (holders & ~lacking).bit_count()
-        stored = (holders & ~lacking & ~self._unknown).bit_count()
+        possible = self._copies(holders & ~lacking)
+        stored = self._copies(holders & ~lacking & ~self._unknown)
         if stored >= wanted:
             return "complete"
         is_recent = abs(now_ns - (pin.timestamp or 0)) < NEW_PIN_S * NANOSECONDS_PER_S

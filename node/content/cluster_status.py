@@ -20,7 +20,7 @@ from node.content.member_trackers import (
     is_without_ipfs,
     with_failure_shown,
 )
-from node.content.orphans import Orphans
+from node.content.orphans import Orphans, status_in_shortage
 from node.content.pin_survey import (
     CALL_FAILED,
     GlobalPinInfo,
@@ -53,6 +53,7 @@ if TYPE_CHECKING:
     from node.directory import Directory
     from node.ipfs.daemon import IPFSDaemon
 
+_LOST: Final = TrackerStatus.UNEXPECTEDLY_UNPINNED
 _UNPINNING: Final = TrackerStatus.UNPIN_QUEUED | TrackerStatus.UNPINNING | TrackerStatus.UNPIN_ERROR
 
 
@@ -104,10 +105,10 @@ class ClusterStatus:
     ) -> AsyncIterator[GlobalPinInfo]:
         """Iterate over the status of all pins, or of those with a ``wanted`` status on a member."""
         filters, ignored = [wanted or 0], 0
-        if wanted and wanted & TrackerStatus.UNEXPECTEDLY_UNPINNED:
-            # With this filter, a Go member gives that status to the unfinished pins that the filter leaves
-            # out. It also omits the CIDs that are not in the pinset.
-            ignored = (FETCHING | TrackerStatus.PIN_ERROR) & ~wanted
+        if wanted and wanted & (_LOST | TrackerStatus.PINNED):
+            # A Go member lists as lost its direct pins, and the unfinished pins that the filter leaves
+            # out. With that filter, it also omits the CIDs that are not in the pinset.
+            ignored = (_LOST | FETCHING | TrackerStatus.PIN_ERROR) & ~wanted
             filters = [each for each in (wanted | ignored, wanted & _UNPINNING) if each]
         calls = [RemoteCall(PIN_TRACKER_STATUS_ALL, go_msgpack.pack_int(each)) for each in filters]
         own = self._tracker.status_all(wanted and wanted | ignored)
@@ -180,14 +181,22 @@ class ClusterStatus:
             for peer in asked:
                 nursery.start_soon(ask, peer)
         if pin and not is_local:
-            without_ipfs = [peer for peer in asked if is_without_ipfs(infos[peer])]
-            for peer in asked:
-                if infos[peer].status is TrackerStatus.REMOTE and peer not in without_ipfs:
-                    # This holder has not applied the move yet. Clients must wait for it, too.
-                    infos[peer] = replace(infos[peer], status=TrackerStatus.PIN_QUEUED)
-            for peer, reason in Orphans(own, members, without_ipfs).errors_of(pin).items():
-                infos[peer] = self._info_of(peer, cid, TrackerStatus.CLUSTER_ERROR, reason)
+            self._complete(pin, asked, infos)
         return GlobalPinInfo(cid, pin or Pin(), infos)
+
+    def _complete(self, pin: Pin, asked: Sequence[PeerID], infos: dict[PeerID, PinInfo]) -> None:
+        """Add to the ``infos`` of all members what none of them reports."""
+        without_ipfs = [peer for peer in asked if is_without_ipfs(infos[peer])]
+        for peer in asked:
+            if infos[peer].status is TrackerStatus.REMOTE and peer not in without_ipfs:
+                # This holder has not applied the move yet. Clients must wait for it, too.
+                infos[peer] = replace(infos[peer], status=TrackerStatus.PIN_QUEUED)
+        orphans = Orphans(self._consensus.peer_id, list(infos), without_ipfs)
+        for peer, reason in orphans.errors_of(pin).items():
+            infos[peer] = self._info_of(peer, pin.cid, TrackerStatus.CLUSTER_ERROR, reason)
+        for peer, reason in orphans.shortage_of(pin).items():
+            if (info := infos.get(peer)) and not info.error:
+                infos[peer] = replace(info, status=status_in_shortage(info.status), error=reason)
 
     async def _call_tracker(self, peer: PeerID, method: ServiceID, cid: bytes) -> PinInfo:
         argument = encode_bytes(cid)

@@ -7,7 +7,7 @@ that does not report the pin gets the blocks again, because its garbage collecti
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -191,13 +191,16 @@ class Delivery:
         async def run(holder: _Holder) -> None:
             try:
                 await work(holder)
-                done.append(holder.peer)
+                if self._daemons([*done, holder.peer]) > self._daemons(done):
+                    done.append(holder.peer)
+                else:
+                    failed[holder.peer] = _GaveUp("it shares the IPFS daemon of another holder")
             except* (_GaveUp, *CALL_FAILED) as errors:
                 failed[holder.peer] = _first_of(errors)
             ended.release()
 
         def copies() -> int:
-            working = sum(not isinstance(failed.get(peer), _NoDaemon) for peer in peers)
+            working = self._daemons(p for p in peers if not isinstance(failed.get(p), _NoDaemon))
             return max(1, min(limits.EVERYWHERE_COPIES, working) if needed < 0 else needed)
 
         async with trio.open_nursery() as nursery:
@@ -215,6 +218,16 @@ class Delivery:
                 "; ".join([f"{len(done)} of {copies()} needed holders got the content", *reasons]),
                 [peer.multihash for peer in failed],
             )
+
+    def _daemons(self, peers: Iterable[PeerID]) -> int:
+        """Count the IPFS daemons of the holders ``peers``."""
+        reports = ((peer, self._holders[peer].reported) for peer in peers)
+        return len(
+            {
+                (info and info.ipfs_id) or self._directory.latest(p).ipfs.id or p
+                for p, info in reports
+            }
+        )
 
     def _holder(self, peer: PeerID) -> _Holder:
         known = self._directory.latest(peer)

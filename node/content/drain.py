@@ -16,9 +16,10 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.content.holders import Inquiry
 from node.content.pin_survey import CALL_FAILED, is_holder, reason_of
 from node.content.progress import Progress
-from node.content.repair import NO_COPY, NOT_STORED, TOO_FEW, Plan, Repair, content_batches
+from node.content.repair import NO_COPY, NOT_STORED, SHARED, TOO_FEW, Plan, Repair, content_batches
 from node.rpc.client import CallOutcomeUnknown
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -59,7 +60,7 @@ class Drain:
         await self._pins.latest_state(timeout_s=timeout_s)
         self._check_member(peer)
         progress = Progress(total=0, warning=await self._stop_intake(peer))
-        checked = PinState()
+        checked, inquiry = PinState(), Inquiry()
         for _ in range(MAX_PASSES):
             state = await self._pins.latest_state(timeout_s=timeout_s)
             if state is checked or progress.unfinished:
@@ -68,7 +69,7 @@ class Drain:
             progress.total, progress.checked = len(state), 0
             for batch in content_batches(state.unordered(), progress):
                 written = [pin for pin in batch if pin != checked.get(pin.cid)]
-                await self._move(written, peer, progress, retries=retries)
+                await self._move(written, peer, progress, inquiry, retries=retries)
                 yield progress
             checked = state
         await progress.complete(self._pins)
@@ -77,10 +78,13 @@ class Drain:
     async def count(self, peer: PeerID, *, timeout_s: float) -> AsyncGenerator[Progress]:
         """Count, as ``without_copy``, the pins that no member but ``peer`` stores. Change nothing."""
         state = await self._pins.latest_state(timeout_s=timeout_s)
-        progress = Progress(total=len(state))
+        progress, inquiry = Progress(total=len(state)), Inquiry()
         for batch in content_batches(state.unordered(), progress):
-            copies = await self._copies_without(peer, batch)
-            progress.without_copy += sum(not holders for holders in copies.values())
+            copies = await self._copies_without(peer, batch, inquiry)
+            for pin in batch:
+                if not copies[pin.cid]:
+                    progress.without_copy += 1
+                    progress.allocated_elsewhere += not is_holder(peer, pin)
             yield progress
         progress.is_complete = True
         yield progress
@@ -116,7 +120,7 @@ class Drain:
         )
 
     async def _copies_without(
-        self, peer: PeerID, pins: Sequence[Pin]
+        self, peer: PeerID, pins: Sequence[Pin], inquiry: Inquiry
     ) -> dict[bytes, frozenset[bytes]]:
         """Return the other members that store each pin. ``peer`` is not asked: it may be down."""
         others = [member for member in self._consensus.peers() if member != peer]
@@ -127,15 +131,21 @@ class Drain:
             holders = tuple(other.multihash for other in others if is_holder(other, pin))
             return pin.replace(allocations=holders, replication_factor_min=1)
 
-        return await self._pins.holders.confirmed([on_others(pin) for pin in pins])
+        return await self._pins.holders.reporting([on_others(pin) for pin in pins], inquiry)
 
     async def _move(
-        self, pins: Sequence[Pin], peer: PeerID, progress: Progress, *, retries: bool
+        self,
+        pins: Sequence[Pin],
+        peer: PeerID,
+        progress: Progress,
+        inquiry: Inquiry,
+        *,
+        retries: bool,
     ) -> None:
         """Add holders to ``pins``, drop ``peer`` where that is safe, and count the rest."""
         leaving = {peer.multihash}
         pins = [found for pin in pins if (found := self._pins.find(pin.cid))]
-        confirmed = await self._copies_without(peer, pins)
+        confirmed = await self._copies_without(peer, pins, inquiry)
         able = set(self._repair.able_members()) - leaving
         plans = []
         for pin in pins:
@@ -143,26 +153,29 @@ class Drain:
             progress.without_copy += not copies
             if pin.is_everywhere:
                 copies &= able  # Two drained members must not rely on each other.
-                is_safe = len(copies) >= max(1, min(limits.EVERYWHERE_COPIES, len(able)))
+                needed = max(1, min(limits.EVERYWHERE_COPIES, len(able)))
+                is_safe = len(inquiry.distinct(copies)) >= needed
             else:
-                has_copies = len(copies) >= max(1, pin.replication_factor_min)
+                has_copies = len(inquiry.distinct(copies)) >= max(1, pin.replication_factor_min)
                 is_safe = has_copies and not is_holder(peer, pin)
             if not is_safe:
                 plans.append(self._repair.plan(pin, copies, excluded=leaving))
         progress.changed += await self._repair.commit(plans)
-        await self._repair.retry(plans if retries else ())
+        await self._repair.retry(plans if retries else (), inquiry)
         ready = [p.new for p in plans if not (p.is_fetching or p.has_too_few_holders)]
         moved = {pin.cid for pin in await self._pins.moves.finish(ready, leaving=leaving)}
         for plan in plans:
             if plan.old.cid not in moved:
-                _count_unfinished(plan, peer, progress)
+                _count_unfinished(plan, peer, inquiry, progress)
 
 
-def _count_unfinished(plan: Plan, peer: PeerID, progress: Progress) -> None:
+def _count_unfinished(plan: Plan, peer: PeerID, inquiry: Inquiry, progress: Progress) -> None:
     pin = plan.new
     others = [holder for holder in pin.allocations or () if holder != peer.multihash]
     if plan.has_too_few_holders:
         progress.add(pin, TOO_FEW, is_stuck=True, is_waiting=plan.is_fetching)
+    elif not plan.is_fetching and inquiry.distinct(plan.holders) != plan.holders:
+        progress.add(pin, SHARED, is_stuck=True, is_waiting=False)
     elif not is_holder(peer, pin):
         progress.add(pin, NOT_HELD)
     elif plan.is_fetching or plan.holders.issuperset(others[: pin.replication_factor_max]):

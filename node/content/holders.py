@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.content.member_trackers import has_no_tracker, is_without_ipfs
 from node.content.pin_survey import CALL_FAILED, is_holder
 from node.rpc.client import RpcClient
 from node.rpc.methods import PIN_TRACKER_STATUS
@@ -21,6 +23,32 @@ from raft_over_libp2p.errors import RaftError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
+
+
+@dataclass(slots=True)
+class Inquiry:
+    """What the members have shown about themselves in a series of questions. They are multihashes."""
+
+    failed: set[bytes] = field(default_factory=set)
+    """They or their IPFS daemons did not answer. They are not asked again, because that is slow."""
+    without_ipfs: set[bytes] = field(default_factory=set)
+    ipfs_ids: dict[bytes, str] = field(default_factory=dict)
+
+    def note(self, member: bytes, info: PinInfo) -> None:
+        """Remember what the status of one of its pins shows about ``member``."""
+        if info.ipfs_id:
+            self.ipfs_ids[member] = info.ipfs_id
+        if info.status == TrackerStatus.CLUSTER_ERROR:
+            self.failed.add(member)
+        elif is_without_ipfs(info):
+            self.without_ipfs.add(member)
+
+    def distinct(self, members: Iterable[bytes]) -> frozenset[bytes]:
+        """Return the first of ``members`` on each IPFS daemon."""
+        first: dict[str | bytes, bytes] = {}
+        for member in members:
+            first.setdefault(self.ipfs_ids.get(member, member), member)
+        return frozenset(first.values())
 
 
 class Holders:
@@ -37,23 +65,42 @@ class Holders:
     async def confirmed(
         self, pins: Sequence[Pin], *, apart_from: str = ""
     ) -> dict[bytes, frozenset[bytes]]:
+        """Return the result of :meth:`reporting` with one member for each IPFS daemon.
+
+        A pin gets no holders if one of them uses the IPFS daemon with the ID ``apart_from``.
+        """
+        inquiry = Inquiry()
+        found = await self.reporting(pins, inquiry)
+        sharing = [PeerID(peer) for peer, ipfs in inquiry.ipfs_ids.items() if ipfs == apart_from]
+
+        def copies(pin: Pin) -> frozenset[bytes]:
+            if any(is_holder(peer, pin) for peer in sharing):
+                return frozenset()
+            staying_first = (*(pin.allocations or ()), *sorted(found[pin.cid]))
+            return inquiry.distinct(peer for peer in staying_first if peer in found[pin.cid])
+
+        return {pin.cid: copies(pin) for pin in pins}
+
+    async def reporting(
+        self, pins: Sequence[Pin], inquiry: Inquiry
+    ) -> dict[bytes, frozenset[bytes]]:
         """Return, by CID, the multihashes of the allocated members that report each pin as stored.
 
         A member counts only if it knows this version of the pin. A Go member that lags would otherwise
-        confirm content that it unpins a moment later. A pin gets no holders if one of them uses the
-        IPFS daemon with the ID ``apart_from``.
+        confirm content that it unpins a moment later.
         """
         found: dict[bytes, set[bytes]] = {pin.cid: set() for pin in pins}
-        shared: set[bytes] = set()
 
         async def ask(peer: PeerID, waiting: Iterator[Pin]) -> None:
-            with suppress(*CALL_FAILED):  # A member that fails is not asked about the other pins.
-                for pin in waiting:
+            member = peer.multihash
+            try:
+                while member not in inquiry.failed and (pin := next(waiting, None)):
                     info = await self._status(peer, pin.cid)
-                    if apart_from and info.ipfs_id == apart_from:
-                        shared.add(pin.cid)
+                    inquiry.note(member, info)
                     if info.status == TrackerStatus.PINNED and self._is_recent(info.pin, pin):
-                        found[pin.cid].add(peer.multihash)
+                        found[pin.cid].add(member)
+            except CALL_FAILED as error:
+                (inquiry.without_ipfs if has_no_tracker(error) else inquiry.failed).add(member)
 
         members = self._consensus.peers()
         async with trio.open_nursery() as nursery:
@@ -63,7 +110,7 @@ class Holders:
                     waiting = iter(allocated)
                     for _ in allocated[: limits.MAX_CONCURRENT_STATUSES]:
                         nursery.start_soon(ask, peer, waiting)
-        return {cid: frozenset(() if cid in shared else peers) for cid, peers in found.items()}
+        return {cid: frozenset(peers) for cid, peers in found.items()}
 
     async def _status(self, peer: PeerID, cid: bytes) -> PinInfo:
         if self._own is not None and peer == self._consensus.peer_id:

@@ -18,7 +18,7 @@ from node.rpc.wire import ErrorType, encode_bytes
 from node.tracker.interface import ANY_ERROR, PinInfo, PinTracker, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
 from pinstate import go_msgpack
-from pinstate.pin import PinType
+from pinstate.pin import PinMode, PinType
 from pinstate.state import PinState
 
 FAILED: Final = ANY_ERROR | TrackerStatus.UNEXPECTEDLY_UNPINNED
@@ -48,6 +48,12 @@ def is_without_ipfs(info: PinInfo) -> bool:
     return info.status is TrackerStatus.REMOTE and (
         not allocations or info.peer.multihash in allocations
     )
+
+
+def may_be_stored_directly(info: PinInfo, state: PinState) -> bool:
+    """Tell whether a listed status needs a second question: Go lists all direct pins as lost."""
+    pin = state.get(info.cid) if info.status is TrackerStatus.UNEXPECTEDLY_UNPINNED else None
+    return pin is not None and (pin.mode == PinMode.DIRECT or pin.max_depth == 0)
 
 
 def with_failure_shown(info: PinInfo) -> PinInfo:

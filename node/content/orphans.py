@@ -8,6 +8,7 @@ from typing import Final
 
 from keys.errors import InvalidPeerID
 from keys.peer_id import PeerID
+from node.tracker.interface import TrackerStatus
 from pinstate.pin import Pin, PinType
 
 _REPAIR: Final = "run `raft-node pin repair`"
@@ -46,3 +47,17 @@ class Orphans:
         if not errors and self._storing.isdisjoint(pin.allocations or ()):
             return {self._own: _NOT_ALLOCATED}
         return errors
+
+    def shortage_of(self, pin: Pin) -> dict[PeerID, str]:
+        """Return an error for this peer's entry if ``pin`` has holders, but too few."""
+        count, least = len(pin.allocations or ()), pin.replication_factor_min
+        if pin.type == PinType.META or not 0 < count < least:
+            return {}
+        return {
+            self._own: f"the pin has {count} of {least} needed holders; add members and {_REPAIR}"
+        }
+
+
+def status_in_shortage(status: int) -> TrackerStatus:
+    """Return the status of the entry that tells of too few holders. It must not hide a copy."""
+    return TrackerStatus.CLUSTER_ERROR if status == TrackerStatus.REMOTE else TrackerStatus(status)

@@ -18,13 +18,14 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.member_trackers import silence_s, with_failure_shown
-from node.content.orphans import Orphans
+from node.content.member_trackers import may_be_stored_directly, silence_s, with_failure_shown
+from node.content.orphans import Orphans, status_in_shortage
 from node.errors import IPFSError
 from node.forwarding import RemoteCall
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.iteration import closing
-from node.rpc.wire import ErrorType
+from node.rpc.methods import PIN_TRACKER_STATUS
+from node.rpc.wire import ErrorType, encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
 from pinstate.pin import Pin, PinType
@@ -111,6 +112,8 @@ class PinSurvey:
         self._failures: dict[PeerID, str] = {}
         """Why members did not tell all their statuses."""
         self._reports: dict[PeerID, dict[bytes, _Report]] = {peer: {} for peer in peers}
+        self._direct: dict[PeerID, list[bytes]] = {peer: [] for peer in peers if peer not in own}
+        """The direct pins that each member listed as lost. It is asked about them again."""
 
     def __aiter__(self) -> Self:
         return self
@@ -140,6 +143,12 @@ class PinSurvey:
                 if self._orphans:
                     for peer, reason in self._orphans.errors_of(pin).items():
                         reports[peer] = self._report(TrackerStatus.CLUSTER_ERROR, reason)
+                    for peer, reason in self._orphans.shortage_of(pin).items():
+                        status, _, error, _, _ = reports.get(
+                            peer, self._report(TrackerStatus.REMOTE)
+                        )
+                        if not error:
+                            reports[peer] = self._report(status_in_shortage(status), reason)
                 yield self._global_info(pin.cid, reports) if reports else None
         for peer, left in self._reports.items():
             while left:
@@ -175,13 +184,20 @@ class PinSurvey:
                         peer, call.service_id, [call.argument], timeout_s=silence_s(self._state)
                     ) as replies:
                         await self._add(peer, replies, decode_pin_info)
+                for cid in self._direct.pop(peer):
+                    reply = await self._client.call(
+                        peer, PIN_TRACKER_STATUS, encode_bytes(cid), timeout_s=limits.STATUS_S
+                    )
+                    info = with_failure_shown(decode_pin_info(reply))
+                    if self._wanted is None or info.status & self._wanted:
+                        self._record(peer, replace(info, cid=cid))
         except CALL_FAILED as error:
             self._failures[peer] = reason_of(error)
 
     async def _add(
         self, peer: PeerID, replies: AsyncIterator[_T], decode: Callable[[_T], PinInfo]
     ) -> None:
-        reports, count = self._reports[peer], 0
+        count = 0
         most = len(self._state) + limits.MAX_UNPINNED_REPORTS
         async with closing(replies):
             async for reply in replies:
@@ -191,16 +207,15 @@ class PinSurvey:
                     await trio.lowlevel.checkpoint()
                 count += 1
                 info = with_failure_shown(decode(reply))
-                if info.status & self._ignored:
-                    continue
-                reports[info.cid] = (
-                    int(info.status),
-                    info.since,
-                    info.error,
-                    info.attempts,
-                    info.is_priority,
-                )
-                self._peers[peer] = info
+                if peer in self._direct and may_be_stored_directly(info, self._state):
+                    self._direct[peer].append(info.cid)
+                elif not info.status & self._ignored:
+                    self._record(peer, info)
+
+    def _record(self, peer: PeerID, info: PinInfo) -> None:
+        report = int(info.status), info.since, info.error, info.attempts, info.is_priority
+        self._reports[peer][info.cid] = report
+        self._peers[peer] = info
 
     def _global_info(self, cid: bytes, reports: Mapping[PeerID, _Report]) -> GlobalPinInfo:
         infos = {}

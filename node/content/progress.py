@@ -44,6 +44,8 @@ class Progress:
     """Cannot finish without the operator."""
     without_copy: int = 0
     """No holder confirms them. A member that is drained does not count."""
+    allocated_elsewhere: int = 0
+    """In the count before a removal: those of ``without_copy`` that are not allocated to the member."""
     reasons: dict[str, Unfinished] = field(default_factory=dict)
     """Why pins are waiting or stuck."""
     warning: str = ""

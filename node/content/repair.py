@@ -7,7 +7,7 @@ drop it when these store the content (see ``node.content.moves``).
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
@@ -15,6 +15,7 @@ import trio
 
 from node import limits
 from node.content.allocation import NotEnoughPeers
+from node.content.holders import Inquiry
 from node.content.progress import Progress
 from pinstate.pin import Pin, PinType
 from raft_over_libp2p.raft.single_error import single_error
@@ -28,6 +29,10 @@ BATCH_PINS: Final = 128
 
 TOO_FEW: Final = (
     "too few members take pins (see `status`); add one, or lower the replication factor"
+)
+SHARED: Final = "holders share an IPFS daemon, which is one copy; give each member its own"
+MEMBER_DOWN: Final = (
+    "the pin is for all members, but one or its IPFS daemon is down; start or remove it"
 )
 NOT_STORED: Final = "a holder does not store the content yet"
 NO_COPY: Final = "no holder stores the content yet; an IPFS daemon that has it must be reachable"
@@ -69,21 +74,21 @@ class Repair:
         wait for an up-to-date pinset.
         """
         state = await self._pins.latest_state(timeout_s=timeout_s)
-        progress = Progress(total=len(state))
+        progress, inquiry = Progress(total=len(state)), Inquiry()
         for batch in content_batches(state.unordered(), progress):
-            copies = await self._pins.holders.confirmed(batch)
+            copies = await self._pins.holders.reporting(batch, inquiry)
             plans = [self.plan(pin, copies[pin.cid]) for pin in batch]
+            # A member that takes no new pins still stores those for everywhere.
+            storing = frozenset(p.multihash for p in self._consensus.peers()) - inquiry.without_ipfs
+            plans = [replace(p, holders=storing) if p.old.is_everywhere else p for p in plans]
             if is_dry_run:
                 progress.changed += sum(plan.new != plan.old for plan in plans)
             else:
                 progress.changed += await self.commit(plans)
-                await self.retry(plans if retries else ())
+                await self.retry(plans if retries else (), inquiry)
+            down = inquiry.failed.difference(self.able_members())
             for plan in plans:
-                progress.without_copy += not plan.copies
-                if plan.has_too_few_holders:
-                    progress.add(plan.old, TOO_FEW, is_stuck=True, is_waiting=plan.is_fetching)
-                elif plan.is_fetching:
-                    progress.add(plan.old, NOT_STORED if plan.copies else NO_COPY)
+                _count(plan, inquiry, down, progress)
             yield progress
         await progress.complete(self._pins)
         yield progress
@@ -118,10 +123,12 @@ class Repair:
         """Commit the new holders of the pins that are unchanged, and return their number."""
         return sum(await self._pins.moves.commit([(p.old, p.new) for p in plans if p.new != p.old]))
 
-    async def retry(self, plans: Iterable[Plan]) -> None:
+    async def retry(self, plans: Iterable[Plan], inquiry: Inquiry) -> None:
         """Have holders fetch missing content now, for example after their IPFS daemon was emptied."""
         # The commit of a changed pin has the same effect.
-        cids = iter([plan.old.cid for plan in plans if plan.is_fetching and plan.new == plan.old])
+        cids = iter(
+            [p.old.cid for p in plans if p.holders - p.copies - inquiry.failed and p.new == p.old]
+        )
 
         async def recover() -> None:
             for cid in cids:
@@ -131,6 +138,19 @@ class Repair:
             async with trio.open_nursery() as nursery:
                 for _ in range(limits.MAX_CONCURRENT_STATUSES):
                     nursery.start_soon(recover)
+
+
+def _count(plan: Plan, inquiry: Inquiry, down: set[bytes], progress: Progress) -> None:
+    pin, lacking = plan.old, plan.holders - plan.copies
+    progress.without_copy += not plan.copies
+    if plan.has_too_few_holders:
+        progress.add(pin, TOO_FEW, is_stuck=True, is_waiting=plan.is_fetching)
+    elif pin.is_everywhere and lacking and lacking <= down:
+        progress.add(pin, MEMBER_DOWN, is_stuck=True, is_waiting=False)
+    elif lacking:
+        progress.add(pin, NOT_STORED if plan.copies else NO_COPY)
+    elif not pin.is_everywhere and inquiry.distinct(plan.holders) != plan.holders:
+        progress.add(pin, SHARED, is_stuck=True, is_waiting=False)
 
 
 def content_batches(pins: Iterator[Pin], progress: Progress) -> Iterator[list[Pin]]:

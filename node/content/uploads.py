@@ -8,6 +8,7 @@ them at any moment. :meth:`Uploads.store` does the rest, with these invariants:
    until the holders have the content, whatever becomes of the upload.
 3. Success needs evidence: ``replication_factor_min`` holders report this version of the pin as stored.
    A pin for everywhere needs two, unless no other member's IPFS daemon responds after the commit.
+   Holders that share an IPFS daemon count once.
    A local upload needs only the pin of invariant 1. No timeout leads to success.
 4. Time limits apply to the lack of progress, never to a whole transfer.
 5. Once a pin may be committed, the only error is ``OutcomeUnknown``. A failed upload removes no pin,

@@ -23,6 +23,7 @@ from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.held_lines import HeldLines
 from node.http.json_objects import ArrayResponse, JSONObject, StreamResponse
 from node.http.pin_options import pin_options, timeout_of
+from node.ipfs.daemon import short_question
 from node.ipfs.importer import Imported, ImportOptions, Progress, import_files
 from pinstate.cid import cid_text
 
@@ -34,6 +35,8 @@ _FLAGS: Final = {
 _IGNORED: Final = frozenset({"mode", "pin-update"})
 """Options of a pin that IPFS Cluster ignores in an upload."""
 _STREAM_HEADERS: Final = {"X-Chunked-Output": "1", "Cache-Control": "no-cache"}
+_BAD_OPTIONS: Final = ("unrecognized chunker option", "unrecognized hash function")
+"""Errors of Kubo that the client caused."""
 _CID: Final = re.compile(r"\b(Qm\w{44}|baf[a-z2-7]{30,})\b")
 
 
@@ -71,6 +74,8 @@ class AddHandlers:
         is_local, is_pinned = _flag(query, "local"), not _flag(query, "no-pin")
         content_type = request.headers.get("content-type", "")
         items = import_files(self._ipfs, BodyStream(request), content_type, _import_options(query))
+        with short_question():  # An upload would wait minutes for a daemon that hangs.
+            await self._ipfs.identity()
         roots: list[bytes] = []
         async with aclosing(HeldLines()) as held, aclosing(items):
             async for item in items:
@@ -103,7 +108,8 @@ async def _with_failure(
     except EXPECTED_ERRORS as cause:
         failure = Failure.of(cause)
         message = _CID.sub(lambda cid: f"...{cid[0][-6:]}", failure.message)
-        error = APIError(failure.status, message, headers=failure.headers, outcome=failure.outcome)
+        status = 400 if message.startswith(_BAD_OPTIONS) else failure.status
+        error = APIError(status, message, headers=failure.headers, outcome=failure.outcome)
         if has_begun:
             yield [{"name": "", "cid": None, **Failure.of(error).to_json()}]
         raise error from cause

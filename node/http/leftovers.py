@@ -53,7 +53,7 @@ class LeftoverHandlers:
 
     async def _list(self, request: Request) -> StreamResponse:
         body = await read_body(request)
-        return StreamResponse(_results(self._custody(), _named(body) if body else None, None))
+        return self._respond(_named(body) if body else None, None)
 
     async def _adopt(self, request: Request) -> StreamResponse:
         backend, query = self._backend, request.query_params
@@ -67,11 +67,15 @@ class LeftoverHandlers:
             )
             await backend.pins.ensure(pin, timeout_s=timeout_s)
 
-        return StreamResponse(_results(self._custody(), _named(await read_body(request)), adopt))
+        return self._respond(_named(await read_body(request)), adopt)
 
     async def _remove(self, request: Request) -> StreamResponse:
         custody, named = self._custody(), _named(await read_body(request))
-        return StreamResponse(_results(custody, named, lambda cid, _: custody.remove_leftover(cid)))
+        return self._respond(named, lambda cid, _: custody.remove_leftover(cid))
+
+    def _respond(self, named: set[bytes] | None, action: _Action | None) -> StreamResponse:
+        custody = self._custody() if self._backend.ipfs.is_configured else None
+        return StreamResponse(_results(custody, named, action))
 
     def _custody(self) -> Custody:
         custody = self._backend.custody
@@ -93,7 +97,7 @@ def _named(body: bytes) -> set[bytes] | None:
 
 
 async def _results(
-    custody: Custody, named: set[bytes] | None, action: _Action | None
+    custody: Custody | None, named: set[bytes] | None, action: _Action | None
 ) -> AsyncGenerator[list[JSONObject]]:
     missing = set(named or ())
 
@@ -109,11 +113,12 @@ async def _results(
             return line | {"outcome": failure.outcome, "error": failure.message}
         return line | {"outcome": "done", "error": ""}
 
-    leftovers = custody.leftovers()
-    async with closing(leftovers):
-        async for found in leftovers:
-            chosen = (each for each in found if named is None or each[0] in named)
-            for batch in in_batches(chosen, MAX_CONCURRENT_LEFTOVERS):
-                yield await call_each(run, batch)
+    if custody is not None:  # A peer without an IPFS daemon has no leftovers.
+        leftovers = custody.leftovers()
+        async with closing(leftovers):
+            async for found in leftovers:
+                chosen = (each for each in found if named is None or each[0] in named)
+                for batch in in_batches(chosen, MAX_CONCURRENT_LEFTOVERS):
+                    yield await call_each(run, batch)
     refusal: JSONObject = {"outcome": "not-done", "error": "it is not a leftover of this peer"}
     yield [*({"cid": cid_text(cid), **refusal} for cid in sorted(missing)), {"is_complete": True}]

@@ -23,6 +23,7 @@ from node.rpc.iteration import closing
 from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
 from pinstate.cid import cid_text
 from pinstate.pin_json import pin_to_json, time_text
+from raft_over_libp2p.errors import ProposalRefused, RaftError
 
 _FILTERS: Final = {
     **{status.name.lower(): status for status in TrackerStatus if status.name},
@@ -39,6 +40,7 @@ class PinStatusHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._pins = backend.pins
+        self._consensus = backend.consensus
 
     def routes(self) -> list[Route]:
         return [
@@ -48,13 +50,32 @@ class PinStatusHandlers:
             Route("/pins/{cid}/recover", self._recover, methods=["POST"]),
         ]
 
+    async def _sync_headers(self, *, is_list: bool = False) -> dict[str, str]:
+        """Return a header that warns of an old pinset. Refuse a list if the peer has no pinset yet."""
+        if self._consensus.raft.is_in_sync:
+            return {}
+        try:
+            has_leader = self._consensus.status().core.leader is not None
+            await self._consensus.wait_for_sync(timeout_s=limits.READY_PROBE_S if has_leader else 0)
+        except RaftError as error:
+            core = self._consensus.status().core
+            # The first entry is a configuration.
+            if is_list and core.applied_index <= 1 < core.last_index:
+                raise ProposalRefused(
+                    "this peer is not in sync and does not know the pins yet; see `raft-node status`"
+                ) from error
+            return {"X-Raft-In-Sync": "false"}
+        return {}
+
     async def _get(self, request: Request) -> Response:
         cid = cid_of(request.path_params["cid"])
+        headers = await self._sync_headers()
         info = await self._pins.status(cid, is_local=asks_only_this_peer(request.query_params))
-        return json_response(pin_info_to_json(info))
+        return json_response(pin_info_to_json(info), headers)
 
     async def _list(self, request: Request) -> StreamResponse:
         query = request.query_params
+        headers = await self._sync_headers(is_list=not query.get("cids"))
         if cids := query.get("cids"):
             # As in IPFS Cluster, the filter has no effect then.
             found = self._get_each(
@@ -63,7 +84,7 @@ class PinStatusHandlers:
         else:
             wanted = _wanted_statuses(query.get("filter", ""))
             found = _in_json(self._pins.status_all(wanted, is_local=asks_only_this_peer(query)))
-        return StreamResponse(found)
+        return StreamResponse(found, headers)
 
     async def _get_each(
         self, cids: list[bytes], *, is_local: bool
@@ -74,12 +95,14 @@ class PinStatusHandlers:
 
     async def _recover(self, request: Request) -> Response:
         cid = cid_of(request.path_params["cid"])
+        headers = await self._sync_headers()
         info = await self._pins.recover(cid, is_local=asks_only_this_peer(request.query_params))
-        return json_response(pin_info_to_json(info))
+        return json_response(pin_info_to_json(info), headers)
 
     async def _recover_all(self, request: Request) -> StreamResponse:
+        headers = await self._sync_headers(is_list=True)
         found = self._pins.recover_all(is_local=asks_only_this_peer(request.query_params))
-        return StreamResponse(_in_json(found))
+        return StreamResponse(_in_json(found), headers)
 
 
 def asks_only_this_peer(query: QueryParams) -> bool:

@@ -245,7 +245,10 @@ def _to_json(info: GlobalPinInfo) -> JSONObject:
 
 
 def _status(info: GlobalPinInfo) -> str:
-    """Return the state of a pin, which is stored if one peer holds it and no other will soon."""
+    """Return the state of a pin, which is stored if enough peers hold it, or one and no other will soon."""
+    copies = {p.ipfs_id or p.peer for p in info.peers.values() if p.status is TrackerStatus.PINNED}
+    if 0 < info.pin.replication_factor_min <= len(copies):
+        return "pinned"
     found = TrackerStatus(0)
     for peer in info.peers.values():
         found |= peer.status

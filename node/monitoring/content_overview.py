@@ -49,8 +49,8 @@ def _verdict(
         return "unknown", "the copies are not counted yet"
     if counts.none:
         return "missing", f"{_pins_have(counts.none)} no copy"
-    if counts.too_few:
-        return "degraded", f"{_pins_have(counts.too_few)} too few copies"
+    if (shared := next(_shared_daemons(body), "")) or counts.too_few:
+        return "degraded", shared or f"{_pins_have(counts.too_few)} too few copies"
     if doubt := next(_doubts(counts, body), ""):
         return "unknown", doubt
     if counts.new or counts.index < applied_index:
@@ -82,8 +82,19 @@ def _doubts(counts: CopyCounts, body: OverviewBody) -> Iterator[str]:
         yield "a holder did not tell what it stores"
 
 
+def _shared_daemons(body: OverviewBody) -> Iterator[str]:
+    users: dict[str, list[str]] = {}
+    for member in body["members"]:
+        users.setdefault(member.get("ipfs_id") or member["id"], []).append(member["name"])
+    for *names, last in map(sorted, users.values()):
+        if names:
+            yield f"{', '.join(names)} and {last} share one IPFS daemon"
+
+
 def content_problems(body: OverviewBody) -> Iterator[str]:
-    """Yield a sentence for missing copies, for each wrong clock, and for each member with leftovers."""
+    """Yield a sentence for shared IPFS daemons, missing copies, wrong clocks and leftovers."""
+    for shared in _shared_daemons(body):
+        yield f"{shared}, which is one copy; give each its own"
     copies = body.get("copies")
     if body["pins"]["total"] and all(each["ipfs"] == "none" for each in body["members"]):
         yield "no member has an IPFS daemon, so the content of the pins is not stored"

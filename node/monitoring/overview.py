@@ -185,6 +185,14 @@ class Overview:
         body["problems"] = problems_of(
             body, is_removed=self._raft_monitor.is_removed, is_excluded=is_excluded
         )
+        if (
+            leader is None
+            and core.last_index > max(core.applied_index, 1)
+            and core.last_leader_contact_s is None
+        ):
+            body["problems"].append(
+                "this peer has not applied its whole log, so it may show too few pins"
+            )
         if status.has_lost_state:
             body["problems"] = [
                 "this peer has lost its Raft state and does not vote; remove it on a member:",
@@ -268,6 +276,7 @@ class Overview:
             lag_s=seen.lag_s if seen else 0.0 if is_leader and led else None,
             disk=None if report is None else "full" if report.is_disk_full else "ok",
             ipfs=ipfs,
+            ipfs_id=self._directory.latest(peer).ipfs.id or None,
             problem=problem,
             last_failure=seen.last_failure if seen else "",
             last_failure_s=seen.last_failure_s if seen else None,
@@ -290,6 +299,9 @@ class Overview:
         )
         if why_full:
             return "full", why_full
+        # A Go member describes itself only after its IPFS daemon has answered.
+        if report is None and "did not answer in time" in self._directory.latest(peer).error:
+            return None, "it did not describe itself in time; check whether its IPFS daemon hangs"
         return ("ok" if ipfs.id else None), ""
 
     def _pins(self) -> PinsView:
@@ -352,7 +364,8 @@ def problems_of(body: OverviewBody, *, is_removed: bool, is_excluded: bool) -> l
     if pins["total"] is None:
         problems.append("the pinset of this peer is inconsistent; see `raft-node status --verbose`")
     if pins["failed"]:
-        problems.append(f"{pins['failed']} pins failed on this peer: {pins['error']}")
+        noun = "pin" if pins["failed"] == 1 else "pins"
+        problems.append(f"{pins['failed']} {noun} failed on this peer: {pins['error']}")
     return [*problems, *content_problems(body)]
 
 

@@ -42,6 +42,7 @@ class MemberView(TypedDict):
     problem: str
     last_failure: str
     last_failure_s: float | None
+    ipfs_id: NotRequired[str | None]
     leftovers: NotRequired[int | None]
     is_draining: NotRequired[bool | None]
     clock_offset_s: NotRequired[float | None]

@@ -66,7 +66,7 @@ FAULTS = (
     # Make before break.
     _fault(
         "allocated counts as stored",
-        "content.holders:Holders.confirmed",
+        "content.holders:Holders.reporting",
         "info.status == TrackerStatus.PINNED",
         "True",
         *_LOST,

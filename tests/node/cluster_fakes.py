@@ -281,6 +281,8 @@ class Member:
     """Members and the CIDs that they cannot fetch, for :meth:`answer_statuses`."""
     clock_offsets_s: dict[PeerID, int] = field(default_factory=dict)
 
+    ipfs_ids: dict[PeerID, str] = field(default_factory=dict)
+
     def answer_statuses(self) -> Member:
         """Let all members store their pins at once, and tell their status unless they are silent."""
 
@@ -292,7 +294,12 @@ class Member:
             held = TrackerStatus.PINNING if (peer, cid) in self.lacking else TrackerStatus.PINNED
             found = held if pin else TrackerStatus.UNPINNED
             return PinInfo(
-                cid=cid, status=found, since=self._time_at(peer), peer=peer, pin=pin or Pin()
+                cid=cid,
+                status=found,
+                since=self._time_at(peer),
+                peer=peer,
+                pin=pin or Pin(),
+                ipfs_id=self.ipfs_ids.get(peer, ""),
             )
 
         async def call(

@@ -26,6 +26,7 @@ class Request(NamedTuple):
 class Answer(NamedTuple):
     body: bytes = b""
     status: int = 200
+    headers: tuple[tuple[str, str], ...] = ()
 
 
 def ndjson(*items: object) -> Answer:
@@ -68,6 +69,8 @@ def fake_daemon() -> Iterator[FakeDaemon]:
             answer = daemon.answer(Request(f"{self.command} {target.path}", query, headers, body))
             self.send_response(answer.status)
             self.send_header("Content-Length", str(len(answer.body)))
+            for header in answer.headers:
+                self.send_header(*header)
             self.end_headers()
             self.wfile.write(answer.body)
 

@@ -81,12 +81,16 @@ class FakeConsensus:
 
     @property
     def raft(self) -> object:
-        """The part that comparing pinsets uses."""
+        """The part that the routes use."""
 
         async def wait_applied(index: int, *, timeout_s: float) -> None:
             self.awaited.append(index)
 
-        return SimpleNamespace(applied_index=self.applied, wait_applied=wait_applied)
+        return SimpleNamespace(
+            is_in_sync=self.leader is not None,
+            applied_index=self.applied,
+            wait_applied=wait_applied,
+        )
 
     async def log_pin(self, pin: Pin, *, timeout_s: float | None = None) -> None:
         self._log(LogOp.pin(pin), timeout_s)
@@ -366,6 +370,7 @@ class FakeIPFS:
 
     error: IPFSError | None = None
     added: Sequence[dict[str, object]] = ()
+    is_configured = True
     resolved: dict[str, bytes] = field(default_factory=dict)
     uploads: list[tuple[bytes, str, Mapping[str, str]]] = field(default_factory=list)
     """The body, content type and options of each ``add``."""

@@ -19,7 +19,7 @@ from node.rpc.wire import PROTOCOL_ID, encode_bytes
 from node.services.content import ContentServices
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import raw_sha256_cid
-from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
+from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import MalformedMessage
 from tests.node.cluster_fakes import THIRD
@@ -40,11 +40,14 @@ class Tracker:
     listing_s: float = 0.0
     listings: int = 0
     listed: int = 0
+    ipfs_id: str = ""
 
     async def status(self, cid: bytes) -> PinInfo:
         peer, pin = self.consensus.peer_id, (self.old_state or self.consensus.state()).get(cid)
         status = (status_without_asking(peer, pin) or self.held) if pin else TrackerStatus.UNPINNED
-        return PinInfo(cid=cid, status=status, since=1, peer=peer, pin=pin or Pin())
+        return PinInfo(
+            cid=cid, status=status, since=1, peer=peer, pin=pin or Pin(), ipfs_id=self.ipfs_id
+        )
 
     async def status_all(self, wanted: TrackerStatus) -> AsyncIterator[PinInfo]:
         self.listings += 1
@@ -242,3 +245,27 @@ async def test_pin_that_a_go_member_finishes_during_its_listing_is_complete(auto
         cluster.trackers[1].status_all = status_all
 
         assert {"complete": 1} == await cluster.count()
+
+
+@pytest.mark.parametrize(("limit", "condition"), [(2, "complete"), (1, "unknown")])
+async def test_direct_pins_of_a_go_member_are_not_counted_as_lost(
+    autojump_clock, monkeypatch, limit: int, condition: str
+) -> None:
+    monkeypatch.setattr("node.content.census_round.MAX_RECHECKED_PINS", 0)
+    monkeypatch.setattr("node.content.census_round.MAX_DIRECT_PINS", limit)
+    async with counting() as cluster:
+        for name in "12":
+            await cluster.pin("b", 1, name, mode=PinMode.DIRECT, max_depth=0)
+        go = cluster.trackers[1]
+        go.status_all = Tracker(go.consensus, TrackerStatus.UNEXPECTEDLY_UNPINNED).status_all
+
+        assert {condition: 2} == await cluster.count()
+
+
+async def test_holders_on_one_ipfs_daemon_are_one_copy(autojump_clock) -> None:
+    async with counting() as cluster:
+        for holders, factor in (("ab", 2), ("bc", 2), ("", -1)):
+            await cluster.pin(holders, factor, holders)
+        cluster.trackers[0].ipfs_id = cluster.trackers[1].ipfs_id = str(THIRD)
+
+        assert {"complete": 2, "too_few": 1} == await cluster.count()

@@ -195,3 +195,11 @@ def test_add_shows_the_error_of_the_daemon(run: Run, daemon: FakeDaemon, folder:
 
     assert 3 == ran.code
     assert "no IPFS daemon" in ran.err
+
+
+def test_add_without_a_pin_has_nothing_to_wait_for(
+    run: Run, daemon: FakeDaemon, folder: Path
+) -> None:
+    ran = run("--host", daemon.url, "add", str(folder / "empty"), "--wait", "--no-pin")
+
+    assert (0, ["POST /add"]) == (ran.code, [request.name for request in daemon.requests])

@@ -6,6 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from node import limits
+from node.cli.api_client import APIClient
 from tests.node.cli_runner import Run
 from tests.node.fake_daemon import Answer, FakeDaemon, ndjson
 from tests.node.fakes import CID_V0
@@ -57,3 +59,58 @@ def test_pin_rm_waits_for_a_member_that_lags(run: Run, daemon: FakeDaemon) -> No
     ran = run("--host", daemon.url, "pin", "rm", CID_V0, "--wait")
 
     assert (0, []) == (ran.code, statuses)
+
+
+def test_pin_rm_names_a_member_that_hangs_and_gives_up(
+    run: Run, daemon: FakeDaemon, monkeypatch
+) -> None:
+    monkeypatch.setattr("node.cli.pin_status._UNPIN_STALL_S", 20)
+    daemon.answers[STATUS] = _status("unpinning")
+
+    ran = run("--host", daemon.url, "pin", "rm", CID_V0, "--wait")
+
+    assert (1, 1) == (ran.code, ran.err.count("waiting for node-b"))
+
+
+def test_pin_rm_says_that_it_does_not_wait_for_shards(run: Run, daemon: FakeDaemon) -> None:
+    daemon.answers[f"DELETE /pins/{CID_V0}"] = ndjson({"cid": CID_V0, "type": "meta-pin"})
+    daemon.answers[STATUS] = _status("unpinned")
+
+    assert "is sharded" in run("--host", daemon.url, "pin", "rm", CID_V0, "--wait").err
+
+
+def test_wait_fails_with_fewer_holders_than_the_minimum(run: Run, daemon: FakeDaemon) -> None:
+    daemon.answers[f"POST /pins/{CID_V0}"] = ndjson({"cid": CID_V0, "replication_factor_min": 2})
+    daemon.answers[STATUS] = _status("pinned")
+
+    assert 1 == run("--host", daemon.url, "pin", "add", CID_V0, "--wait").code
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "said"),
+    [
+        ([CID_V0, f"/ipfs/{CID_V0}"], 0, "not in sync"),
+        ([CID_V0, "--filter", "error"], 0, "--filter has no effect"),
+        ([""], 2, "is not a CID"),
+    ],
+)
+def test_pin_status_warns_once(
+    run: Run, daemon: FakeDaemon, arguments: list[str], code: int, said: str
+) -> None:
+    daemon.answers[STATUS] = _status("pinned")._replace(headers=(("X-Raft-In-Sync", "false"),))
+
+    ran = run("--host", daemon.url, "pin", "status", *arguments)
+
+    assert (code, 1) == (ran.code, ran.err.count(said))
+
+
+@pytest.mark.parametrize("command", ["status", "recover"])
+def test_list_of_statuses_may_take_as_long_as_the_daemon_asks(
+    run: Run, daemon: FakeDaemon, monkeypatch, command: str
+) -> None:
+    given = {}
+    monkeypatch.setattr(APIClient, "stream", lambda *_, **options: given.update(options) or ())
+
+    run("--host", daemon.url, "pin", command)
+
+    assert given["timeout_s"] > limits.SURVEY_S

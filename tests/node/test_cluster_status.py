@@ -12,7 +12,7 @@ from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
 from pinstate import go_msgpack
 from pinstate.cid import raw_sha256_cid
-from pinstate.pin import Pin, PinType
+from pinstate.pin import Pin, PinMode, PinType
 from pinstate.state import PinState
 from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member
 
@@ -121,3 +121,33 @@ async def test_pin_that_waits_for_a_dead_ipfs_daemon_is_an_error() -> None:
     found.append(await member.pins().status(CID))
 
     assert [TrackerStatus.PIN_ERROR] * 2 == [info.peers[OWN].status for info in found]
+
+
+@pytest.mark.parametrize("wanted", [None, FAILED, TrackerStatus.PINNED])
+@pytest.mark.parametrize("status", [TrackerStatus.PINNED, TrackerStatus.UNEXPECTEDLY_UNPINNED])
+async def test_direct_pin_of_a_go_member_is_listed_with_its_true_status(
+    wanted: TrackerStatus | None, status: TrackerStatus
+) -> None:
+    member = Member()
+    member.consensus.pins = PinState(
+        [_pin(OTHER.multihash).replace(mode=PinMode.DIRECT, max_depth=0)]
+    )
+    member.client.replies[OTHER, STATUS_ALL] = [_reply(TrackerStatus.UNEXPECTEDLY_UNPINNED)]
+    member.client.replies[OTHER, STATUS] = _reply(status)
+
+    found = [info.peers[OTHER].status async for info in member.pins().status_all(wanted)]
+
+    assert ([status] if wanted is None or wanted & status else []) == found
+
+
+async def test_pin_with_too_few_holders_is_an_error_that_hides_no_copy() -> None:
+    member = Member()
+    member.consensus.pins = PinState([_pin(OWN.multihash).replace(replication_factor_min=2)])
+    member.tracker.report(TrackerStatus.PINNED, CID)
+    pins = member.pins()
+
+    found = [info.peers[OWN] for wanted in (FAILED, None) async for info in pins.status_all(wanted)]
+    found.append((await pins.status(CID)).peers[OWN])
+
+    assert ["CLUSTER_ERROR", "PINNED", "PINNED"] == [info.status.name for info in found]
+    assert all("1 of 2 needed holders" in info.error for info in found)

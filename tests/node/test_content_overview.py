@@ -13,6 +13,7 @@ from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
 from node.monitoring.ipfs_space import DISK_FULL, LIMIT_REACHED, IPFSSpace
 from node.monitoring.peer_report import ContentReport, PeerReport, encode_report
+from node.peer_description import PeerDescription
 from node.rpc.client import RemoteError
 from node.rpc.wire import ErrorType, encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -165,3 +166,20 @@ async def test_member_that_reports_no_space_is_asked_for_it(
     other = (await _gather(client, space=IPFSSpace(OWN, None, None, client)))["members"][1]
 
     assert (problem, None) == (other["problem"], other["leftovers"])
+
+
+async def test_members_that_share_an_ipfs_daemon_are_named_and_not_safe(monkeypatch) -> None:
+    shared = FakeDirectory().latest(OWN)
+    monkeypatch.setattr(FakeDirectory, "latest", lambda *_: shared)
+
+    body = await _gather(counts=_counts)
+
+    assert "degraded" == body["copies"]["verdict"]
+    assert "node-a, node-b and node-c share one IPFS daemon" in str(body["problems"])
+
+
+async def test_go_member_that_does_not_describe_itself_is_a_problem(monkeypatch) -> None:
+    silent = PeerDescription(id=B, error=f"{B} did not answer in time")
+    monkeypatch.setattr(FakeDirectory, "latest", lambda *_: silent)
+
+    assert "node-b: it did not describe itself" in str((await _gather())["problems"])

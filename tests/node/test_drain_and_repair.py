@@ -9,10 +9,21 @@ import pytest
 import trio
 
 from keys.peer_id import PeerID
+from node import limits
 from node.content.drain import BLOCKED, NOT_HELD, Drain
 from node.content.progress import MAX_EXAMPLES, Progress
-from node.content.repair import BATCH_PINS, NO_COPY, NOT_STORED, TOO_FEW, Repair
+from node.content.repair import (
+    BATCH_PINS,
+    MEMBER_DOWN,
+    NO_COPY,
+    NOT_STORED,
+    SHARED,
+    TOO_FEW,
+    Repair,
+)
 from node.rpc.client import CallNotSent
+from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.pin_info import encode_pin_info
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
@@ -279,3 +290,64 @@ async def test_repair_reports_each_batch_and_only_some_examples(autojump_clock: 
     assert BATCH_PINS == (await anext(steps)).checked
     unfinished = (await last_of(steps)).reasons[NO_COPY]
     assert (count, MAX_EXAMPLES) == (unfinished.count, len(unfinished.examples))
+
+
+@pytest.mark.parametrize("pin", [pin_on(OWN, OTHER, THIRD, least=2), pin_on(OWN, OTHER), pin_on()])
+async def test_drain_does_not_take_one_ipfs_daemon_for_two_copies(
+    autojump_clock: object, pin: Pin
+) -> None:
+    member = member_with(pin)
+    member.ipfs_ids = dict.fromkeys((OWN, OTHER), str(OWN))
+
+    progress = await drain(member)
+
+    assert ([SHARED], 0, []) == (
+        list(progress.reasons),
+        progress.waiting,
+        member.consensus.committed,
+    )
+    assert ([] if pin.is_everywhere else [SHARED]) == list((await repair(member)).reasons)
+
+
+async def test_repair_reports_a_dead_holder_of_a_pin_for_everywhere(autojump_clock: object) -> None:
+    member = member_with(pin_on())
+    member.monitor.silent.add(THIRD)
+
+    assert [MEMBER_DOWN] == list((await repair(member)).reasons)
+
+
+@pytest.mark.parametrize(
+    ("status", "is_done"), [(TrackerStatus.REMOTE, True), (TrackerStatus.PIN_ERROR, False)]
+)
+async def test_repair_waits_for_a_full_member_but_not_for_one_without_ipfs(
+    autojump_clock: object, status: TrackerStatus, is_done: bool
+) -> None:
+    member = member_with(pin_on())
+    del member.monitor.space[OWN], member.tracker.status
+    member.tracker.report(status, CID)
+
+    assert is_done == (await repair(member)).is_done
+
+
+async def test_repair_stops_asking_a_member_whose_ipfs_daemon_is_down(
+    autojump_clock: object,
+) -> None:
+    member = Member()
+    cids = [raw_sha256_cid(b"%d" % number) for number in range(2 * BATCH_PINS)]
+    member.consensus.pins = PinState([pin_on(OTHER, cid=cid) for cid in cids])
+    info = PinInfo(cid=CID, status=TrackerStatus.CLUSTER_ERROR, since=1, peer=OTHER)
+    member.client.replies[OTHER, "PinTracker.Status"] = encode_pin_info(info)
+
+    await repair(member)
+
+    assert len(member.client.calls) <= limits.MAX_CONCURRENT_STATUSES + MAX_EXAMPLES
+
+
+async def test_count_before_a_removal_tells_the_pins_of_others_apart(
+    autojump_clock: object,
+) -> None:
+    member = member_with(pin_on(OWN), pin_on(THIRD, cid=raw_sha256_cid(b"")), lacking=(OWN,))
+
+    progress = await last_of(drain_of(member).count(THIRD, timeout_s=5))
+
+    assert (2, 1) == (progress.without_copy, progress.allocated_elsewhere)

@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 
-from node.errors import IPFSUnavailable
+from node.errors import IPFSError, IPFSUnavailable
 from node.http import held_lines
 from node.http.app import build_app
 from node.ipfs import importer
@@ -271,3 +272,18 @@ async def test_upload_with_too_many_files_pins_nothing(
         status, _, cluster = await _add(tmp_path)
 
     assert (expected, []) == (status, cluster.consensus.committed)
+
+
+async def test_upload_to_a_hanging_ipfs_daemon_is_refused(
+    tmp_path: Path, autojump_clock: object
+) -> None:
+    cluster = Cluster()
+    cluster.identity = trio.sleep_forever
+
+    assert 503 == (await _add(tmp_path, cluster=cluster))[0]
+
+
+async def test_unknown_chunker_is_a_bad_request(tmp_path: Path) -> None:
+    cluster = Cluster(error=IPFSError("unrecognized chunker option: zz"))
+
+    assert 400 == (await _add(tmp_path, "chunker=zz", cluster=cluster))[0]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +17,7 @@ from pinstate.cid import parse_cid
 from pinstate.pin import Pin
 from pinstate.pin_json import parse_time, pin_from_json
 from pinstate.state import PinState
-from raft_over_libp2p.errors import InconsistentState
+from raft_over_libp2p.errors import InconsistentState, NoLeader
 from tests.node.fakes import (
     CID_ABSENT,
     CID_V0,
@@ -160,3 +161,27 @@ async def test_list_that_fails_at_once_is_answered_with_the_error(tmp_path: Path
 
     assert (500, "not-done") == (answer.status_code, answer.json()["outcome"])
     assert "entry 7" in answer.json()["message"]
+
+
+@pytest.mark.parametrize(
+    ("path", "applied", "expected"),
+    [
+        ("/pins", 0, (503, None)),
+        ("/pins", 5, (204, "false")),
+        (f"/pins/{CID_V0}", 0, (200, "false")),
+    ],
+)
+async def test_peer_that_is_not_in_sync_says_so_with_a_status(
+    tmp_path: Path, path: str, applied: int, expected: tuple
+) -> None:
+    async def wait_for_sync(*, timeout_s: float) -> None:
+        raise NoLeader("no leader")
+
+    consensus = FakeConsensus(leader=None)
+    status = consensus.status()
+    consensus.status = lambda: replace(status, core=replace(status.core, applied_index=applied))
+    consensus.wait_for_sync = wait_for_sync
+    async with api_client(consensus, tmp_path) as client:
+        answer = await client.get(path)
+
+    assert expected == (answer.status_code, answer.headers.get("X-Raft-In-Sync"))

@@ -276,3 +276,20 @@ async def test_failed_pins_are_those_without_a_holder_but_no_sharded_or_removed_
 
     assert (CID_V0, "pinned") == (failed["requestid"], sharded["status"])
     assert "raft-node pin repair" in failed["info"]["status_details"]
+
+
+async def test_pin_with_enough_copies_is_listed_while_another_holder_fetches_it(
+    tmp_path: Path,
+) -> None:
+    pin = Pin.of(
+        parse_cid(CID_V0),
+        replication_factor_min=1,
+        replication_factor_max=1,
+        allocations=[PeerID.parse(peer).multihash for peer in (B, A)],
+    )
+    fetching = PinInfo(cid=b"", status=TrackerStatus.PINNING, since=0, peer=PeerID.parse(B))
+
+    async with _client(
+        tmp_path, FakeClusterPins(FakeConsensus(PinState([pin])), {B: fetching})
+    ) as client:
+        assert 1 == (await client.get("/pins")).json()["count"]

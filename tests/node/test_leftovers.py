@@ -21,6 +21,7 @@ from tests.node.fakes import (
     CID_V0,
     CID_V1,
     FakeConsensus,
+    FakeIPFS,
     api_config,
     client_of,
     fake_backend,
@@ -104,3 +105,12 @@ def test_exit_code_tells_whether_all_leftovers_were_removed(
     ran = run("--host", daemon.url, "pin", "leftovers", "--remove", "--force")
 
     assert (code, f"removed  {CID_V0}\n") == (ran.code, ran.out)
+
+
+async def test_peer_without_ipfs_has_no_leftovers(tmp_path: Path) -> None:
+    ipfs = FakeIPFS()
+    ipfs.is_configured = False
+
+    answer = await ask(tmp_path, "GET", None, custody=Custody(), ipfs=ipfs)
+
+    assert {"is_complete": True} == answer.json()

@@ -264,3 +264,14 @@ async def test_one_copy_is_not_enough_if_the_other_daemon_is_full(
 
     with pytest.raises(OutcomeUnknown, match="other: no space left on device"):
         await store(cluster)
+
+
+async def test_members_on_one_ipfs_daemon_are_one_copy_of_an_upload(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    shared = cluster.latest(OWN)
+    cluster.latest = lambda _: shared
+
+    with pytest.raises(TooFewCopies, match="shares the IPFS daemon"):
+        await store(cluster, 2)
+    assert [OWN, OTHER, THIRD] == await store(cluster)
