@@ -67,7 +67,9 @@ _Request: TypeAlias = Annotated[
 
 
 @dataclass(frozen=True, slots=True)
-class _Write:
+class Write:
+    """An encoded change."""
+
     expected_digest: bytes
     op: LogOp
     entry: bytes
@@ -77,14 +79,13 @@ class _Write:
 
 
 async def log_if_unchanged(
-    oplog: _PinLog, forwarder: Forwarder, changes: Sequence[PinChange], timeout_s: float
+    oplog: _PinLog, forwarder: Forwarder, changes: Sequence[Write], timeout_s: float
 ) -> list[bool]:
     """Send ``changes`` to the leader, in as many requests as they need."""
     raft = oplog.raft
-    raft.check_caller()
     deadline = trio.current_time() + timeout_s
     done: list[bool] = []
-    for writes in _split([_write_of(*change) for change in changes]):
+    for writes in _split(changes):
         try:
             done += await _request(oplog, forwarder, writes, deadline - trio.current_time())
         except (NoLeader, ProposalRefused) as error:
@@ -103,7 +104,7 @@ async def serve_request(oplog: _PinLog, argument: bytes, timeout_s: float) -> by
         request = msgspec.msgpack.decode(argument, type=_Request)
     except msgspec.DecodeError as error:
         raise ValueError(f"the argument is not a list of changes: {error}") from error
-    writes = [_Write(digest, LogOp.decode(entry), entry) for digest, entry in request]
+    writes = [Write(digest, LogOp.decode(entry), entry) for digest, entry in request]
     cids = {w.op.subject.cid for w in writes if w.op.type in {LogOpType.PIN, LogOpType.UNPIN}}
     if len(cids) != len(writes):
         raise ValueError("the changes must be pins and unpins of different CIDs")
@@ -114,18 +115,19 @@ def _digest(stored: Pin | None) -> bytes:
     return b"" if stored is None else hashlib.sha256(encode_pin(stored)).digest()
 
 
-def _write_of(expected: Pin | None, new: Pin | None) -> _Write:
+def write_of(expected: Pin | None, new: Pin | None) -> Write:
+    """Encode a change. Raises ``ValueError`` if it is malformed."""
     subject = new or expected
     if subject is None or not subject.cid or (expected and expected.cid != subject.cid):
         raise ValueError("a change needs an expected pin, a new pin, or both with the same CID")
     op = LogOp.unpin(subject) if new is None else LogOp.pin(new)
     stored = None if expected is None else decode_pin(encode_pin(expected), expected.cid)
-    return _Write(_digest(stored), op, OpCodec().encode(op))
+    return Write(_digest(stored), op, OpCodec().encode(op))
 
 
-def _split(writes: Iterable[_Write]) -> Iterator[list[_Write]]:
+def _split(writes: Iterable[Write]) -> Iterator[list[Write]]:
     """Divide ``writes`` into requests that are within the limits, and name no CID twice."""
-    part: dict[bytes, _Write] = {}
+    part: dict[bytes, Write] = {}
     size_bytes = 0
     for write in writes:
         cid = write.op.subject.cid
@@ -140,7 +142,7 @@ def _split(writes: Iterable[_Write]) -> Iterator[list[_Write]]:
 
 
 async def _request(
-    oplog: _PinLog, forwarder: Forwarder, writes: Sequence[_Write], timeout_s: float
+    oplog: _PinLog, forwarder: Forwarder, writes: Sequence[Write], timeout_s: float
 ) -> list[bool]:
     if len(writes[0].entry) > MAX_REQUEST_BYTES and not oplog.raft.is_leader:
         raise ProposalRefused(
@@ -165,7 +167,7 @@ async def _request(
 
 
 async def _commit_as_leader(
-    oplog: _PinLog, writes: Sequence[_Write], timeout_s: float
+    oplog: _PinLog, writes: Sequence[Write], timeout_s: float
 ) -> list[bool]:
     allowed: list[bool] = []
 
@@ -178,7 +180,7 @@ async def _commit_as_leader(
 
 
 async def _compare_and_send(
-    oplog: _PinLog, forwarder: Forwarder, writes: Sequence[_Write], leader: PeerID, timeout_s: float
+    oplog: _PinLog, forwarder: Forwarder, writes: Sequence[Write], leader: PeerID, timeout_s: float
 ) -> list[bool]:
     """Check the conditions on this peer, for a ``leader`` that cannot."""
     deadline = trio.current_time() + timeout_s

@@ -28,6 +28,7 @@ from node.readiness import Readiness
 from node.rpc.client import RpcClient
 from node.swarm.plain_host import PlainHost
 from node.swarm.stream_host import SwarmStreams
+from node.write_groups import WriteGroups
 from pinstate.log_op import LogOp, OpCodec
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -179,6 +180,7 @@ class Consensus:
         self._oplog: OpLog[PinState, LogOp] | None = None
         self._cluster_store = ClusterStore("", ServerID(str(peer_id)))
         self._opened_index = 0
+        self._write_groups: WriteGroups
         self._stop = trio.Event()
         self._stopped = trio.Event()
         self._is_ready = False
@@ -220,6 +222,8 @@ class Consensus:
                 ) as self._oplog:
                     task_status.started()
                     async with trio.open_nursery() as nursery:
+                        send = partial(conditional.log_if_unchanged, self._oplog, self._forwarder)
+                        self._write_groups = WriteGroups(nursery, send)
                         nursery.start_soon(self._membership.log_missing_addresses)
                         nursery.start_soon(self._keep_ready)
                         await self._stop.wait()
@@ -321,7 +325,11 @@ class Consensus:
         """
         timeout_s = self._forwarder.default_timeout_s if timeout_s is None else timeout_s
         oplog = self._running_oplog()
-        return await conditional.log_if_unchanged(oplog, self._forwarder, changes, timeout_s)
+        oplog.raft.check_caller()
+        writes = [conditional.write_of(*change) for change in changes]
+        if len(writes) == 1 and len(writes[0].entry) <= conditional.MAX_REQUEST_BYTES:
+            return [await self._write_groups.log(writes[0], timeout_s)]
+        return await conditional.log_if_unchanged(oplog, self._forwarder, writes, timeout_s)
 
     async def serve_log_if_unchanged(self, argument: bytes, *, timeout_s: float) -> bytes:
         """Serve the RPC with which a follower forwards :meth:`log_if_unchanged`.

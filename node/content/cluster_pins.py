@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
+from weakref import WeakValueDictionary
 
 import trio
 
@@ -79,7 +80,8 @@ class ClusterPins(ClusterStatus):
         self.holders = Holders(consensus, client, tracker)
         self.moves = Moves(consensus, monitor, self.holders, allocate_by)
         self.clocks = Clocks(consensus, client, clock=clock)
-        self._term_of_go_leader = 0
+        self._is_go_in_term: dict[int, bool] = {}
+        self._turns: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
 
     def allocate(self, pin: Pin) -> tuple[bytes, ...]:
         """Return the allocations that ``pin`` would get now. Raises ``CannotAllocate``."""
@@ -103,11 +105,7 @@ class ClusterPins(ClusterStatus):
             await self._check_clock(deadline)
         if not self._consensus.raft.is_in_sync:
             await self._sync_for_write(deadline)
-        elif not pin.is_everywhere or pin.mode != PinMode.RECURSIVE:  # It could take content away.
-            await self._catch_up_on(pin.cid, deadline)
-        stored = self.find(pin.cid)
-        _check_repin(stored, pin)
-        return await self._commit(stored, pin, self.moves.allocate(pin, stored), deadline)
+        return await self._commit(pin, self.moves.allocate, deadline)
 
     async def ensure(self, pin: Pin, *, timeout_s: float) -> Pin:
         """Return the stored pin of the CID of ``pin``. If there is none, do as :meth:`pin`."""
@@ -140,7 +138,7 @@ class ClusterPins(ClusterStatus):
         if pin.expire_at:
             await self._check_clock(deadline)
         await self._sync(deadline)
-        model, stored = self._get(old), self.find(pin.cid)
+        model = self._get(old)
         if model.type in _SHARDED:
             raise PinConflict("this pin type cannot be updated")  # the text of IPFS Cluster
         updated = model.replace(
@@ -151,12 +149,9 @@ class ClusterPins(ClusterStatus):
             expire_at=pin.expire_at or model.expire_at,
             origins=pin.origins or model.origins,
         )
-        _check_repin(stored, updated)
         with suppress(CannotAllocate):  # Holders may have left, or may be drained.
             updated = updated.replace(allocations=self.moves.allocate(updated, None))
-        return await self._commit(
-            stored, updated, self.moves.with_old_holders(updated, stored), deadline
-        )
+        return await self._commit(updated, self.moves.with_old_holders, deadline)
 
     async def replace(self, old: bytes, pin: Pin, *, timeout_s: float) -> Pin:
         """Do as :meth:`update`, and have the duties remove ``old`` when the new pin is stored."""
@@ -213,17 +208,53 @@ class ClusterPins(ClusterStatus):
                 ) from error
 
     async def _commit(
-        self, stored: Pin | None, pin: Pin, allocations: tuple[bytes, ...], deadline: float
+        self, wanted: Pin, allocate: Callable[[Pin, Pin | None], tuple[bytes, ...]], deadline: float
     ) -> Pin:
-        pin = unmarked(pin).replace(allocations=allocations, timestamp=self._clock())
-        if self._consensus.raft.is_disk_full:
+        """Commit ``wanted`` with the holders that ``allocate`` chooses for it and the stored pin."""
+        raft, cid = self._consensus.raft, wanted.cid
+
+        def decide() -> tuple[Pin | None, Pin]:
+            stored = self.find(cid)
+            _check_repin(stored, wanted)
+            allocations = allocate(wanted, stored)
+            return stored, unmarked(wanted).replace(
+                allocations=allocations, timestamp=self._clock()
+            )
+
+        if raft.is_disk_full:
+            stored, pin = decide()
             await self._log_unsynced(stored, pin, deadline)
             return pin
-        await self._consensus.log_pin(pin, timeout_s=deadline - trio.current_time())
+        may_take_away = not wanted.is_everywhere or wanted.mode != PinMode.RECURSIVE
+        is_checked = may_take_away and not await self._is_leader_go(deadline)
+        # A sync with a Go leader takes several of its ``commit_timeout``, so a new CID gets none.
+        if may_take_away and (self.find(cid) or (not is_checked and raft.may_apply_soon(cid))):
+            await self._sync(deadline)
+        if is_checked:
+            pin = await self._log_decided(cid, decide, deadline)
+        else:
+            _, pin = decide()
+            await self._consensus.log_pin(pin, timeout_s=deadline - trio.current_time())
         if has_surplus(pin):
             with suppress(RaftError), trio.move_on_after(limits.QUICK_MOVE_S):
                 return next(iter(await self.moves.finish([pin])), pin)
         return pin
+
+    async def _log_decided(
+        self, cid: bytes, decide: Callable[[], tuple[Pin | None, Pin]], deadline: float
+    ) -> Pin:
+        """Decide again until no other write comes first. This peer's writes of a CID take turns."""
+        turn = self._turns.setdefault(cid, trio.Lock())
+        with trio.move_on_at(deadline) as waiting:
+            await turn.acquire()
+        if waiting.cancelled_caught:
+            raise ProposalRefused("earlier writes of this CID did not end in time")
+        try:
+            while not await self._log_if_unchanged(*(change := decide()), deadline):
+                await self._sync(deadline)
+            return change[1]
+        finally:
+            turn.release()
 
     async def _log_if_unchanged(self, stored: Pin | None, new: Pin | None, deadline: float) -> bool:
         timeout_s = deadline - trio.current_time()
@@ -255,26 +286,18 @@ class ClusterPins(ClusterStatus):
             raise NotPinned
         return pin
 
-    async def _catch_up_on(self, cid: bytes, deadline: float) -> None:
-        """Apply the acknowledged writes of ``cid``.
-
-        A sync with a Go leader takes several of its ``commit_timeout``. So it is left out for a CID that
-        is neither in the pinset nor in this peer's log.
-        """
+    async def _is_leader_go(self, deadline: float) -> bool:
         raft = self._consensus.raft
         term = raft.current_term
-        if term != self._term_of_go_leader and not raft.is_disk_full:
+        if term not in self._is_go_in_term:
             try:
                 await raft.read_index(timeout_s=deadline - trio.current_time())
+                self._is_go_in_term = {term: False}
             except ReadIndexUnsupported:
-                self._term_of_go_leader = term
+                self._is_go_in_term = {term: True}
             except (NotLeader, NoLeader, ProposalRefused):
-                return await self._sync_for_write(deadline)
-            else:
-                return None
-        if self.find(cid) or raft.may_apply_soon(cid):
-            await self._sync_for_write(deadline)
-        return None
+                return False  # A conditional write works under any leader.
+        return self._is_go_in_term[term]
 
     async def _sync_for_write(self, deadline: float) -> None:
         """Get in sync, unless the disk is full: then the leader checks the write."""

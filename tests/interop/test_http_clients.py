@@ -34,6 +34,7 @@ from tests.node.fakes import (
     api_config,
     fake_backend,
 )
+from tests.node.upload_fakes import Cluster
 
 pytestmark = pytest.mark.go
 
@@ -118,10 +119,11 @@ async def test_uploaded_folder_is_pinned_with_the_cid_of_ipfs_cluster(
     (folder / "sub/a").write_bytes(os.urandom(600_000))
     api = api_config(tmp_path)
     config = replace(load_config(Folder(tmp_path), {}).ipfs, node_multiaddr=kubo.api_multiaddr)
-    consensus = FakeConsensus()
+    cluster = Cluster(block_count=1)
+    consensus, parts = cluster.consensus, dict.fromkeys(("custody", "rpc", "directory"), cluster)
 
     async with IPFSDaemon.open(config) as ipfs:
-        app = build_app(fake_backend(consensus, api, ipfs=ipfs))
+        app = build_app(fake_backend(consensus, api, ipfs=ipfs, pins=cluster.pins(), **parts))
         async with _serving(app, tmp_path) as port:
             host = f"/ip4/127.0.0.1/tcp/{port}"
             ctl = [str(build_cluster_ctl()), "--enc=json", "--host", host]

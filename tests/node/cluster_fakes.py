@@ -80,7 +80,7 @@ class Consensus(FakeConsensus):
     async def _read_index(self, *, timeout_s: float) -> None:
         if self.leader_is_go:
             raise ReadIndexUnsupported(B)
-        await self.wait_for_sync()
+        await trio.lowlevel.checkpoint()
 
     def __post_init__(self) -> None:
         self._changes = Changes(lambda: self.pins, partial(trio.sleep, 1))

@@ -41,6 +41,32 @@ async def test_only_changes_of_unchanged_pins_are_committed(autojump_clock, is_l
         assert ["x"] == [each.name for each in peer.state().list()]
 
 
+async def test_concurrent_changes_share_requests_and_survive_a_cancelled_caller(
+    autojump_clock,
+) -> None:
+    results, requests = {}, []
+
+    async def write(number: int) -> None:
+        new = pin(str(number))
+        with trio.move_on_after(10 if number else 0.0001):
+            [results[number]] = await follower.log_if_unchanged(
+                [(new if number % 2 else None, new)]
+            )
+
+    async def counted(_caller, argument: bytes) -> bytes:
+        requests.append(argument)
+        return await world.leader.serve_log_if_unchanged(argument, timeout_s=5)
+
+    async with three_peers() as world, trio.open_nursery() as nursery:
+        follower = world.followers[0]
+        serve(world, world.leader, {LOG_IF_UNCHANGED: counted})
+        for number in range(100):
+            nursery.start_soon(write, number)
+
+    assert {number: not number % 2 for number in range(1, 100)} == results
+    assert 2 == len(requests)
+
+
 async def test_pins_are_compared_in_their_stored_form(autojump_clock) -> None:
     exact = A.replace(timestamp=5_500_000_000, user_allocations=(PEERS[0].multihash,))
     later = exact.replace(timestamp=6_000_000_000)

@@ -46,13 +46,13 @@ async def store(
 
 
 def after_commit(cluster: Cluster, change: Callable[[], object]) -> None:
-    log_pin = cluster.consensus.log_pin
+    log = cluster.consensus._log
 
-    async def log_and_change(pin: Pin, *, timeout_s: float) -> None:
-        await log_pin(pin, timeout_s=timeout_s)
+    def log_and_change(*arguments: object) -> None:
+        log(*arguments)
         change()
 
-    cluster.consensus.log_pin = log_and_change
+    cluster.consensus._log = log_and_change
 
 
 @pytest.mark.parametrize("is_pinned", [True, False])
