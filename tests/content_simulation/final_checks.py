@@ -68,6 +68,8 @@ async def _check_kubo(cluster: Cluster, machine: Machine) -> None:
         if cid in leftovers or (machine, cid) in cluster.copies.operator_pins:
             continue
         pin = cluster.pinset.state.get(cid)
+        if pin and not pin.max_depth and machine.kubo.is_recursive(cid):
+            continue  # The direct pins of the holders do not replace a recursive one.
         if not pin or not (
             is_allocated(machine, pin) or _copies(cluster, pin) < pin.replication_factor_min
         ):

@@ -61,7 +61,7 @@ class KuboModel:
         self.on_change: Callable[[bytes, KuboPin | None], None] = lambda _cid, _old: None
         """Called after a command added, replaced or removed a pin."""
         self.used_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
-        """When a command last dealt with each CID."""
+        """When a command about each CID last began, or a pin of it last waited for a block."""
         self._fetching: list[bytes] = []
 
     @property
@@ -95,7 +95,7 @@ class KuboModel:
     async def _fetch(self, cid: bytes, *, is_offline: bool = False) -> bool:
         """Try for a moment to get the block ``cid``. Return whether it is there."""
         await trio.sleep(self.delay_s())
-        self.used_at.update(dict.fromkeys([cid, *self._fetching], trio.current_time()))
+        self.used_at.update(dict.fromkeys(self._fetching, trio.current_time()))
         if cid in self.blocks:
             return True
         if is_offline:
@@ -165,6 +165,7 @@ class KuboModel:
         count = 0
         for root in request.cids:
             while not await self._fetch(root, is_offline=request.flag("offline")):
+                self.used_at[root] = trio.current_time()
                 if request.flag("progress"):
                     yield {"Progress": count}
             if self.is_recursive(root):
