@@ -153,6 +153,7 @@ class Administrator:
         return [other for other in self._cluster.machines if other not in machines]
 
     async def _remove(self, machine: Machine) -> None:
+        self._cluster.copies.has_changed_members = True
         while str(machine.peer) in (await self._configuration()).ids:
             await self._rng.choice(self._others(machine)).request(f"DELETE /peers/{machine.peer}")
             await trio.sleep(_RETRY_S)

@@ -38,6 +38,7 @@ class Copies:
         self._journal = journal
         self._pinset = pinset
         self._machines = list(machines)
+        self.has_changed_members = False
         self.operator_pins: set[tuple[Machine, bytes]] = set()
         self.promised: dict[bytes, str] = {}
         """The name of the latest pin of each CID whose upload succeeded."""
@@ -46,8 +47,10 @@ class Copies:
         self._destroyed_at: dict[tuple[Machine, bytes], float] = defaultdict(lambda: -math.inf)
         self._unpinned_at: dict[tuple[Machine, bytes], float] = defaultdict(lambda: -math.inf)
         pinset.on_replaced = self._check_replaced
+        pinset.on_pinned_again = self._check_pinned_again
 
     def begin_history(self) -> None:
+        self.has_changed_members = True
         self._inherited = {pin for machine in self._machines for pin in machine.kubo.pins.values()}
 
     def destroy(self, machine: Machine) -> None:
@@ -117,6 +120,17 @@ class Copies:
             ),
             "make before break",
             deed,
+        )
+
+    def _check_pinned_again(self, old: Pin, new: Pin) -> None:
+        """Any member could be a Go peer, so a request must not drop all that store the content."""
+        storing = [m for m in self._machines if is_allocated(m, old) and stores(m, old)]
+        self._journal.check(
+            not storing
+            or self.has_changed_members
+            or any(is_allocated(m, new) for m in self.holders(old)),
+            "make before break",
+            f"{describe(new)} drops {storing} in one commit",
         )
 
     def _check_replaced(self, old: Pin, successors: list[bytes]) -> None:

@@ -49,6 +49,7 @@ class Pinset:
         self.orphans: set[bytes] = set()
         """The CIDs that a new history lacks, although no user removed them."""
         self.on_replaced: Callable[[Pin, list[bytes]], None] = lambda _old, _successors: None
+        self.on_pinned_again: Callable[[Pin, Pin], None] = lambda _old, _new: None
         self._writes: list[Write] = []
         self._past: dict[bytes, list[tuple[float, Pin | None]]] = defaultdict(list)
         """The earlier pins of each CID, with the times at which they ended."""
@@ -97,6 +98,10 @@ class Pinset:
         return bool(writes)
 
     def _check_pin(self, old: Pin | None, new: Pin) -> None:
+        if old and old.max_depth and not new.max_depth:
+            self._journal.fail("make before break", f"{describe(new)} follows a recursive pin")
+        if old and not new.is_everywhere and old.name != new.name:
+            self.on_pinned_again(old, new)
         if not self._is_requested(new.cid, new.name):
             self._journal.check(
                 old and _options(old) == _options(new),

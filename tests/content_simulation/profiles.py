@@ -15,6 +15,7 @@ REQUESTS = (
     "pin_on_kubo",
     "read_status",
     "race",
+    "overtake",
     "move",
 )
 """The methods of ``Users``."""

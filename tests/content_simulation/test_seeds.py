@@ -25,6 +25,15 @@ def test_short_run_keeps_all_content(has_go_holder: bool) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_overtaken_pin_keeps_the_holders_of_an_upload(seed: int) -> None:
+    fixed = _SHORT | {"requests": ("overtake",), "faults_s": 140, "files": 40, "kubo_s": 0.002}
+    journal = run_seed(seed, **fixed, has_go_holder=False, faults=(), procedures=())
+
+    assert journal.violation is None, "\n".join(journal.lines)
+
+
+@pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_seeds_pass_and_reach_every_kind_of_event() -> None:
     missing = {

@@ -31,6 +31,7 @@ class Users:
         self._rng = cluster.rng
         self._journal = cluster.journal
         self._pinset = cluster.pinset
+        self._is_overtaking = False
         self._cids = list(FILES)[: cluster.profile.files]
 
     async def run(self, until: float) -> None:
@@ -48,6 +49,26 @@ class Users:
             for _ in range(3):
                 nursery.start_soon(self._write, cid)
                 await trio.sleep(self._rng.random() * 5 * (profile.delay_s + profile.kubo_s))
+
+    async def overtake(self) -> None:
+        """Upload a file while a short partition delays another user's pin of it."""
+        cluster, cid = self._cluster, self._rng.choice(self._cids)
+        if self._is_overtaking:
+            return
+        self._is_overtaking = cluster.is_disturbed = True
+        machine = cluster.any_python()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._pin, cid, None, machine)
+            # The partition begins before the member has read the pinset, or after that.
+            await trio.sleep(self._rng.uniform(0, 5) * cluster.profile.delay_s)
+            self._journal.note(machine, "is cut off")
+            cluster.network.isolate(str(machine.peer))
+            nursery.start_soon(self.upload, cid)
+            await trio.sleep(3)
+            self._journal.note("network", "heals")
+            cluster.network.heal()
+        await trio.sleep(3)
+        self._is_overtaking = False
 
     async def _write(self, cid: bytes) -> None:
         await self._rng.choice([self._pin, self.move, self.move, self.remove, self.upload])(cid)
@@ -158,13 +179,15 @@ class Users:
             options["user-allocations"] = self._rng.choice(self._cluster.machines).peer
         return options
 
-    async def _pin(self, cid: bytes, more: dict[str, str] | None = None) -> None:
+    async def _pin(
+        self, cid: bytes, more: dict[str, str] | None = None, machine: Machine | None = None
+    ) -> None:
         write = self._pinset.expect(cid)
         options = self._options(write) | (more or {})
         if self._rng.random() < 0.05:
             options["mode"] = "direct"
         line = f"POST /pins/{cid_text(cid)}?{urlencode(options, safe=':')}"
-        reply = await self._send(write, self._cluster.any_python(), line)
+        reply = await self._send(write, machine or self._cluster.any_python(), line)
         if not reply.is_unknown:
             self._journal.check(
                 reply.is_success == write.is_committed,
