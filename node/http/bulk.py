@@ -39,10 +39,6 @@ _RETRY_EVERY_S: Final = 0.5
 
 _Change: TypeAlias = Callable[[JSONObject, float], Awaitable[object]]
 """Changes the pin in a JSON object within a number of seconds."""
-_ChangeMany: TypeAlias = Callable[
-    [dict[int, JSONObject], float], Awaitable[dict[int, Failure | None]]
-]
-"""Changes some of the objects together, and returns their outcomes by line number."""
 
 
 class _Line(NamedTuple):
@@ -54,8 +50,8 @@ class BulkHandlers:
     """Handlers of requests that change many pins."""
 
     def __init__(self, backend: Backend) -> None:
-        self._backend = backend
         self._pins = backend.pins
+        self._backend = backend
         self._timeout_s = backend.config.operation_timeout_s
 
     def routes(self) -> list[Route]:
@@ -65,8 +61,7 @@ class BulkHandlers:
         ]
 
     async def _add(self, request: Request) -> StreamResponse:
-        pins = PinImport(self._backend, request.query_params)
-        return self._response(request, pins.add, pins.add_absent)
+        return self._response(request, PinImport(self._backend, request.query_params).add)
 
     async def _remove(self, request: Request) -> StreamResponse:
         async def remove(fields: JSONObject, timeout_s: float) -> None:
@@ -74,50 +69,23 @@ class BulkHandlers:
 
         return self._response(request, remove)
 
-    def _response(
-        self, request: Request, change: _Change, many: _ChangeMany | None = None
-    ) -> StreamResponse:
+    def _response(self, request: Request, change: _Change) -> StreamResponse:
         timeout_s = timeout_of(request.query_params, self._timeout_s)
-        return StreamResponse(_results(BodyStream(request), change, many, timeout_s))
+        return StreamResponse(_results(BodyStream(request), change, timeout_s))
 
 
 async def _results(
-    body: AsyncIterator[bytes], change: _Change, many: _ChangeMany | None, timeout_s: float
+    body: AsyncIterator[bytes], change: _Change, timeout_s: float
 ) -> AsyncGenerator[list[JSONObject]]:
     """Run ``change`` for each line of ``body``, many at a time, so that proposals share batches."""
+
+    async def run(line: _Line) -> JSONObject:
+        return await _result(line, change, timeout_s)
+
     async with aclosing(_read_lines(body)) as pieces:
         async for lines in pieces:
             for batch in in_batches(lines, limits.MAX_CONCURRENT_CHANGES):
-                yield await _run_batch(batch, change, many, timeout_s)
-
-
-async def _run_batch(
-    batch: list[_Line], change: _Change, many: _ChangeMany | None, timeout_s: float
-) -> list[JSONObject]:
-    deadline = trio.current_time() + timeout_s
-    objects: dict[int, JSONObject] = {}
-    outcomes: dict[int, Failure | None] = {}
-    for line in batch:
-        try:
-            objects[line.number] = _parse(line.text)
-        except APIError as error:
-            outcomes[line.number] = Failure.of(error)
-    if many is not None:
-        outcomes |= await many(objects, timeout_s)
-
-    async def run(number: int) -> None:
-        outcomes[number] = await _outcome(objects[number], change, deadline)
-
-    await call_each(run, [number for number in objects if number not in outcomes])
-    return [
-        {
-            "line": number,
-            "cid": objects.get(number, {}).get("cid"),
-            "outcome": failure.outcome if failure else "done",
-            "error": failure.message if failure else "",
-        }
-        for number, failure in sorted(outcomes.items())
-    ]
+                yield await call_each(run, batch)
 
 
 async def _read_lines(body: AsyncIterator[bytes]) -> AsyncGenerator[list[_Line]]:
@@ -132,17 +100,21 @@ async def _read_lines(body: AsyncIterator[bytes]) -> AsyncGenerator[list[_Line]]
         yield [_Line(number + 1, rest)]
 
 
-async def _outcome(fields: JSONObject, change: _Change, deadline: float) -> Failure | None:
-    """Run ``change`` until it is done, may be done, or cannot be done before ``deadline``."""
+async def _result(line: _Line, change: _Change, timeout_s: float) -> JSONObject:
+    """Run ``change`` until it is done, may be done, or cannot be done within ``timeout_s``."""
+    deadline = trio.current_time() + timeout_s
+    result: JSONObject = {"line": line.number, "cid": None, "outcome": "done", "error": ""}
     while True:
         try:
+            fields = _parse(line.text)
+            result["cid"] = fields.get("cid")
             await change(fields, deadline - trio.current_time())
         except EXPECTED_ERRORS as error:
             failure = Failure.of(error)
         else:
-            return None
+            return result
         if not failure.may_be_repeated or trio.current_time() + _RETRY_EVERY_S >= deadline:
-            return failure
+            return result | {"outcome": failure.outcome, "error": failure.message}
         await trio.sleep(_RETRY_EVERY_S)
 
 

@@ -280,30 +280,3 @@ async def test_bare_cid_keeps_a_pin_that_this_peer_has_not_applied_yet(tmp_path:
     [result] = await _results(consensus, tmp_path, [json.dumps({"cid": CID_V0})])
 
     assert ("done", []) == (result["outcome"], consensus.committed)
-
-
-@pytest.mark.parametrize(
-    ("error", "outcome", "sizes"),
-    [
-        (None, "done", [2]),
-        (OutcomeUnknown("lost"), "unknown", [2]),
-        (NoLeader("election"), "done", [2, 1, 1]),
-    ],
-)
-async def test_new_cids_share_one_conditional_write(
-    tmp_path: Path, error: RaftError | None, outcome: str, sizes: list[int]
-) -> None:
-    consensus, written = Consensus(), []
-
-    async def write(changes: list[object], *, timeout_s: float) -> list[bool]:
-        written.append(len(changes))
-        if error and len(written) == 1:
-            raise error
-        return [True] * len(changes)
-
-    consensus.log_if_unchanged = write
-    results = await _results(
-        consensus, tmp_path, [json.dumps({"cid": c}) + "\n" for c in (CID_V0, CID_V1)]
-    )
-
-    assert ([outcome] * 2, sizes) == ([each["outcome"] for each in results], written)
