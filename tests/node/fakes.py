@@ -304,6 +304,9 @@ class FakeClusterPins:
         await self.consensus.log_pin(pin, timeout_s=timeout_s)
         return pin
 
+    async def ensure(self, pin: Pin, *, timeout_s: float) -> Pin:
+        return self.find(pin.cid) or await self.pin(pin, timeout_s=timeout_s)
+
     async def replace(self, old: bytes, pin: Pin, *, timeout_s: float) -> Pin:
         pin = await self.update(old, pin, timeout_s=timeout_s)
         await self.consensus.log_pin(marked(self._get(old), pin.cid), timeout_s=timeout_s)

@@ -88,7 +88,7 @@ def _server_id(argument: bytes) -> ServerID:
 
 
 @pytest.fixture
-async def cluster(autojump_clock) -> AsyncIterator[Cluster]:
+async def cluster() -> AsyncIterator[Cluster]:
     async with _a_cluster() as cluster:
         yield cluster
 
@@ -107,7 +107,9 @@ async def _a_cluster() -> AsyncIterator[Cluster]:
         yield cluster
 
 
-async def test_new_peer_connects_to_the_go_leader_and_is_added(cluster: Cluster) -> None:
+async def test_new_peer_connects_to_the_go_leader_and_is_added(
+    cluster: Cluster, autojump_clock
+) -> None:
     leader = cluster.leader.peer_id
 
     await cluster.asked.log_add_peer(address_of(NEW), timeout_s=20)
@@ -116,7 +118,9 @@ async def test_new_peer_connects_to_the_go_leader_and_is_added(cluster: Cluster)
     assert sorted(PEERS) == cluster.new.peers()
 
 
-async def test_go_leader_gives_no_vote_to_an_unreachable_peer(cluster: Cluster) -> None:
+async def test_go_leader_gives_no_vote_to_an_unreachable_peer(
+    cluster: Cluster, autojump_clock
+) -> None:
     cluster.world.swarm.down.add(NEW)
 
     with pytest.raises(ProposalRefused, match=r"was not added: .* does not answer"):
@@ -127,6 +131,7 @@ async def test_go_leader_gives_no_vote_to_an_unreachable_peer(cluster: Cluster) 
 
 async def test_go_leader_gives_no_vote_to_a_peer_that_cannot_connect_to_it(
     cluster: Cluster,
+    autojump_clock,
 ) -> None:
     cluster.is_reached = False
 
@@ -136,7 +141,9 @@ async def test_go_leader_gives_no_vote_to_a_peer_that_cannot_connect_to_it(
     assert 1 == cluster.leader.status().core.configuration_index
 
 
-async def test_new_peer_is_removed_again_if_the_caller_leaves(cluster: Cluster) -> None:
+async def test_new_peer_is_removed_again_if_the_caller_leaves(
+    cluster: Cluster, autojump_clock
+) -> None:
     is_over = trio.Event()
 
     async def hang(_caller: PeerID, _argument: bytes) -> bytes:
@@ -156,6 +163,7 @@ async def test_new_peer_is_removed_again_if_the_caller_leaves(cluster: Cluster) 
 
 async def test_new_peer_that_does_not_follow_the_go_leader_is_removed_again(
     cluster: Cluster,
+    autojump_clock,
 ) -> None:
     cluster.world.network.isolate(ServerID(str(NEW)))
 
@@ -166,7 +174,9 @@ async def test_new_peer_that_does_not_follow_the_go_leader_is_removed_again(
     await cluster.leader.log_pin(pin("two are enough"))
 
 
-async def test_outcome_is_unknown_if_a_new_peer_cannot_be_removed_again(cluster: Cluster) -> None:
+async def test_outcome_is_unknown_if_a_new_peer_cannot_be_removed_again(
+    cluster: Cluster, autojump_clock
+) -> None:
     cluster.world.network.isolate(ServerID(str(NEW)))
     methods = cluster.go_methods()
     del methods["Consensus.RmPeer"]
@@ -176,7 +186,9 @@ async def test_outcome_is_unknown_if_a_new_peer_cannot_be_removed_again(cluster:
         await cluster.asked.log_add_peer(address_of(NEW), timeout_s=20)
 
 
-async def test_adding_a_go_peer_is_refused_with_the_way_to_join(cluster: Cluster) -> None:
+async def test_adding_a_go_peer_is_refused_with_the_way_to_join(
+    cluster: Cluster, autojump_clock
+) -> None:
     cluster.serve(cluster.new, {})
 
     with pytest.raises(ProposalRefused, match="it is a Go peer; start it with `--bootstrap`"):
@@ -193,7 +205,9 @@ def serve_as_new_go_peer(cluster: Cluster) -> None:
     cluster.serve(cluster.new, {"Cluster.ID": cluster_id})
 
 
-async def test_new_go_peer_is_added_without_being_told_to_connect(cluster: Cluster) -> None:
+async def test_new_go_peer_is_added_without_being_told_to_connect(
+    cluster: Cluster, autojump_clock
+) -> None:
     serve_as_new_go_peer(cluster)
 
     await cluster.asked.log_add_peer(address_of(NEW), timeout_s=20)
@@ -202,7 +216,9 @@ async def test_new_go_peer_is_added_without_being_told_to_connect(cluster: Clust
     assert sorted(PEERS) == cluster.new.peers()
 
 
-async def test_new_go_peer_that_gets_no_entries_is_removed_again(cluster: Cluster) -> None:
+async def test_new_go_peer_that_gets_no_entries_is_removed_again(
+    cluster: Cluster, autojump_clock
+) -> None:
     serve_as_new_go_peer(cluster)
     cluster.world.network.isolate(ServerID(str(NEW)))
 
@@ -212,20 +228,20 @@ async def test_new_go_peer_that_gets_no_entries_is_removed_again(cluster: Cluste
     assert sorted([A, B]) == cluster.leader.peers()
 
 
-async def test_go_leader_adds_a_peer_by_its_id(cluster: Cluster) -> None:
+async def test_go_leader_adds_a_peer_by_its_id(cluster: Cluster, autojump_clock) -> None:
     await cluster.asked.add_peer(NEW, timeout_s=20)
 
     assert sorted(PEERS) == cluster.new.peers()
 
 
-async def test_go_leader_is_not_asked_to_add_a_member(cluster: Cluster) -> None:
+async def test_go_leader_is_not_asked_to_add_a_member(cluster: Cluster, autojump_clock) -> None:
     await cluster.asked.log_add_peer(address_of(cluster.asked.peer_id), timeout_s=20)
 
     assert [] == cluster.connected
     assert 1 == cluster.leader.status().core.configuration_index
 
 
-async def test_go_leader_removes_a_peer(cluster: Cluster) -> None:
+async def test_go_leader_removes_a_peer(cluster: Cluster, autojump_clock) -> None:
     await cluster.asked.log_add_peer(address_of(NEW), timeout_s=20)
 
     await cluster.asked.log_rm_peer(NEW, timeout_s=20)
@@ -235,6 +251,7 @@ async def test_go_leader_removes_a_peer(cluster: Cluster) -> None:
 
 async def test_removing_a_stranger_is_refused_although_a_go_leader_accepts_it(
     cluster: Cluster,
+    autojump_clock,
 ) -> None:
     with pytest.raises(NotAMember):
         await cluster.asked.log_rm_peer(NEW, timeout_s=20)

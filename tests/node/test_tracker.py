@@ -162,6 +162,7 @@ async def test_new_version_is_pinned_from_the_old_one(tmp_path: Path, autojump_c
 async def test_origins_of_a_pin_are_connected(tmp_path: Path, autojump_clock) -> None:
     address = f"/ip4/10.0.0.2/tcp/4001/p2p/{PEER_IDS[1]}"
     async with running(tmp_path) as peer:
+        peer.ipfs.pin_s = 1  # A pin that needs no fetch does not wait for the connection.
         peer.consensus.pin(pin("a", origins=(b"malformed", Multiaddr(address).to_bytes())))
         await peer.until_pinned("a")
 

@@ -25,6 +25,7 @@ CALLS: dict[str, Callable[[Raft[bytes, int]], Any]] = {
     "add_nonvoter": lambda raft: raft.add_nonvoter(IDS[1], timeout_s=T),
     "add_voter": lambda raft: raft.add_voter(IDS[1], timeout_s=T),
     "apply": lambda raft: raft.apply(b"a", timeout_s=T),
+    "apply_chosen": lambda raft: raft.apply_chosen(lambda _: [b"a"], timeout_s=T),
     "apply_many": lambda raft: raft.apply_many([b"a"], timeout_s=T),
     "apply_once": lambda raft: raft.apply_once(b"a", REQUEST, timeout_s=T),
     "barrier": lambda raft: raft.barrier(timeout_s=T),
