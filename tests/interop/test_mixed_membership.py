@@ -31,8 +31,8 @@ from tests.interop.peer_process import PeerError, PeerOptions, PeerProcess, intr
 pytestmark = [pytest.mark.go, pytest.mark.slow]
 
 _OPTIONS: Final = PeerOptions(secret="5a" * 32)
-_TWO_ELECTIONS_S: Final = 1.5
-"""Almost twice the election timeout of these options. Servers wait one to two times the timeout."""
+_TWO_ELECTIONS_S: Final = 1.6
+"""Twice the election timeout of these options. Servers wait one to two times the timeout."""
 _MANY: Final = [b"entry %d" % number for number in range(200)]
 
 
@@ -60,7 +60,10 @@ async def _cluster_led_by(
 async def test_a_python_peer_that_a_go_leader_removed_campaigns_no_more(
     launch: Launch, languages: Sequence[Language]
 ) -> None:
-    """Rule 10: a Go leader sends the removal to the removed peer, but not that it is committed."""
+    """Rule 10: a Go leader sends the removal to the removed peer, but not that it is committed.
+
+    So the peer may campaign first. It reports its removal when it has given up.
+    """
     (leader, *others), _ = await _cluster_led_by(launch, languages, "go")
     removed = next(peer for peer in others if language_of(peer) == "python")
     await leader.apply(b"of three")
@@ -72,7 +75,7 @@ async def test_a_python_peer_that_a_go_leader_removed_campaigns_no_more(
     await removed.wait(servers=voters(*rest))
     with pytest.raises(PeerError, match="still Leader"):
         await leader.wait(state="Follower", timeout_s=_TWO_ELECTIONS_S)
-    await removed.wait(state="Follower")
+    await removed.ask("await_removal", 35)
     with pytest.raises(PeerError, match="still Follower"):
         await removed.wait(state="Candidate", timeout_s=_TWO_ELECTIONS_S)
     assert [term] * 3 == [(await peer.status()).term for peer in (*rest, removed)]

@@ -130,6 +130,15 @@ class _Commands:
     async def remove(self, peer: str) -> dict[str, object]:
         return {"index": await self._raft.remove_server(ServerID(peer), timeout_s=_TIMEOUT_S)}
 
+    async def await_removal(self) -> None:
+        """Wait until this server reports that it was removed. Go peers do not have this command."""
+        if self._server.removals is None:
+            raise CommandFailed("mode cluster does not observe its removal")
+        with trio.move_on_after(2 * _TIMEOUT_S):
+            await anext(self._server.removals)
+            return
+        raise CommandFailed(f"no removal was reported: {self._raft.status().core}")
+
     async def snapshot(self) -> dict[str, object]:
         index = await self._raft.snapshot(timeout_s=_TIMEOUT_S)
         return {"index": index}

@@ -24,7 +24,9 @@ from node.services.policy import policy_of
 from node.swarm.errors import DialFailed
 from node.swarm.host import PeerSwarm, open_swarm
 from node.swarm.stream_host import SwarmStreams
+from raft_over_libp2p.core.ready import Removed
 from raft_over_libp2p.errors import invariant
+from raft_over_libp2p.raft.observers import Observer
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.log_store import SegmentedLog
@@ -51,6 +53,8 @@ class Server:
     """The state machine, in mode ``raft``."""
     consensus: Consensus | None
     """The consensus component, in mode ``cluster``."""
+    removals: Observer | None = None
+    """The server's reports of its own removal, in mode ``raft``."""
 
     @property
     def log(self) -> SegmentedLog:
@@ -101,7 +105,8 @@ async def _open_raft(options: Options, swarm: PeerSwarm, gate: Gate) -> AsyncIte
         async with Raft.open_fsm(
             folder=folder, transport=tap, fsm=recorder, config=options.raft
         ) as raft:
-            yield Server(swarm, gate, raft, tap, recorder, None)
+            with raft.observe(lambda observed: isinstance(observed, Removed)) as removals:
+                yield Server(swarm, gate, raft, tap, recorder, None, removals)
 
 
 @asynccontextmanager
