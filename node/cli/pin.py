@@ -27,6 +27,7 @@ from node.cli.pin_options import (
 from node.cli.pin_status import (
     describe,
     recover_command,
+    sharded_parts,
     status_command,
     wait_until,
     wait_until_removed,
@@ -193,6 +194,8 @@ def _change_each(
 ) -> None:
     """Change one pin after another, and then wait for the peers if ``flags`` say so."""
     done, wanted = _DONE[method]
+    waits_for_removal = method == "DELETE" and flags["wait"]
+    parts = sharded_parts(client, items) if waits_for_removal else set()
     pins = []
     for item in items:
         try:
@@ -211,11 +214,8 @@ def _change_each(
             with suppress(NodeError):  # The pin is added all the same.
                 text += f"  {describe(client.get(pin_path(pin['cid'])), wanted)}"
         print_answer(pin, text, is_json=options.is_json)
-    if method == "DELETE" and flags["wait"]:
-        for pin in pins:
-            if pin.get("type") == "meta-pin":
-                warn(f"{pin['cid']} is sharded; --wait does not check that its shards are unpinned")
-        wait_until_removed(client, [pin["cid"] for pin in pins], flags["wait_timeout"])
+    if waits_for_removal:
+        wait_until_removed(client, pins, parts, flags["wait_timeout"])
         return
     for pin in pins if flags["wait"] else ():
         status = wait_until(client, pin, wanted, flags["wait_limit"], flags["wait_timeout"])

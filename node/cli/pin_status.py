@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from urllib.parse import quote
 
 import click
 
@@ -124,7 +126,7 @@ def wait_until(
             status = client.get(pin_path(cid))
             states = [peer["status"] for peer in _holders(status)]
             needed = min(limit, len(states)) if limit and limit > 0 else len(states)
-            if states.count(wanted) >= max(needed, least) or "sharded" in states:
+            if states.count(wanted) >= max(needed, least) or set(states) == {"sharded"}:
                 return status
             progress = f"{cid}  {describe(status, wanted)}"
             waited_s = time.monotonic() - started
@@ -139,15 +141,47 @@ def wait_until(
             pause_s = min(2 * pause_s, limits.CLIENT_POLL_S)
 
 
-def wait_until_removed(client: APIClient, cids: Iterable[str], timeout_s: float | None) -> None:
-    """Wait until all members report that their IPFS daemons do not pin ``cids``.
+def sharded_parts(client: APIClient, items: Sequence[str]) -> set[str]:
+    """Return the parts of all sharded files, if one of the CIDs or IPFS paths may be such a file."""
+
+    def may_be_sharded(cid: str) -> bool:
+        with suppress(NodeError):  # The request that follows reports the error.
+            return "/" in cid or client.get(f"/allocations/{quote(cid)}").get("type") == "meta-pin"
+        return False
+
+    is_needed = any(may_be_sharded(item.removeprefix("/ipfs/")) for item in items)
+    return _all_parts(client) if is_needed else set()
+
+
+def _all_parts(client: APIClient) -> set[str]:
+    parts = client.stream("/allocations", {"filter": "clusterdag-pin,shard-pin"})
+    return {pin["cid"] for pin in parts}
+
+
+def wait_until_removed(
+    client: APIClient, pins: Sequence[PinFields], parts: set[str], timeout_s: float | None
+) -> None:
+    """Wait until all members report that their IPFS daemons do not hold the removed ``pins``.
+
+    ``parts`` is the result of :func:`sharded_parts` before the removal.
 
     Raises:
         NodeError: a pin stays, a member cannot tell, or ``timeout_s`` is over.
 
     """
+    deadline = time.monotonic() + timeout_s if timeout_s else None
+    _wait_until_unpinned(client, [pin["cid"] for pin in pins], deadline)
+    roots = [pin for pin in pins if pin.get("type") == "meta-pin"]
+    if roots:  # A root is removed after its parts, so the peer's pinset lacks them now.
+        _wait_until_unpinned(client, sorted(parts - _all_parts(client)), deadline)
+    for root in roots:
+        if root.get("reference") not in parts:
+            warn(f"the shards of {root['cid']} were not checked: the peer did not list them")
+
+
+def _wait_until_unpinned(client: APIClient, cids: Iterable[str], limit: float | None) -> None:
     started = time.monotonic()
-    deadline = started + (timeout_s or math.inf)
+    deadline = limit or math.inf
     left, pause_s = list(cids), _FIRST_POLL_S
     count, is_explained = 0, False
     while True:
@@ -168,7 +202,7 @@ def wait_until_removed(client: APIClient, cids: Iterable[str], timeout_s: float 
             left = list(dict.fromkeys(cid for cid, _, _ in remaining))
             if not left:
                 return
-        if not timeout_s and len(remaining) != count:
+        if not limit and len(remaining) != count:
             count, deadline = len(remaining), time.monotonic() + _UNPIN_STALL_S
         is_final = not any(_may_still_unpin(peer, waited_s) for _, _, peer in remaining)
         if remaining and (is_final or time.monotonic() > deadline):
@@ -200,7 +234,7 @@ def describe(status: PinStatus, wanted: str) -> str:
     peers = _holders(status)
     if not peers:
         return "no peer has an IPFS daemon to store it"
-    if any(peer["status"] == "sharded" for peer in peers):
+    if all(peer["status"] == "sharded" for peer in peers):
         return "sharded; each part has a status of its own"
     reached = sum(peer["status"] == wanted for peer in peers)
     reasons = (

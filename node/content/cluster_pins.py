@@ -19,7 +19,6 @@ from node import limits
 from node.content.allocation import CannotAllocate
 from node.content.clocks import Clocks
 from node.content.cluster_status import ClusterStatus
-from node.content.holders import Holders
 from node.content.moves import Moves, has_surplus
 from node.content.replacing import marked, unmarked
 from node.content.shards import parts_of
@@ -77,7 +76,6 @@ class ClusterPins(ClusterStatus):
     ) -> None:
         """``allocate_by`` names the metrics that a peer needs to be allocated content."""
         super().__init__(consensus, directory, client, tracker, ipfs, clock=clock)
-        self.holders = Holders(consensus, client, tracker)
         self.moves = Moves(consensus, monitor, self.holders, allocate_by)
         self.clocks = Clocks(consensus, client, clock=clock)
         self._is_go_in_term: dict[int, bool] = {}

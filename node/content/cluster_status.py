@@ -12,6 +12,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.content.holders import Holders, Inquiry
 from node.content.member_trackers import (
     FETCHING,
     MemberTrackers,
@@ -28,6 +29,8 @@ from node.content.pin_survey import (
     reason_of,
     status_without_asking,
 )
+from node.content.shards import needed_parts
+from node.errors import IPFSError
 from node.forwarding import RemoteCall
 from node.ipfs.repo_info import PeerGarbage, decode_garbage
 from node.rpc.client import RpcClient
@@ -44,7 +47,8 @@ from node.services.content import removed_blocks
 from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
 from pinstate import go_msgpack
-from pinstate.pin import Pin
+from pinstate.cid import cid_text
+from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoState
 
@@ -76,6 +80,7 @@ class ClusterStatus:
         self._tracker = tracker
         self._ipfs = ipfs
         self._clock = clock
+        self.holders = Holders(consensus, client, tracker)
 
     def find(self, cid: bytes) -> Pin | None:
         """Return the pin of ``cid`` in this peer's own copy of the pinset."""
@@ -92,7 +97,8 @@ class ClusterStatus:
 
         A member that does not answer gets the status CLUSTER_ERROR with the reason. So does a holder
         that left the cluster or has no IPFS daemon. All members are asked about a CID that is not in the
-        pinset, because any of them may still hold it.
+        pinset, because any of them may still hold it. For a sharded file, this peer's entry tells of a
+        part that no member stores.
         """
         return await self._ask_holders(cid, PIN_TRACKER_STATUS, self._tracker.status, is_local)
 
@@ -182,7 +188,34 @@ class ClusterStatus:
                 nursery.start_soon(ask, peer)
         if pin and not is_local:
             self._complete(pin, asked, infos)
+            if pin.type == PinType.META:
+                infos[own] = self._info_of(own, cid, *await self._status_of_parts(pin))
         return GlobalPinInfo(cid, pin or Pin(), infos)
+
+    async def _status_of_parts(self, root: Pin) -> tuple[TrackerStatus, str]:
+        """Return SHARDED if each part of a sharded file has a copy, else what keeps one from it."""
+        try:
+            cids = await needed_parts(root, self._state(), self._ipfs)
+        except IPFSError as error:
+            return TrackerStatus.CLUSTER_ERROR, f"its parts were not checked: {error}"
+        parts = []
+        for cid in cids:
+            part = self.find(cid)
+            if part is None or part.type == PinType.META:
+                return TrackerStatus.CLUSTER_ERROR, f"its part {cid_text(cid)} is not in the pinset"
+            parts.append(part)
+        copies = await self.holders.reporting(parts, Inquiry())
+        for part in (part for part in parts if not copies[part.cid]):
+            infos = (await self.status(part.cid)).peers.values()
+            if any(info.status is TrackerStatus.PINNED for info in infos):
+                continue
+            # A holder that says "unpinned" has not applied the new pin yet.
+            if any(info.status & (FETCHING | TrackerStatus.UNPINNED) for info in infos):
+                return TrackerStatus.PINNING, ""
+            reasons = "".join(f"; {i.peername or i.peer}: {i.error}" for i in infos if i.error)
+            problem = f"no member reports its part {part.cid_text} as stored{reasons}"
+            return TrackerStatus.CLUSTER_ERROR, problem
+        return TrackerStatus.SHARDED, ""
 
     def _complete(self, pin: Pin, asked: Sequence[PeerID], infos: dict[PeerID, PinInfo]) -> None:
         """Add to the ``infos`` of all members what none of them reports."""

@@ -54,6 +54,19 @@ async def parts_of(meta_pin: Pin, state: PinState, ipfs: IPFSDaemon) -> list[Pin
     return [*sorted(shards.values(), key=lambda shard: _place_of(shard)[1]), *own]
 
 
+async def needed_parts(meta_pin: Pin, state: PinState, ipfs: IPFSDaemon) -> list[bytes]:
+    """Return the CIDs of the shards and the cluster DAG of a file, also those that lost their pin.
+
+    Raises:
+        IPFSError: the cluster DAG cannot be read.
+
+    """
+    dag = state.get(meta_pin.reference or b"")
+    if dag is None:
+        return [meta_pin.reference or meta_pin.cid]
+    return [*await _linked_shards(dag, state, ipfs, may_be_indirect=True), dag.cid]
+
+
 async def _find_cluster_dags(state: PinState) -> tuple[list[Pin], set[str]]:
     """Return the pins of all cluster DAGs, and the names of those that are known to be indirect."""
     dags, indirect_names = [], set()
@@ -78,19 +91,20 @@ def _place_of(shard: Pin) -> tuple[str, int]:
 async def _shards_of(
     dag: Pin, state: PinState, ipfs: IPFSDaemon, indirect_names: Container[str]
 ) -> dict[bytes, Pin]:
+    cids = await _linked_shards(dag, state, ipfs, may_be_indirect=dag.name in indirect_names)
+    return {pin.cid: pin for pin in map(state.get, cids) if pin and pin.type == PinType.SHARD}
+
+
+async def _linked_shards(
+    dag: Pin, state: PinState, ipfs: IPFSDaemon, *, may_be_indirect: bool
+) -> list[bytes]:
     links = await _links_of(dag.cid, dag, ipfs, is_needed=True)
     if any(link in state for link in links):
-        return _shards_among(links, state)
+        return links
     # Either the DAG is indirect, or all its shards were removed, and their blocks may be gone.
-    shards: dict[bytes, Pin] = {}
-    for link in links:
-        below = await _links_of(link, dag, ipfs, is_needed=dag.name in indirect_names)
-        shards |= _shards_among(below, state)
-    return shards
-
-
-def _shards_among(cids: list[bytes], state: PinState) -> dict[bytes, Pin]:
-    return {pin.cid: pin for pin in map(state.get, cids) if pin and pin.type == PinType.SHARD}
+    return [
+        cid for link in links for cid in await _links_of(link, dag, ipfs, is_needed=may_be_indirect)
+    ]
 
 
 async def _links_of(cid: bytes, dag: Pin, ipfs: IPFSDaemon, *, is_needed: bool) -> list[bytes]:

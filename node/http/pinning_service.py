@@ -41,13 +41,12 @@ from node.http.pin_options import cid_of, pin_of_json, pin_options
 from node.rpc.iteration import closing
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import cid_text
-from pinstate.pin import NANOSECONDS_PER_S, Pin
+from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
 from pinstate.pin_json import parse_time, pin_to_json, time_text
 
 _FIND_EVERY_S: Final = 0.01
 _STATUSES: Final = frozenset({"queued", "pinning", "pinned", "failed"})
-_STORED: Final = TrackerStatus.PINNED | TrackerStatus.SHARDED
-_ALLOCATED: Final = FETCHING | _STORED | FAILED
+_ALLOCATED: Final = FETCHING | TrackerStatus.PINNED | TrackerStatus.SHARDED | FAILED
 """What peers say about pins that are allocated to them."""
 _MATCHES: Final[dict[str, Callable[[str, str], bool]]] = {
     "exact": lambda wanted, name: wanted == name,
@@ -157,8 +156,9 @@ class _Handlers:
         if not wanted.cids:
             found = self._pins.status_all(_ALLOCATED)
             async with closing(found):
-                async for info in found:
-                    yield info
+                async for info in found:  # A list does not check the parts of a sharded file.
+                    is_sharded = info.pin.type == PinType.META
+                    yield await self._pins.status(info.cid) if is_sharded else info
             return
         cids = [cid for cid in wanted.cids if self._pins.find(cid)]
         for info in await call_each(self._pins.status, cids):
@@ -256,8 +256,9 @@ def _status(info: GlobalPinInfo) -> str:
         (TrackerStatus.PINNING, "pinning"),
         # A peer that says "unpinned" has not applied the new pin yet.
         (TrackerStatus.PIN_QUEUED | TrackerStatus.UNPINNED, "queued"),
-        (_STORED, "pinned"),
+        (TrackerStatus.PINNED, "pinned"),
         (FAILED, "failed"),
+        (TrackerStatus.SHARDED, "pinned"),
     ):
         if found & status:
             return name

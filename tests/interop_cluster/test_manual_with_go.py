@@ -97,6 +97,10 @@ def test_sharded_file_of_a_go_peer_survives_imports_and_a_drain_and_is_removed_w
             p["cid"]: p["type"] for p in ours.get("/allocations") if p["cid"] not in files.texts
         }
 
+    def statuses() -> set[str]:
+        [status] = ours.get(f"/pins/{root}")
+        return {peer["status"] for peer in status["peer_map"].values()}
+
     with sole_copies(cluster) as files:
         with go.daemon.http() as http:
             added = http.post(
@@ -117,9 +121,18 @@ def test_sharded_file_of_a_go_peer_survives_imports_and_a_drain_and_is_removed_w
         files.read_back()
         assert (before, True) == (parts(), text == ours.kubo.read(root))
 
-        run(ours, "pin", "rm", root)
+        assert {"sharded"} == statuses()
+
+        shard = next(cid for cid, kind in before.items() if kind == "shard-pin")
+        ours.kubo.post("pin/rm", arg=shard)
+        assert f"no member reports its part {shard} as stored" in run(ours, "pin", "status", root)
+        run(ours, "pin", "recover", shard)
+        cluster.wait_until(lambda: {"sharded"} == statuses(), "the shard is stored again")
+
+        run(ours, "pin", "rm", "--wait", root)
 
         assert {} == parts()
+        assert not any(ours.holds(cid) for cid in before)
     assert [None, None] == [member.kubo.read(root) for member in cluster.members]
 
 

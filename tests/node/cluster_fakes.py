@@ -20,8 +20,9 @@ from node.rpc.client import CallNotSent
 from node.rpc.wire import ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
+from pinstate.cid import raw_sha256_cid
 from pinstate.log_op import LogOp
-from pinstate.pin import NANOSECONDS_PER_S, Pin
+from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.errors import NoState, ReadIndexUnsupported
@@ -193,6 +194,12 @@ class IPFS:
     connected: list[PeerID] = field(default_factory=list)
     dialled: list[tuple[str, ...]] = field(default_factory=list)
     unreachable: set[tuple[str, ...]] = field(default_factory=set)
+    cluster_dags: dict[bytes, list[bytes]] = field(default_factory=dict)
+
+    async def links(self, cid: bytes, *, is_offline: bool) -> list[bytes]:
+        if self.error is not None:
+            raise self.error
+        return self.cluster_dags[cid]
 
     async def collect_garbage(self) -> AsyncIterator[RemovedBlock]:
         if self.error is not None:
@@ -309,6 +316,19 @@ class Member:
 
         self.client.call, self.tracker.status = call, partial(status, self.consensus.peer_id)
         return self
+
+    def store_sharded_file(self, cid: bytes) -> list[Pin]:
+        """Store a sharded file on this member. Return its root, cluster DAG and two shards."""
+        own = Pin.of(
+            cid, replication_factor_min=1, replication_factor_max=1, allocations=[OWN.multihash]
+        )
+        shards = [own.replace(cid=raw_sha256_cid(n), type=PinType.SHARD) for n in (b"0", b"1")]
+        dag = Pin.of(raw_sha256_cid(b"list")).replace(type=PinType.CLUSTER_DAG, reference=cid)
+        root = Pin.of(cid).replace(type=PinType.META, reference=dag.cid)
+        self.consensus.pins = PinState([root, dag, *shards])
+        self.ipfs.cluster_dags[dag.cid] = [shard.cid for shard in shards]
+        self.tracker.report(TrackerStatus.PINNED, dag.cid, *(shard.cid for shard in shards))
+        return [root, dag, *shards]
 
     def _time_at(self, peer: PeerID) -> int:
         return clock() + self.clock_offsets_s.get(peer, 0) * NANOSECONDS_PER_S

@@ -8,6 +8,7 @@ import pytest
 
 from node import limits
 from node.cli.api_client import APIClient
+from node.cli.pin_options import pin_path
 from tests.node.cli_runner import Run
 from tests.node.fake_daemon import Answer, FakeDaemon, ndjson
 from tests.node.fakes import CID_V0
@@ -72,11 +73,37 @@ def test_pin_rm_names_a_member_that_hangs_and_gives_up(
     assert (1, 1) == (ran.code, ran.err.count("waiting for node-b"))
 
 
-def test_pin_rm_says_that_it_does_not_wait_for_shards(run: Run, daemon: FakeDaemon) -> None:
-    daemon.answers[f"DELETE /pins/{CID_V0}"] = ndjson({"cid": CID_V0, "type": "meta-pin"})
-    daemon.answers[STATUS] = _status("unpinned")
+@pytest.mark.parametrize("item", [CID_V0, f"/ipfs/{CID_V0}", "/ipns/example.org"])
+@pytest.mark.parametrize(("error", "code"), [("", 0), ("unpin_disable", 1)])
+def test_pin_rm_waits_for_the_parts_that_left_the_pinset(
+    run: Run, daemon: FakeDaemon, item: str, error: str, code: int
+) -> None:
+    root = ndjson({"cid": CID_V0, "type": "meta-pin", "reference": "dag"})
+    lists = [["dag", "shard", "shared"], ["shared"]]
+    daemon.answers |= {
+        f"GET /allocations/{CID_V0}": root,
+        f"DELETE {pin_path(item)}": root,
+        "GET /allocations": lambda _: ndjson(*({"cid": cid} for cid in lists.pop(0))),
+        STATUS: _status("unpinned"),
+        "GET /pins/dag": _status("unpinned"),
+        "GET /pins/shard": _status("unpinned", error),
+        "GET /pins/shared": _status("pinned"),
+    }
 
-    assert "is sharded" in run("--host", daemon.url, "pin", "rm", CID_V0, "--wait").err
+    ran = run("--host", daemon.url, "pin", "rm", item, "--wait")
+
+    assert (code, bool(error)) == (ran.code, "shard  not removed on node-b" in ran.err)
+    assert "not checked" not in ran.err
+
+
+def test_pin_rm_says_that_a_peer_that_lags_listed_no_shards(run: Run, daemon: FakeDaemon) -> None:
+    daemon.answers |= {
+        f"GET /allocations/{CID_V0}": Answer(b'{"code":404,"message":"not found"}', 404),
+        f"DELETE /pins/{CID_V0}": ndjson({"cid": CID_V0, "type": "meta-pin", "reference": "dag"}),
+        STATUS: _status("unpinned"),
+    }
+
+    assert "were not checked" in run("--host", daemon.url, "pin", "rm", CID_V0, "--wait").err
 
 
 def test_wait_fails_with_fewer_holders_than_the_minimum(run: Run, daemon: FakeDaemon) -> None:

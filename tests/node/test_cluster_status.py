@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.content.member_trackers import FAILED, FETCHING
+from node.errors import IPFSError
 from node.peer_description import IPFSDescription
 from node.rpc.client import CallNotSent, RemoteError
 from node.rpc.wire import ErrorType
@@ -68,14 +69,59 @@ async def test_new_holder_that_has_not_applied_the_move_is_queued() -> None:
 
 
 @pytest.mark.parametrize("pin", [_pin(), Pin.of(CID)])
-async def test_meta_pin_is_no_error_even_if_a_member_is_down(pin: Pin) -> None:
+async def test_meta_pin_is_not_listed_as_an_error_if_a_member_is_down(pin: Pin) -> None:
     member = _without_ipfs(pin.replace(type=PinType.META))
     member.client.replies[OTHER, STATUS_ALL] = [CallNotSent("connection refused")]
+
+    assert [] == [info async for info in member.pins().status_all(FAILED)]
+
+
+async def test_sharded_file_with_a_copy_of_each_part_is_no_error_if_a_member_is_down() -> None:
+    member = Member()
+    member.store_sharded_file(CID)
+    member.client.replies[OTHER, STATUS] = CallNotSent("connection refused")
 
     found = await member.pins().status(CID)
 
     assert {TrackerStatus.SHARDED} == {info.status for info in found.peers.values()}
-    assert [] == [info async for info in member.pins().status_all(FAILED)]
+
+
+@pytest.mark.parametrize(
+    ("fault", "status", "reason"),
+    [
+        ("fetching", TrackerStatus.PINNING, ""),
+        ("lost", TrackerStatus.CLUSTER_ERROR, "no member reports its part {shard} as stored"),
+        ("holder left", TrackerStatus.CLUSTER_ERROR, "run `raft-node pin repair`"),
+        ("shard removed", TrackerStatus.CLUSTER_ERROR, "part {shard} is not in the pinset"),
+        ("list removed", TrackerStatus.CLUSTER_ERROR, "part {dag} is not in the pinset"),
+        ("list unreadable", TrackerStatus.CLUSTER_ERROR, "its parts were not checked"),
+    ],
+)
+async def test_sharded_file_has_the_status_of_a_part_without_a_copy(
+    fault: str, status: TrackerStatus, reason: str
+) -> None:
+    member = Member()
+    root, dag, first, shard = member.store_sharded_file(CID)
+    member.consensus.members = [OWN]
+    match fault:
+        case "fetching":
+            member.tracker.report(TrackerStatus.PIN_QUEUED, shard.cid)
+        case "lost":
+            member.tracker.report(TrackerStatus.UNEXPECTEDLY_UNPINNED, shard.cid)
+        case "holder left":
+            moved = shard.replace(allocations=(THIRD.multihash,))
+            member.consensus.pins = PinState([root, dag, first, moved])
+        case "shard removed":
+            member.consensus.pins = PinState([root, dag, first])
+        case "list removed":
+            member.consensus.pins = PinState([root, first, shard])
+        case "list unreadable":
+            member.ipfs.error = IPFSError("no such block")
+
+    info = (await member.pins().status(CID)).peers[OWN]
+
+    assert status is info.status
+    assert reason.format(shard=shard.cid_text, dag=dag.cid_text) in info.error
 
 
 @pytest.mark.parametrize(

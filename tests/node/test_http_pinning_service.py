@@ -15,7 +15,7 @@ from keys.peer_id import PeerID
 from node.http.pinning_service import build_pinning_service
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import cid_text, parse_cid
-from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
+from pinstate.pin import NANOSECONDS_PER_S, Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import ProposalRefused
 from tests.node.cluster_fakes import Member
@@ -266,9 +266,7 @@ async def test_failed_pins_are_those_without_a_holder_but_no_sharded_or_removed_
 ) -> None:
     orphan = Pin.of(parse_cid(CID_V0), replication_factor_min=1, replication_factor_max=1)
     member = Member()
-    member.consensus.pins = PinState(
-        [orphan, orphan.replace(cid=parse_cid(CID_V1), type=PinType.META)]
-    )
+    member.consensus.pins = PinState([orphan, *member.store_sharded_file(parse_cid(CID_V1))])
     member.tracker.report(TrackerStatus.UNPIN_ERROR, parse_cid(CID_ABSENT))
     async with _client(tmp_path, member.pins()) as client:
         [failed] = (await client.get("/pins?status=failed")).json()["results"]
@@ -276,6 +274,19 @@ async def test_failed_pins_are_those_without_a_holder_but_no_sharded_or_removed_
 
     assert (CID_V0, "pinned") == (failed["requestid"], sharded["status"])
     assert "raft-node pin repair" in failed["info"]["status_details"]
+
+
+async def test_sharded_file_that_lost_a_shard_has_failed(tmp_path: Path) -> None:
+    member = Member()
+    root, *_, shard = member.store_sharded_file(parse_cid(CID_V1))
+    member.tracker.report(TrackerStatus.SHARDED, root.cid)
+    member.tracker.report(TrackerStatus.UNEXPECTEDLY_UNPINNED, shard.cid)
+    async with _client(tmp_path, member.pins()) as client:
+        alone = (await client.get(f"/pins/{CID_V1}")).json()
+        listed = (await client.get("/pins?status=failed")).json()["results"]
+
+    assert "failed" == alone["status"]
+    assert {CID_V1, shard.cid_text} == {result["requestid"] for result in listed}
 
 
 async def test_pin_with_enough_copies_is_listed_while_another_holder_fetches_it(
