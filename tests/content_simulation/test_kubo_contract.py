@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
@@ -13,6 +13,7 @@ import pytest
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon, _http_client
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
+from tests.chaos.namespaces import missing_for_namespaces
 from tests.content_simulation.blocks import ADD_OPTIONS, CHUNK_BYTES, MULTIPART, multipart, split
 from tests.content_simulation.kubo import KuboModel
 from tests.content_simulation.kubo_client import KuboClient
@@ -66,12 +67,19 @@ def real_daemons(
     go_binaries: Callable[[str], Path],  # noqa: F811
     tmp_path_factory: pytest.TempPathFactory,
 ) -> Iterator[list[Kubo]]:
-    daemons = [Kubo(build_ipfs(), tmp_path_factory.mktemp("ipfs")) for _ in range(2)]
+    with _connected(
+        *(Kubo(build_ipfs(), tmp_path_factory.mktemp("ipfs")) for _ in range(2))
+    ) as daemons:
+        yield daemons
+
+
+@contextmanager
+def _connected(*daemons: Kubo) -> Iterator[list[Kubo]]:
     try:
         for daemon in daemons:
             daemon.start()
         daemons[0].connect(daemons[1])
-        yield daemons
+        yield list(daemons)
     finally:
         for daemon in daemons:
             daemon.stop()
@@ -82,10 +90,40 @@ def daemons(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
     """Two connected daemons."""
     if request.param == "real":
         return request.getfixturevalue("real_daemons")
+    return _connected_models(monkeypatch)
+
+
+def _connected_models(monkeypatch: pytest.MonkeyPatch) -> list[KuboModel]:
     monkeypatch.setattr(f"{KuboModel.__module__}._PROGRESS_S", 0)
     near, far = KuboModel(1, lambda: 0), KuboModel(2, lambda: 0)
     near.peers, far.peers = [far], [near]
     return [near, far]
+
+
+@pytest.fixture(
+    params=["model", pytest.param("real", marks=[pytest.mark.go, pytest.mark.root])],
+)
+def small_and_large(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> Iterator[list[Any]]:
+    """Two connected daemons. The first has space for the blocks of a few files."""
+    if request.param == "model":
+        small, large = _connected_models(monkeypatch)
+        small.max_bytes = 2000
+        yield [small, large]
+        return
+    if missing := missing_for_namespaces():
+        pytest.skip(missing)
+    request.getfixturevalue("go_binaries")
+    # Only the daemon sees the small file system, so it ends with the daemon.
+    script = (
+        'cd "$IPFS_PATH" && mv blocks first && mkdir blocks && mount -t tmpfs -o size=256k small '
+        'blocks && cp -a first/. blocks && exec "$@"'
+    )
+    launcher = ["unshare", "--mount", "sh", "-c", script, "sh"]
+    small = Kubo(build_ipfs(), tmp_path / "small", launcher=launcher)
+    with _connected(small, Kubo(build_ipfs(), tmp_path / "large")) as daemons:
+        yield daemons
 
 
 @pytest.fixture
@@ -250,3 +288,28 @@ async def test_daemon_reports_its_peers_and_its_size(pair: tuple[API, API], data
 
     assert before.size_bytes < (await near.daemon.repo_stat()).size_bytes < before.max_bytes
     assert [(await far.daemon.identity()).id] == list(map(str, await near.daemon.swarm_peers()))
+
+
+async def test_full_disk_refuses_new_blocks_and_keeps_its_pins(
+    small_and_large: list[Any], data: bytes
+) -> None:
+    small, large = map(API, small_and_large)
+
+    async def fill() -> None:
+        for number in range(100):
+            await small.add(sha256(b"%d" % number).hexdigest().encode())
+
+    with closing(small.client), closing(large.client):
+        kept, wanted = await small.add(data), await large.add(data[::-1])
+        await small.ask("pin/add", kept)
+
+        with pytest.raises(IPFSError, match="no space left on device"):
+            await fill()
+        with pytest.raises(IPFSError, match="no space left on device"):
+            await small.daemon.pin(parse_cid(wanted), max_depth=-1)
+        assert [] == await small.pins_of(wanted)
+
+        await small.ask("repo/gc")
+        await small.daemon.pin(parse_cid(wanted), max_depth=-1)
+        assert await small.is_complete(wanted)
+        assert await small.is_complete(kept)
