@@ -45,6 +45,7 @@ class RestoredPeer:
     data_folder: str
     snapshot: SnapshotMeta
     pins: int
+    pins_with_expiry: int = 0
 
 
 def recover(folder: Folder, peers_json: str, *, is_rehearsal: bool) -> Recovery:
@@ -108,6 +109,7 @@ def restore(folder: Folder, saved: Path) -> RestoredPeer:
         data_folder=str(config.data_folder.absolute()),
         snapshot=snapshot,
         pins=len(state),
+        pins_with_expiry=sum(bool(pin.expire_at) for pin in state.unordered()),
     )
 
 

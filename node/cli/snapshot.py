@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from node import limits
-from node.cli.console import new_console, print_fields, print_json, progress_bar
+from node.cli.console import new_console, print_fields, print_json, progress_bar, warn
 from node.cli.options import Options, api_options, folder_options
 from node.cli.recovery import storage_errors
 from node.errors import RequestFailed
@@ -152,6 +152,11 @@ def restore_command(options: Options, *, snapshot: Path) -> None:
 
     with storage_errors():
         peer = restore(options.folder(), snapshot)
+    if peer.pins_with_expiry:
+        warn(
+            f"{peer.pins_with_expiry} of the pins expire at the time in the backup, even if they were "
+            "extended after it. `raft-node snapshot inspect --pins` lists the times"
+        )
     if options.is_json:
         print_json(
             {

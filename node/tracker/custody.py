@@ -8,6 +8,8 @@ Invariants:
 3. One task at a time works on a CID, and it never pins what is pinned already. Kubo removes the old pin
    before it makes the new one, so a cancelled call would lose it.
 4. A recursive pin never becomes a direct one.
+5. A pin that joins a history after its expiry becomes a leftover when it is removed. The lost end of the
+   earlier history may have extended it.
 """
 
 from __future__ import annotations
@@ -47,12 +49,14 @@ class Custody:
         *,
         pinset: Callable[[], PinState],
         review: Callable[[bytes], None],
+        clock: Callable[[], int],
     ) -> None:
         """``review`` is called with a CID whose pin may not be needed any more."""
         self._consensus = consensus
         self._ipfs = ipfs
         self._pinset = pinset
         self._review = review
+        self._clock = clock
         self._name = f"{_NAME_PREFIX}{consensus.peer_id}"
         self._open_record: PinRecord | None = None
         self._has_history = trio.Event()
@@ -142,10 +146,10 @@ class Custody:
             pinset, joining, gone = self._pinset(), [], []
             for cid in [entry.cid for entry in page if self._must_join(entry)]:
                 if pin := pinset.get(cid) or (first.get(cid) if first else None):
-                    joining.append((cid, mode_of(pin)))
+                    joining.append(pin)
                 elif cid not in held:
                     gone.append(cid)
-            await self._record.join(joining)
+            await self._join(joining)
             await self._record.remove_earlier(gone)
             for entry in page:
                 self._review(entry.cid)
@@ -155,13 +159,21 @@ class Custody:
     async def join(self, *pins: Pin) -> None:
         """Let ``pins``, which are in the pinset, join this history if they are recorded."""
         joining = [pin for pin in pins if self._must_join(self._record.get(pin.cid))]
-        await self._record.join((pin.cid, mode_of(pin)) for pin in joining)
+        await self._join(joining)
         for pin in joining:
             self._in_doubt_until.pop(pin.cid, None)
 
+    async def _join(self, pins: list[Pin]) -> None:
+        now = self._clock()
+        await self._record.join(
+            (pin.cid, mode_of(pin), 0 < (pin.expire_at or 0) <= now) for pin in pins
+        )
+
     def _must_join(self, entry: Entry | None) -> bool:
         return entry is not None and (
-            not entry.is_current or (entry.is_upload and entry.cid not in self._uploads)
+            not entry.is_current
+            or entry.joined_expired
+            or (entry.is_upload and entry.cid not in self._uploads)
         )
 
     # -- pins
@@ -264,7 +276,8 @@ class Custody:
             self._in_doubt_until.pop(cid, None)
             if held and pin and held.mode is PinMode.RECURSIVE and not pin.max_depth:
                 return True  # The direct pins of the holders are no copies of this one.
-            if not (held and self._ipfs.is_unpin_disabled):
+            must_stay = self._ipfs.is_unpin_disabled or (pin is None and entry.joined_expired)
+            if not (held and must_stay):
                 await self._remove(entry, held)
             elif pin is None:  # One start without the setting must not empty an archive.
                 await self._record.leave(cid)

@@ -34,7 +34,7 @@ _SETUP: Final = """
     INSERT INTO history SELECT 1, '', '', 0, 0, 0 WHERE NOT EXISTS (SELECT * FROM history);
     CREATE TABLE IF NOT EXISTS pins (
         cid BLOB PRIMARY KEY, history INTEGER DEFAULT 0, mode INTEGER,
-        is_named INTEGER DEFAULT 0, is_upload INTEGER DEFAULT 0
+        is_named INTEGER DEFAULT 0, is_upload INTEGER DEFAULT 0, joined_expired INTEGER DEFAULT 0
     ) WITHOUT ROWID;
     CREATE TRIGGER IF NOT EXISTS added AFTER INSERT ON pins BEGIN
         UPDATE history SET earlier_pins = earlier_pins + 1 WHERE new.history < number;
@@ -51,7 +51,9 @@ _SETUP: Final = """
     DELETE FROM pinned;
     COMMIT;
 """
-_SELECT: Final = "SELECT cid, history = number, mode, is_named, is_upload FROM pins, history"
+_SELECT: Final = (
+    "SELECT cid, history = number, mode, is_named, is_upload, joined_expired FROM pins, history"
+)
 
 _Write: TypeAlias = tuple[str, Sequence[Sequence[object]]]
 """A statement, and its parameters for each execution."""
@@ -69,6 +71,8 @@ class Entry(NamedTuple):
     """Whether the pin got a name on the IPFS daemon."""
     is_upload: bool
     """Whether an upload made it, whose commit may still arrive."""
+    joined_expired: bool
+    """Whether it had expired when it came from an earlier history, and was not extended since."""
 
 
 @dataclass(slots=True)
@@ -202,10 +206,10 @@ class PinRecord:
     async def add(self, cid: bytes, mode: PinMode, *, is_named: bool, is_upload: bool) -> None:
         """Record a pin of the current history, before it is made."""
         await self._write(
-            "INSERT INTO pins VALUES (?, (SELECT number FROM history), ?, ?, ?) "
+            "INSERT INTO pins VALUES (?, (SELECT number FROM history), ?, ?, ?, 0) "
             "ON CONFLICT (cid) DO UPDATE SET "
             "history = excluded.history, mode = excluded.mode, is_named = excluded.is_named, "
-            "is_upload = excluded.is_upload",
+            "is_upload = excluded.is_upload, joined_expired = 0",
             [(cid, mode, is_named, is_upload)],
         )
 
@@ -218,12 +222,14 @@ class PinRecord:
         """Record that :meth:`add_found` has got all such pins."""
         await self._write("UPDATE history SET is_searched = 1", [()])
 
-    async def join(self, pins: Iterable[tuple[bytes, PinMode]]) -> None:
-        """Record that ``pins`` were seen in the pinset of the current history."""
+    async def join(self, pins: Iterable[tuple[bytes, PinMode, bool]]) -> None:
+        """Record that ``pins`` were seen in the current history, and whether each had expired."""
         await self._write(
             "UPDATE pins SET history = (SELECT number FROM history), "
-            "mode = ifnull(mode, ?), is_upload = 0 WHERE cid = ?",
-            [(mode, cid) for cid, mode in pins],
+            "mode = ifnull(mode, ?), is_upload = 0, "
+            "joined_expired = ? AND (joined_expired OR history < (SELECT number FROM history)) "
+            "WHERE cid = ?",
+            [(mode, is_expired, cid) for cid, mode, is_expired in pins],
         )
 
     async def leave(self, cid: bytes) -> None:

@@ -64,7 +64,9 @@ class IPFSTracker:
         inline: bool = False,
     ) -> None:
         """``record`` and ``inline`` are for ``PinRecord.open``."""
-        self.custody = Custody(consensus, ipfs, pinset=self._catch_up, review=self._review)
+        self.custody = Custody(
+            consensus, ipfs, pinset=self._catch_up, review=self._review, clock=clock
+        )
         self._clock = clock
         self._consensus = consensus
         self._ipfs = ipfs

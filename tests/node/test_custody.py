@@ -14,7 +14,7 @@ from node.errors import IPFSError
 from node.history import History
 from node.tracker.interface import TrackerStatus
 from pinstate.log_op import LogOp
-from pinstate.pin import PinMode
+from pinstate.pin import NANOSECONDS_PER_S, PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import InconsistentState, NoLeader, OutcomeUnknown
 from tests.node.tracker_rig import HISTORY, OTHER, cid, on_other_peer, pin, running
@@ -63,6 +63,23 @@ async def test_absence_is_evidence_only_in_the_same_history(
     async with running(tmp_path, pin("b"), ipfs=ipfs, history=after) as peer:
         await peer.until_idle()
         peer.consensus.unpin(pin("b"))
+        await trio.sleep(10)
+
+        assert leftovers == ipfs.pinned.keys() == await _leftovers(peer)
+
+
+@pytest.mark.parametrize(("history", "leftovers"), [(HISTORY, set()), (NEW, {A})])
+async def test_pin_that_a_backup_calls_expired_becomes_a_leftover(
+    tmp_path, autojump_clock, history, leftovers
+) -> None:
+    ipfs = await _daemon_with(tmp_path, pin("a"), pin("b"))
+    expired = [pin(name).replace(expire_at=NANOSECONDS_PER_S) for name in "ab"]
+
+    async with running(tmp_path, *expired, ipfs=ipfs, history=history) as peer:
+        await peer.until_idle()
+        peer.consensus.pin(pin("b"))  # The operator extends it in time.
+        await trio.sleep(10)
+        peer.consensus.unpin(*expired)
         await trio.sleep(10)
 
         assert leftovers == ipfs.pinned.keys() == await _leftovers(peer)

@@ -69,6 +69,18 @@ def test_snapshot_restore_accepts_a_saved_file(run: Run, saved: Path, tmp_path: 
 
     assert 0 == ran.code, ran.err
     assert "1 pins, up to entry 7" in ran.out
+    assert "expire" not in ran.err
+
+
+def test_snapshot_restore_warns_of_pins_that_expire(
+    run: Run, consensus: FakeConsensus, url: str, tmp_path: Path
+) -> None:
+    consensus.pins = PinState([Pin.of(parse_cid(CID_V0)).replace(expire_at=10**18)])
+    run("snapshot", "save", str(tmp_path / "backup.tar"), "--host", url)
+
+    ran = Peer(run, tmp_path / "new").restore(tmp_path / "backup.tar")
+
+    assert (0, True) == (ran.code, "1 of the pins expire at the time in the backup" in ran.err)
 
 
 def test_tar_unpacks_a_saved_file_to_a_snapshot_folder(
