@@ -12,7 +12,7 @@ import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
 from http import HTTPStatus
-from itertools import islice
+from itertools import groupby, islice
 from tempfile import TemporaryFile
 from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple, cast
 from urllib.parse import quote
@@ -23,7 +23,7 @@ from node import limits
 from node.cli.api_client import failure_in_list
 from node.cli.console import new_console, print_json, progress_bar
 from node.cli.options import Options
-from node.cli.pin_options import PinFields, pin_path, query_of
+from node.cli.pin_options import EXPIRE_IN, PinFields, pin_path, query_of
 from node.errors import ExitCode, NodeError, RequestFailed
 from node.escaping import escape_controls
 
@@ -115,7 +115,12 @@ def _read(
             problem = f"line {number}: {error}. Nothing was changed."
             raise NodeError(problem, ExitCode.USAGE) from error
         if pin is not None:
-            yield _Line(number, {**fields, **pin})
+            defaults = _without(fields, EXPIRE_IN) if "expire_at" in pin else fields
+            yield _Line(number, {**defaults, **_without(pin, EXPIRE_IN)})
+
+
+def _without(pin: PinFields, field: str) -> PinFields:
+    return {name: value for name, value in pin.items() if name != field}
 
 
 def _parse(raw: bytes) -> PinFields | None:
@@ -192,10 +197,17 @@ def _results(
     client: APIClient, method: str, pins: Sequence[PinFields]
 ) -> Iterator[RequestFailed | None]:
     """Send ``pins`` once and yield the error of each pin, or None."""
-    body = b"".join(json.dumps(pin).encode() + b"\n" for pin in pins)
+    for lifetime, group in groupby(pins, lambda pin: pin.get(EXPIRE_IN)):
+        yield from _request(client, method, list(group), query_of({EXPIRE_IN: lifetime}))
+
+
+def _request(
+    client: APIClient, method: str, pins: Sequence[PinFields], query: dict[str, str]
+) -> Iterator[RequestFailed | None]:
+    body = b"".join(json.dumps(_without(pin, EXPIRE_IN)).encode() + b"\n" for pin in pins)
     count = 0
     try:
-        for result in client.stream("/pins", method=method, content=body):
+        for result in client.stream("/pins", query, method=method, content=body):
             count += 1
             yield failure_in_list(result)
     except RequestFailed as error:
@@ -226,7 +238,7 @@ def _add_at_go_peer(client: APIClient, pin: PinFields) -> None:
     if not pin.get("type") and (stored := _find(client, pin["cid"])):
         if pin.get("metadata"):
             pin = pin | {"metadata": (stored["metadata"] or {}) | pin["metadata"]}
-        pin = stored | pin
+        pin = (_without(stored, "expire_at") if EXPIRE_IN in pin else stored) | pin
         if pin == stored:
             return
     if (pin.get("type") or "pin") != "pin":

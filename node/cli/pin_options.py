@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import UTC, datetime, timedelta
 from typing import Any, Final, TypeAlias
 from urllib.parse import quote
 
@@ -13,6 +12,8 @@ from node.cli.options import combined, time_option
 
 PinFields: TypeAlias = dict[str, Any]
 """A pin in IPFS Cluster's JSON form; fields with their default value may be missing."""
+EXPIRE_IN: Final = "expire_in"
+"""A field that is sent only in a query. The peer adds it to its clock, because the cluster checks that."""
 
 _QUERY_NAMES: Final = {
     "name": "name",
@@ -20,6 +21,7 @@ _QUERY_NAMES: Final = {
     "replication_factor_min": "replication-min",
     "replication_factor_max": "replication-max",
     "expire_at": "expire-at",
+    EXPIRE_IN: "expire-in",
     "user_allocations": "user-allocations",
     "origins": "origins",
 }
@@ -63,13 +65,13 @@ def fields_of(flags: Mapping[str, Any]) -> PinFields:
         click.UsageError: a value is malformed.
 
     """
-    both = flags.get("replication")
+    both, lifetime_s = flags.get("replication"), flags.get("expire_in")
     fields = {
         "name": flags.get("name"),
         "mode": flags.get("mode"),
         "replication_factor_min": both or flags.get("replication_min"),
         "replication_factor_max": both or flags.get("replication_max"),
-        "expire_at": _expiry(flags.get("expire_in")),
+        EXPIRE_IN: lifetime_s and f"{lifetime_s:f}s",
         "metadata": dict(map(_pair, flags.get("metadata", ()))),
         "user_allocations": _list(flags.get("allocations")),
         "origins": _list(flags.get("origins")),
@@ -102,7 +104,3 @@ def _pair(text: str) -> tuple[str, str]:
 
 def _list(text: str | None) -> list[str]:
     return [part.strip() for part in text.split(",")] if text else []
-
-
-def _expiry(seconds: float | None) -> str | None:
-    return (datetime.now(UTC) + timedelta(seconds=seconds)).isoformat() if seconds else None

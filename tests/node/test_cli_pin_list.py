@@ -55,6 +55,17 @@ def test_import_sends_pins_in_json_and_plain_cids(
     )
 
 
+def test_peer_adds_the_lifetime_of_a_list_to_its_own_clock(run: Run, daemon: FakeDaemon) -> None:
+    daemon.answers["POST /pins"] = answering({})
+    own = {"cid": CID_V1, "expire_at": "2099-01-01T00:00:00Z"}
+    stdin = f"{CID_V0}\n{json.dumps(own)}\n".encode()
+
+    ran = run("--host", daemon.url, "pin", "add", "--expire-in", "1m", "-", stdin=stdin)
+
+    sent = [(request.query.get("expire-in"), pins_in(request)) for request in daemon.requests]
+    assert (0, [("60.000000s", [{"cid": CID_V0}]), (None, [own])]) == (ran.code, sent)
+
+
 def test_options_of_pin_add_apply_to_the_whole_list(run: Run, daemon: FakeDaemon) -> None:
     daemon.answers["POST /pins"] = answering({})
     stdin = f"{CID_V0} own\n{CID_V1}\n".encode()

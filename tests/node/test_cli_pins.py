@@ -65,7 +65,7 @@ def test_pin_add_sends_its_options_under_the_names_of_ipfs_cluster(
         "--origins", "/ip4/10.0.0.1/tcp/4001")  # fmt: skip
 
     query = daemon.requests[0].query
-    assert query.pop("expire-at") > "2026"
+    assert "3600.000000s" == query.pop("expire-in")
     assert query == {
         "timeout": "30.000000s", "name": "n", "mode": "direct", "replication-min": "2",
         "replication-max": "2", "meta-a": "1=2", "user-allocations": f"{B},{B}",
