@@ -105,6 +105,8 @@ class Duties:
                 continue
             self._handovers.needs_search = False
             try:
+                # A peer that lags may take one early member for all voters.
+                await self._pins.latest_state()
                 now = await self._pins.clocks.agreed_time()
                 is_done = await self._search(self._responsibility(live, since, now), now, set())
             except (RaftError, ValueError) as error:

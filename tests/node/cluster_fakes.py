@@ -45,6 +45,8 @@ class Consensus(FakeConsensus):
     members: list[PeerID] = field(default_factory=lambda: [OWN, OTHER, THIRD])
     unseen: PinState | None = None
     """The pinset on the leader, if this peer has an older one."""
+    early_voters: list[PeerID] | None = None
+    """The voters that this peer knows of until it gets in sync."""
     is_in_sync: bool = True
     leader_is_go: bool = False
     sync_s: float = 0.0
@@ -64,6 +66,7 @@ class Consensus(FakeConsensus):
         await trio.sleep(self.sync_s)
         if self.error is not None:
             raise self.error
+        self.early_voters = None
         if self.unseen is not None:
             self.pins, self.unseen = self.unseen, None
 
@@ -75,7 +78,9 @@ class Consensus(FakeConsensus):
             may_apply_soon=lambda cid: cid in (self.unseen or ()),
             is_in_sync=self.is_in_sync,
             is_disk_full=self.is_disk_full,
-            configuration=lambda: Configuration.of_voters(*map(str, self.members)),
+            configuration=lambda: Configuration.of_voters(
+                *map(str, self.early_voters or self.members)
+            ),
         )
 
     async def _read_index(self, *, timeout_s: float) -> None:

@@ -279,6 +279,16 @@ async def test_clock_that_is_ahead_expires_no_pin_early(autojump_clock, wrong) -
     assert [expired] == member.consensus.unpinned
 
 
+async def test_peer_that_lags_does_not_take_its_own_clock_for_the_majority(autojump_clock) -> None:
+    member = Member(clock_offsets_s={OWN: 2 * DAY_S})
+    member.consensus.early_voters = [OWN]
+
+    async with _duties(member, *(Pin.of(c, expire_at=DAY_S * NANOSECONDS_PER_S) for c in CIDS)):
+        await trio.sleep(SYNC_S + 10)
+
+    assert not member.consensus.unpinned
+
+
 async def test_nothing_expires_without_a_majority_for_the_time(autojump_clock) -> None:
     member = Member(clock_offsets_s={OTHER: DAY_S})
     member.monitor.silent = {THIRD}
