@@ -85,7 +85,7 @@ async def _lines(
 
 
 def _count_to_json(progress: Progress) -> JSONObject:
-    names = ("total", "checked", "without_copy", "is_complete")
+    names = ("total", "checked", "without_copy", "allocated_elsewhere", "is_complete")
     return {name: getattr(progress, name) for name in names}
 
 

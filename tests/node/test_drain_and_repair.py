@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from pathlib import Path
 
 import pytest
 import trio
@@ -21,6 +23,7 @@ from node.content.repair import (
     TOO_FEW,
     Repair,
 )
+from node.http.app import build_app
 from node.rpc.client import CallNotSent
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
@@ -29,6 +32,7 @@ from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NotAMember, ProposalRefused
 from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member
+from tests.node.fakes import api_config, client_of, fake_backend
 
 CID = raw_sha256_cid(b"content")
 
@@ -344,10 +348,14 @@ async def test_repair_stops_asking_a_member_whose_ipfs_daemon_is_down(
 
 
 async def test_count_before_a_removal_tells_the_pins_of_others_apart(
-    autojump_clock: object,
+    autojump_clock: object, tmp_path: Path
 ) -> None:
     member = member_with(pin_on(OWN), pin_on(THIRD, cid=raw_sha256_cid(b"")), lacking=(OWN,))
 
-    progress = await last_of(drain_of(member).count(THIRD, timeout_s=5))
+    backend = fake_backend(member.consensus, api_config(tmp_path), pins=member.pins())
 
-    assert (2, 1) == (progress.without_copy, progress.allocated_elsewhere)
+    async with client_of(build_app(backend)) as client:
+        answer = await client.get(f"/raft/drain/{THIRD}")
+
+    counted = json.loads(answer.text.splitlines()[-1])
+    assert (2, 1) == (counted["without_copy"], counted["allocated_elsewhere"])
