@@ -127,6 +127,7 @@ def wait_until(
             states = [peer["status"] for peer in _holders(status)]
             needed = min(limit, len(states)) if limit and limit > 0 else len(states)
             if states.count(wanted) >= max(needed, least) or set(states) == {"sharded"}:
+                _warn_of_shared_copies(status, wanted)
                 return status
             progress = f"{cid}  {describe(status, wanted)}"
             waited_s = time.monotonic() - started
@@ -139,6 +140,16 @@ def wait_until(
             shown.update(progress)
             time.sleep(pause_s)
             pause_s = min(2 * pause_s, limits.CLIENT_POLL_S)
+
+
+def _warn_of_shared_copies(status: PinStatus, wanted: str) -> None:
+    daemons = [
+        peer.get("ipfs_peer_id") or peer_id
+        for peer_id, peer in status["peer_map"].items()
+        if peer["status"] == wanted
+    ]
+    if len(set(daemons)) < len(daemons):
+        warn(f"holders of {status['cid']} share an IPFS daemon; copies: {len(set(daemons))}")
 
 
 def sharded_parts(client: APIClient, items: Sequence[str]) -> set[str]:

@@ -106,6 +106,22 @@ def test_pin_rm_says_that_a_peer_that_lags_listed_no_shards(run: Run, daemon: Fa
     assert "were not checked" in run("--host", daemon.url, "pin", "rm", CID_V0, "--wait").err
 
 
+@pytest.mark.parametrize("daemons", ["xx", "xy"])
+def test_wait_warns_if_holders_share_an_ipfs_daemon(
+    run: Run, daemon: FakeDaemon, daemons: str
+) -> None:
+    peers = {
+        name: {"peername": name, "status": "pinned", "error": "", "ipfs_peer_id": ipfs}
+        for name, ipfs in zip("AB", daemons, strict=True)
+    }
+    daemon.answers[f"POST /pins/{CID_V0}"] = ndjson({"cid": CID_V0, "replication_factor_min": 2})
+    daemon.answers[STATUS] = ndjson({"cid": CID_V0, "peer_map": peers})
+
+    ran = run("--host", daemon.url, "pin", "add", CID_V0, "--wait")
+
+    assert (0, daemons == "xx") == (ran.code, "share an IPFS daemon; copies: 1" in ran.err)
+
+
 def test_wait_fails_with_fewer_holders_than_the_minimum(run: Run, daemon: FakeDaemon) -> None:
     daemon.answers[f"POST /pins/{CID_V0}"] = ndjson({"cid": CID_V0, "replication_factor_min": 2})
     daemon.answers[STATUS] = _status("pinned")
