@@ -24,7 +24,7 @@ from node.content.replacing import marked, unmarked
 from node.content.shards import parts_of
 from node.rpc.client import RpcClient
 from node.tracker.interface import PinTracker
-from pinstate.pin import Pin, PinMode, PinType
+from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import (
     NoLeader,
@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from node.directory import Directory
     from node.ipfs.daemon import IPFSDaemon
 
+_FIND_EVERY_S: Final = 0.01
 _PARTS: Final[dict[int, str]] = {PinType.SHARD: "shard", PinType.CLUSTER_DAG: "Cluster DAG"}
 _SHARDED: Final = frozenset({PinType.META, *_PARTS})
 
@@ -135,10 +136,16 @@ class ClusterPins(ClusterStatus):
         deadline = trio.current_time() + timeout_s
         if pin.expire_at:
             await self._check_clock(deadline)
+        return await self._update(await self._model(old, deadline), old, pin, deadline)
+
+    async def _model(self, old: bytes, deadline: float) -> Pin:
         await self._sync(deadline)
         model = self._get(old)
         if model.type in _SHARDED:
             raise PinConflict("this pin type cannot be updated")  # the text of IPFS Cluster
+        return model
+
+    async def _update(self, model: Pin, old: bytes, pin: Pin, deadline: float) -> Pin:
         updated = model.replace(
             cid=pin.cid,
             pin_update=old,
@@ -152,9 +159,17 @@ class ClusterPins(ClusterStatus):
         return await self._commit(updated, self.moves.with_old_holders, deadline)
 
     async def replace(self, old: bytes, pin: Pin, *, timeout_s: float) -> Pin:
-        """Do as :meth:`update`, and have the duties remove ``old`` when the new pin is stored."""
+        """Do as :meth:`update`, and have the duties remove ``old`` when the new pin is stored.
+
+        A client of the pinning service cannot see a mode or an expiry, so the new pin inherits neither.
+        A CID that is pinned already keeps its own holders and options.
+        """
         deadline = trio.current_time() + timeout_s
-        new = await self.update(old, pin, timeout_s=timeout_s)
+        model = await self._model(old, deadline)
+        model = (self.find(pin.cid) or model).replace(
+            type=pin.type, mode=pin.mode, max_depth=pin.max_depth, expire_at=None
+        )
+        new = await self._update(model, old, pin, deadline)
         try:
             while (stored := self.find(old)) and old != new.cid:
                 if await self._log_if_unchanged(stored, marked(stored, new.cid), deadline):
@@ -214,10 +229,11 @@ class ClusterPins(ClusterStatus):
         def decide() -> tuple[Pin | None, Pin]:
             stored = self.find(cid)
             _check_repin(stored, wanted)
-            allocations = allocate(wanted, stored)
-            return stored, unmarked(wanted).replace(
-                allocations=allocations, timestamp=self._clock()
-            )
+            allocations, now = allocate(wanted, stored), self._clock()
+            if stored and stored.mode != wanted.mode:
+                # A status has no mode. Only its second tells which version a holder means.
+                now = max(now, (stored.timestamp or 0) + NANOSECONDS_PER_S)
+            return stored, unmarked(wanted).replace(allocations=allocations, timestamp=now)
 
         if raft.is_disk_full:
             stored, pin = decide()
@@ -229,18 +245,26 @@ class ClusterPins(ClusterStatus):
         if may_take_away and (self.find(cid) or (not is_checked and raft.may_apply_soon(cid))):
             await self._sync(deadline)
         if is_checked:
-            pin = await self._log_decided(cid, decide, deadline)
+            stored, pin = await self._log_decided(cid, decide, deadline)
         else:
-            _, pin = decide()
+            stored, pin = decide()
             await self._consensus.log_pin(pin, timeout_s=deadline - trio.current_time())
+        if stored and _demands(stored) != _demands(pin):
+            await self._wait_until_replaced(stored)
         if has_surplus(pin):
             with suppress(RaftError), trio.move_on_after(limits.QUICK_MOVE_S):
                 return next(iter(await self.moves.finish([pin])), pin)
         return pin
 
+    async def _wait_until_replaced(self, stored: Pin) -> None:
+        """Wait a moment for a committed change. Until it is applied, the status is that of ``stored``."""
+        with trio.move_on_after(limits.APPLIED_S):
+            while self.find(stored.cid) == stored:  # noqa: ASYNC110 - nothing tells when
+                await trio.sleep(_FIND_EVERY_S)
+
     async def _log_decided(
         self, cid: bytes, decide: Callable[[], tuple[Pin | None, Pin]], deadline: float
-    ) -> Pin:
+    ) -> tuple[Pin | None, Pin]:
         """Decide again until no other write comes first. This peer's writes of a CID take turns."""
         turn = self._turns.setdefault(cid, trio.Lock())
         with trio.move_on_at(deadline) as waiting:
@@ -250,7 +274,7 @@ class ClusterPins(ClusterStatus):
         try:
             while not await self._log_if_unchanged(*(change := decide()), deadline):
                 await self._sync(deadline)
-            return change[1]
+            return change
         finally:
             turn.release()
 
@@ -309,6 +333,11 @@ class ClusterPins(ClusterStatus):
             return await self._consensus.wait_for_sync()
         self._consensus.leader()
         raise ProposalRefused("this peer is not in sync with the leader yet; repeat the request")
+
+
+def _demands(pin: Pin) -> object:
+    """Return what decides whether ``pin`` counts as stored."""
+    return pin.mode, pin.replication_factor_min, tuple(pin.allocations or ())
 
 
 def _check_repin(stored: Pin | None, pin: Pin) -> None:

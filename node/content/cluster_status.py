@@ -12,7 +12,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.holders import Holders, Inquiry
+from node.content.holders import Holders, Inquiry, is_version_of
 from node.content.member_trackers import (
     FETCHING,
     MemberTrackers,
@@ -221,9 +221,14 @@ class ClusterStatus:
         """Add to the ``infos`` of all members what none of them reports."""
         without_ipfs = [peer for peer in asked if is_without_ipfs(infos[peer])]
         for peer in asked:
-            if infos[peer].status is TrackerStatus.REMOTE and peer not in without_ipfs:
-                # This holder has not applied the move yet. Clients must wait for it, too.
-                infos[peer] = replace(infos[peer], status=TrackerStatus.PIN_QUEUED)
+            report = infos[peer]
+            is_unmoved = report.status is TrackerStatus.REMOTE and peer not in without_ipfs
+            is_outdated = report.status is TrackerStatus.PINNED and not is_version_of(
+                report.pin, pin.replace(allocations=())
+            )
+            if is_unmoved or is_outdated:
+                # This holder has not applied the latest write yet. Clients must wait for it, too.
+                infos[peer] = replace(report, status=TrackerStatus.PIN_QUEUED)
         orphans = Orphans(self._consensus.peer_id, list(infos), without_ipfs)
         for peer, reason in orphans.errors_of(pin).items():
             infos[peer] = self._info_of(peer, pin.cid, TrackerStatus.CLUSTER_ERROR, reason)

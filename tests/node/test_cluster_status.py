@@ -13,7 +13,7 @@ from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
 from pinstate import go_msgpack
 from pinstate.cid import raw_sha256_cid
-from pinstate.pin import Pin, PinMode, PinType
+from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
 from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member
 
@@ -66,6 +66,20 @@ async def test_new_holder_that_has_not_applied_the_move_is_queued() -> None:
     found = await member.pins().status(CID)
 
     assert TrackerStatus.PIN_QUEUED is found.peers[OTHER].status
+
+
+@pytest.mark.parametrize(
+    ("second", "status"), [(8, TrackerStatus.PIN_QUEUED), (9, TrackerStatus.PINNED)]
+)
+async def test_holder_that_reports_an_earlier_version_is_queued(
+    second: int, status: TrackerStatus
+) -> None:
+    pin = _pin(OTHER.multihash).replace(timestamp=9 * NANOSECONDS_PER_S)
+    member = _without_ipfs(pin)
+    known = pin.replace(timestamp=second * NANOSECONDS_PER_S)
+    member.client.replies[OTHER, STATUS] = _reply(TrackerStatus.PINNED, pin=known)
+
+    assert status is (await member.pins().status(CID)).peers[OTHER].status
 
 
 @pytest.mark.parametrize("pin", [_pin(), Pin.of(CID)])

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from node.content.cluster_pins import PinConflict
+from node.content.holders import is_version_of
 from node.content.intake import Intake
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
@@ -100,7 +101,47 @@ async def test_holder_counts_only_with_this_version_and_its_own_copy(
     assert count == len(confirmed[CID])
 
 
+@pytest.mark.parametrize("is_pinned", [False, True])
+async def test_replacement_inherits_nothing_that_could_lose_it(autojump_clock, is_pinned) -> None:
+    old = _pin(1, OWN, mode=PinMode.DIRECT, max_depth=0, expire_at=99 * NANOSECONDS_PER_S)
+    member = _member(old, *[_pin(2, OWN, OTHER, cid=NEW_CID)] * is_pinned)
+
+    new = await member.pins().replace(CID, Pin.of(NEW_CID), timeout_s=5)
+
+    assert (PinMode.RECURSIVE, -1, None) == (new.mode, new.max_depth, new.expire_at)
+    assert 1 + is_pinned == new.replication_factor_min == len(new.allocations)
+
+
+async def test_pin_that_becomes_recursive_at_once_is_another_version(autojump_clock) -> None:
+    pins = _member().pins()
+
+    direct = await pins.pin(_pin(1, mode=PinMode.DIRECT, max_depth=0, timestamp=1), timeout_s=5)
+    recursive = await pins.pin(_pin(1), timeout_s=5)
+
+    assert not is_version_of(direct, recursive)
+
+
 # -- old copies of the pinset
+
+
+async def test_pin_with_other_holders_is_answered_when_this_peer_has_applied_it(
+    autojump_clock, nursery
+) -> None:
+    member = _member(_pin(1, OWN))
+    apply = member.consensus.log_pin
+
+    async def apply_later(pin: Pin) -> None:
+        await trio.sleep(0.3)
+        await apply(pin)
+
+    async def commit(pin: Pin, *, timeout_s: float) -> None:
+        nursery.start_soon(apply_later, pin)
+
+    member.consensus.log_pin = commit
+
+    await member.pins().pin(_pin(-1), timeout_s=5)
+
+    assert member.pins().find(CID).is_everywhere
 
 
 @pytest.mark.parametrize("leader_is_go", [False, True])
