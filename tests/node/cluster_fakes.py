@@ -323,7 +323,12 @@ class Member:
         return self
 
     def store_sharded_file(self, cid: bytes) -> list[Pin]:
-        """Store a sharded file on this member. Return its root, cluster DAG and two shards."""
+        """Store a sharded file on this member. The others are down.
+
+        Return its root, its cluster DAG and its two shards.
+        """
+        for peer in (OTHER, THIRD):
+            self.client.replies[peer, "PinTracker.Status"] = CallNotSent("connection refused")
         own = Pin.of(
             cid, replication_factor_min=1, replication_factor_max=1, allocations=[OWN.multihash]
         )

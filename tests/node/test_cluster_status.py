@@ -93,7 +93,6 @@ async def test_meta_pin_is_not_listed_as_an_error_if_a_member_is_down(pin: Pin) 
 async def test_sharded_file_with_a_copy_of_each_part_is_no_error_if_a_member_is_down() -> None:
     member = Member()
     member.store_sharded_file(CID)
-    member.client.replies[OTHER, STATUS] = CallNotSent("connection refused")
 
     found = await member.pins().status(CID)
 
