@@ -17,7 +17,6 @@ from tests.content_simulation.network import Network
 from tests.content_simulation.pinset import Pinset
 from tests.content_simulation.profiles import Profile
 from tests.content_simulation.settings import config_of
-from tests.node.fake_floodsub import wall_clock
 
 
 class Cluster:
@@ -33,22 +32,10 @@ class Cluster:
         self.interfere: Callable[[bytes], None] | None = None
         """Starts a request about a CID, while users are active."""
         self.pinset = Pinset(journal)
-        self.pinset.cluster_time = self._time
         self.copies = Copies(journal, self.pinset, self.machines)
         self.connect_kubos(self.machines)
         for machine in self.machines:
             machine.kubo.on_change = partial(self._on_kubo_change, machine)
-
-    def _time(self) -> int:
-        """Return the true time, or that of a leader who is the only voter: nobody can outvote it."""
-        offsets_s = [
-            machine.clock_offset_s
-            for machine in self.machines
-            if machine.backend
-            and (raft := machine.backend.consensus.raft).is_leader
-            and raft.configuration().voters == (str(machine.peer),)
-        ]
-        return wall_clock() + int(max([0, *offsets_s]) * 1e9)
 
     def _on_kubo_change(self, machine: Machine, cid: bytes, old: KuboPin | None) -> None:
         self.copies.on_change(machine, cid, old)

@@ -50,7 +50,6 @@ class Pinset:
         """The CIDs that a new history lacks, although no user removed them."""
         self.on_replaced: Callable[[Pin, list[bytes]], None] = lambda _old, _successors: None
         self.on_pinned_again: Callable[[Pin, Pin], None] = lambda _old, _new: None
-        self.cluster_time: Callable[[], int] = wall_clock
         self._writes: list[Write] = []
         self._past: dict[bytes, list[tuple[float, Pin | None]]] = defaultdict(list)
         """The earlier pins of each CID, with the times at which they ended."""
@@ -120,7 +119,7 @@ class Pinset:
             for w in self._writes
             if w.replaces == old.cid and w.is_committed and w.ended_at >= written_at
         ]
-        if old.expire_at and old.expire_at <= self.cluster_time():
+        if old.expire_at and old.expire_at <= wall_clock():
             self._journal.events["expires"] += 1
         elif successors:
             self.on_replaced(old, successors)
