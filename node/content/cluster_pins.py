@@ -249,18 +249,12 @@ class ClusterPins(ClusterStatus):
         else:
             stored, pin = decide()
             await self._consensus.log_pin(pin, timeout_s=deadline - trio.current_time())
-        if stored and _demands(stored) != _demands(pin):
-            await self._wait_until_replaced(stored)
+        if stored and _storage_options(stored) != _storage_options(pin):
+            await wait_for_change(self.find, cid, stored)
         if has_surplus(pin):
             with suppress(RaftError), trio.move_on_after(limits.QUICK_MOVE_S):
                 return next(iter(await self.moves.finish([pin])), pin)
         return pin
-
-    async def _wait_until_replaced(self, stored: Pin) -> None:
-        """Wait a moment for a committed change. Until it is applied, the status is that of ``stored``."""
-        with trio.move_on_after(limits.APPLIED_S):
-            while self.find(stored.cid) == stored:  # noqa: ASYNC110 - nothing tells when
-                await trio.sleep(_FIND_EVERY_S)
 
     async def _log_decided(
         self, cid: bytes, decide: Callable[[], tuple[Pin | None, Pin]], deadline: float
@@ -335,8 +329,19 @@ class ClusterPins(ClusterStatus):
         raise ProposalRefused("this peer is not in sync with the leader yet; repeat the request")
 
 
-def _demands(pin: Pin) -> object:
-    """Return what decides whether ``pin`` counts as stored."""
+async def wait_for_change(find: Callable[[bytes], Pin | None], cid: bytes, old: Pin | None) -> None:
+    """Wait until ``find(cid)`` no longer returns ``old``, for at most ``APPLIED_S``.
+
+    A follower applies a write shortly after the leader has acknowledged it. Until then, the follower
+    would answer a status request for the old pin.
+    """
+    with trio.move_on_after(limits.APPLIED_S):
+        while find(cid) == old:  # noqa: ASYNC110 - nothing tells when
+            await trio.sleep(_FIND_EVERY_S)
+
+
+def _storage_options(pin: Pin) -> object:
+    """Return the options that say how ``pin`` must be stored, and by which members."""
     return pin.mode, pin.replication_factor_min, tuple(pin.allocations or ())
 
 

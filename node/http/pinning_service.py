@@ -19,7 +19,6 @@ from dataclasses import dataclass, replace
 from http import HTTPStatus
 from typing import Final, Self
 
-import trio
 from starlette.applications import Starlette
 from starlette.datastructures import QueryParams
 from starlette.requests import Request
@@ -28,7 +27,7 @@ from starlette.routing import Route
 
 from node import limits
 from node.config.settings import APIConfig
-from node.content.cluster_pins import ClusterPins
+from node.content.cluster_pins import ClusterPins, wait_for_change
 from node.content.member_trackers import FAILED, FETCHING
 from node.content.pin_survey import GlobalPinInfo
 from node.content.replacing import successor_of
@@ -44,7 +43,6 @@ from pinstate.cid import cid_text
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
 from pinstate.pin_json import parse_time, pin_to_json, time_text
 
-_FIND_EVERY_S: Final = 0.01
 _STATUSES: Final = frozenset({"queued", "pinning", "pinned", "failed"})
 _ALLOCATED: Final = FETCHING | TrackerStatus.PINNED | TrackerStatus.SHARDED | FAILED
 """What peers say about pins that are allocated to them."""
@@ -108,10 +106,7 @@ class _Handlers:
         return pin_of_json(given, options, now_ns=now_ns)
 
     async def _accepted(self, pin: Pin) -> Response:
-        # Clients ask for the pin at once, and followers apply it shortly after the leader.
-        with trio.move_on_after(limits.APPLIED_S):
-            while self._pins.find(pin.cid) is None:  # noqa: ASYNC110 - nothing tells when
-                await trio.sleep(_FIND_EVERY_S)
+        await wait_for_change(self._pins.find, pin.cid, None)  # Clients ask for the pin at once.
         info = await self._pins.status(pin.cid)
         response = json_response(_to_json(replace(info, pin=pin)))
         response.status_code = HTTPStatus.ACCEPTED
