@@ -242,6 +242,16 @@ def test_import_at_a_go_peer_keeps_options_and_refuses_shards(
     assert (code, sent) == (ran.code, [(q.get("name"), q.get("replication-max")) for q in queries])
 
 
+def test_lifetime_replaces_the_stored_expiry_at_a_go_peer(run: Run, daemon: FakeDaemon) -> None:
+    stored = daemon.example("allocations") | {"expire_at": "2099-01-01T00:00:00Z"}
+    daemon.answers[f"GET /allocations/{CID_V0}"] = ndjson(stored)
+
+    ran = run("--host", daemon.url, "pin", "add", "--expire-in", "1m", "-", stdin=CID_V0.encode())
+
+    query = daemon.requests[-1].query  # Go ignores expire-in if the query has expire-at.
+    assert (0, "60.000000s", None) == (ran.code, query["expire-in"], query.get("expire-at"))
+
+
 def test_lines_that_end_in_carriage_returns_are_not_taken_for_one_name(
     run: Run, daemon: FakeDaemon
 ) -> None:

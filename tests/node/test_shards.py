@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from node.content import shards
-from node.content.shards import parts_of
+from node.content.shards import needed_parts, parts_of
 from node.errors import IPFSError
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin, PinType
@@ -74,6 +74,18 @@ async def test_removal_of_sharded_file_can_be_repeated_after_each_part(
         assert [pin.cid for pin in await files.parts(meta)] == left
         del files.pins[left.pop(0)]
     assert await files.parts(meta) == []
+
+
+@pytest.mark.parametrize("contents", ["abc", "abcdef"], ids=["direct", "indirect"])
+async def test_file_needs_a_shard_that_is_missing_in_the_pinset(
+    files: Files, contents: str
+) -> None:
+    meta = files.add("film", contents)
+    del files.pins[cid("b")]
+
+    needed = await needed_parts(meta, PinState(files.pins.values()), files)
+
+    assert [*map(cid, contents), meta.reference] == needed
 
 
 @pytest.mark.parametrize("other", ["ax", "wxyza"])
