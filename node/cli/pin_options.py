@@ -13,7 +13,8 @@ from node.cli.options import combined, time_option
 PinFields: TypeAlias = dict[str, Any]
 """A pin in IPFS Cluster's JSON form; fields with their default value may be missing."""
 EXPIRE_IN: Final = "expire_in"
-"""A field that is sent only in a query. The peer adds it to its clock, because the cluster checks that."""
+"""The lifetime of a pin, which is sent in the URL and never in JSON. The peer computes the expiry from
+it, because the cluster detects a wrong clock on a peer, but not on a client."""
 
 _QUERY_NAMES: Final = {
     "name": "name",

@@ -153,7 +153,11 @@ def _warn_of_shared_copies(status: PinStatus, wanted: str) -> None:
 
 
 def sharded_parts(client: APIClient, items: Sequence[str]) -> set[str]:
-    """Return the parts of all sharded files, if one of the CIDs or IPFS paths may be such a file."""
+    """Return the CIDs of all shards and cluster DAGs in the pinset, before ``items`` are removed.
+
+    Listing them reads the whole pinset. So the result is empty unless an item is a sharded file, or is
+    an IPFS path, whose type is not known yet.
+    """
 
     def may_be_sharded(cid: str) -> bool:
         with suppress(NodeError):  # The request that follows reports the error.
@@ -172,9 +176,10 @@ def _all_parts(client: APIClient) -> set[str]:
 def wait_until_removed(
     client: APIClient, pins: Sequence[PinFields], parts: set[str], timeout_s: float | None
 ) -> None:
-    """Wait until all members report that their IPFS daemons do not hold the removed ``pins``.
+    """Wait until each member reports that it has unpinned ``pins`` on its IPFS daemon.
 
-    ``parts`` is the result of :func:`sharded_parts` before the removal.
+    For a sharded file, also wait for its parts. These are the CIDs in ``parts``, the result of
+    :func:`sharded_parts`, that have since left the pinset.
 
     Raises:
         NodeError: a pin stays, a member cannot tell, or ``timeout_s`` is over.

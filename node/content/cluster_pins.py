@@ -161,8 +161,9 @@ class ClusterPins(ClusterStatus):
     async def replace(self, old: bytes, pin: Pin, *, timeout_s: float) -> Pin:
         """Do as :meth:`update`, and have the duties remove ``old`` when the new pin is stored.
 
-        A client of the pinning service cannot see a mode or an expiry, so the new pin inherits neither.
-        A CID that is pinned already keeps its own holders and options.
+        The new pin does not inherit the mode or the expiry of ``old``, because the pinning service
+        shows neither to its clients. If the new CID is pinned already, it keeps its holders and its
+        replication factors.
         """
         deadline = trio.current_time() + timeout_s
         model = await self._model(old, deadline)
@@ -231,7 +232,8 @@ class ClusterPins(ClusterStatus):
             _check_repin(stored, wanted)
             allocations, now = allocate(wanted, stored), self._clock()
             if stored and stored.mode != wanted.mode:
-                # A status has no mode. Only its second tells which version a holder means.
+                # A holder reports the timestamp of its pin in whole seconds, but not the mode. With
+                # equal seconds, a report about the direct pin would count for the recursive one.
                 now = max(now, (stored.timestamp or 0) + NANOSECONDS_PER_S)
             return stored, unmarked(wanted).replace(allocations=allocations, timestamp=now)
 

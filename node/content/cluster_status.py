@@ -97,8 +97,8 @@ class ClusterStatus:
 
         A member that does not answer gets the status CLUSTER_ERROR with the reason. So does a holder
         that left the cluster or has no IPFS daemon. All members are asked about a CID that is not in the
-        pinset, because any of them may still hold it. For a sharded file, this peer's entry tells of a
-        part that no member stores.
+        pinset, because any of them may still hold it. If no member stores some part of a sharded
+        file, the status of this peer reports that part.
         """
         return await self._ask_holders(cid, PIN_TRACKER_STATUS, self._tracker.status, is_local)
 
@@ -193,7 +193,11 @@ class ClusterStatus:
         return GlobalPinInfo(cid, pin or Pin(), infos)
 
     async def _status_of_parts(self, root: Pin) -> tuple[TrackerStatus, str]:
-        """Return SHARDED if each part of a sharded file has a copy, else what keeps one from it."""
+        """Return the status and the error text of the sharded file ``root``.
+
+        The status is SHARDED if each part is stored on at least one member. Otherwise it describes the
+        first part that is not: PINNING while a member fetches that part, and else CLUSTER_ERROR.
+        """
         try:
             cids = await needed_parts(root, self._state(), self._ipfs)
         except IPFSError as error:
@@ -209,7 +213,7 @@ class ClusterStatus:
             infos = (await self.status(part.cid)).peers.values()
             if any(info.status is TrackerStatus.PINNED for info in infos):
                 continue
-            # A holder that says "unpinned" has not applied the new pin yet.
+            # The part is in the pinset, so a member that reports UNPINNED lags behind the log.
             if any(info.status & (FETCHING | TrackerStatus.UNPINNED) for info in infos):
                 return TrackerStatus.PINNING, ""
             reasons = "".join(f"; {i.peername or i.peer}: {i.error}" for i in infos if i.error)

@@ -105,7 +105,8 @@ class Duties:
                 continue
             self._handovers.needs_search = False
             try:
-                # A peer that lags may take one early member for all voters.
+                # Sync first. A peer that lags may have an old configuration with a single voter,
+                # whose clock would then count as the majority.
                 await self._pins.latest_state()
                 now = await self._pins.clocks.agreed_time()
                 is_done = await self._search(self._responsibility(live, since, now), now, set())

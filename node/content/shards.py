@@ -55,7 +55,9 @@ async def parts_of(meta_pin: Pin, state: PinState, ipfs: IPFSDaemon) -> list[Pin
 
 
 async def needed_parts(meta_pin: Pin, state: PinState, ipfs: IPFSDaemon) -> list[bytes]:
-    """Return the CIDs of the shards and the cluster DAG of a file, also those that lost their pin.
+    """Return the CIDs of all shards of a sharded file, and that of its cluster DAG.
+
+    The result includes CIDs that are missing in ``state``.
 
     Raises:
         IPFSError: the cluster DAG cannot be read.

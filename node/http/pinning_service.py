@@ -151,7 +151,7 @@ class _Handlers:
         if not wanted.cids:
             found = self._pins.status_all(_ALLOCATED)
             async with closing(found):
-                async for info in found:  # A list does not check the parts of a sharded file.
+                async for info in found:  # Only ``status`` checks the parts of a sharded file.
                     is_sharded = info.pin.type == PinType.META
                     yield await self._pins.status(info.cid) if is_sharded else info
             return

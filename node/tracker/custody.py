@@ -8,8 +8,8 @@ Invariants:
 3. One task at a time works on a CID, and it never pins what is pinned already. Kubo removes the old pin
    before it makes the new one, so a cancelled call would lose it.
 4. A recursive pin never becomes a direct one.
-5. A pin that joins a history after its expiry becomes a leftover when it is removed. The lost end of the
-   earlier history may have extended it.
+5. If a pin has already expired in a restored pinset, its removal makes it a leftover, and the content
+   stays. A user may have extended the pin after the backup was made.
 """
 
 from __future__ import annotations

@@ -72,7 +72,8 @@ class Entry(NamedTuple):
     is_upload: bool
     """Whether an upload made it, whose commit may still arrive."""
     joined_expired: bool
-    """Whether it had expired when it came from an earlier history, and was not extended since."""
+    """Whether the pin had already expired when this peer found it in a new history, for example after
+    a restore. The flag is cleared when a user extends the pin."""
 
 
 @dataclass(slots=True)
@@ -223,7 +224,10 @@ class PinRecord:
         await self._write("UPDATE history SET is_searched = 1", [()])
 
     async def join(self, pins: Iterable[tuple[bytes, PinMode, bool]]) -> None:
-        """Record that ``pins`` were seen in the current history, and whether each had expired."""
+        """Move the entries of ``pins`` into the current history, because its pinset contains them.
+
+        Each item has the CID of a pin, its mode, and whether its expiry has passed.
+        """
         await self._write(
             "UPDATE pins SET history = (SELECT number FROM history), "
             "mode = ifnull(mode, ?), is_upload = 0, "
