@@ -213,10 +213,11 @@ class IPFSTracker:
         self, cid: bytes, pin: Pin | None, operation: Operation | None, held: _Held, outage: str
     ) -> PinInfo:
         since = pin.timestamp if pin is not None else None
-        error = ""
+        error, attempts = "", 0
         if operation is not None:
             status, since = operation.reported_status, operation.since
             if status != TrackerStatus.REMOTE:
+                attempts = operation.attempts
                 error = operation.error or (self._outage if status & QUEUED else "")
         elif pin is None:
             status = TrackerStatus.UNPINNED
@@ -245,7 +246,7 @@ class IPFSTracker:
             ipfs_id=self._identity.id,
             ipfs_addresses=self._identity.remote_addresses,
             error=error,
-            attempts=operation.attempts if operation else 0,
+            attempts=attempts,
             is_priority=operation.is_priority if operation else False,
             blocks=operation.blocks if operation else 0,
             pin=pin or Pin(),

@@ -197,6 +197,21 @@ async def test_copy_stays_until_enough_holders_have_it_also_after_a_restart(
         assert {} == peer.ipfs.pinned
 
 
+async def test_remote_pin_shows_no_attempt_while_its_copy_is_removed(
+    tmp_path, autojump_clock
+) -> None:
+    """A Go peer reports the same."""
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        peer.ipfs.unpin_s = 5
+        peer.consensus.pin(on_other_peer(pin("a")))
+        await peer.until(lambda: peer.ipfs.commands[-1].startswith("pin/rm"))
+
+        info = await peer.tracker.status(A)
+
+        assert (TrackerStatus.REMOTE, 0, "") == (info.status, info.attempts, info.error)
+
+
 async def test_confirmation_is_void_if_the_pin_came_back_meanwhile(
     tmp_path, autojump_clock
 ) -> None:
