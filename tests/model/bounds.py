@@ -109,7 +109,13 @@ CHECK_DEADLOCK FALSE
     simulate = ("-simulate", f"num={bound.traces}", "-depth", str(bound.depth), "-seed", "1")
     options = simulate if bound.traces else ()
     return run_tlc(
-        "Bounded", text, configuration, options=options, workers=workers, limit_s=limit_s
+        "Bounded",
+        text,
+        configuration,
+        options=options,
+        workers=workers,
+        limit_s=limit_s,
+        is_short=bool(bound.fault) and bound.is_cheap,
     )
 
 

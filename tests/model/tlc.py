@@ -21,6 +21,8 @@ _NEEDS: Final = (
     "maven (Debian, Ubuntu), or openjdk@17 and maven (Homebrew)"
 )
 _MOST_MEMORY: Final = "-Xmx2g"
+_FAST_START: Final = "-XX:TieredStopAtLevel=1"
+"""In a run of a few seconds, Java's optimising compiler costs more time than it saves."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +97,7 @@ def run_tlc(
     options: tuple[str, ...] = (),
     workers: int = 2,
     limit_s: float = 3600.0,
+    is_short: bool = False,
 ) -> Verdict:
     """Check the TLA+ module ``text``, which is named ``module`` and may extend the modules in this folder."""
     jar = _jar()
@@ -106,6 +109,7 @@ def run_tlc(
         (here / f"{module}.cfg").write_text(configuration)
         command = [
             *("java", "-XX:+UseSerialGC", _MOST_MEMORY, "-Xss16m", f"-Djava.io.tmpdir={folder}"),
+            *([_FAST_START] if is_short else []),
             *("-cp", str(jar), "tlc2.TLC", "-workers", str(workers), "-metadir", str(here / "m")),
             *("-config", f"{module}.cfg", *options, f"{module}.tla"),
         ]

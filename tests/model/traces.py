@@ -125,7 +125,7 @@ CONSTANTS
  StartLogs <- TheLogs
 INVARIANTS {_INVARIANTS}
 """
-    return _judgement(run_tlc("TraceRun", text, configuration, workers=1), lines)
+    return _judgement(run_tlc("TraceRun", text, configuration, workers=1, is_short=True), lines)
 
 
 def _judgement(verdict: Verdict, lines: list[Line]) -> Judgement:
