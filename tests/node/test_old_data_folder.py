@@ -6,7 +6,6 @@ snapshot, removed 5 pins, and added 10, when the folder was copied.
 
 from __future__ import annotations
 
-import tarfile
 from pathlib import Path
 
 from keys.identity import Identity
@@ -17,17 +16,15 @@ from pinstate.pin import Pin
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.transport.memory import MemoryNetwork
 from raft_over_libp2p.types import ServerID
+from tests.compatibility.releases import extract_fixture
 from tests.hostile.world import NoAddresses
 
-FIXTURES = Path(__file__).parents[1] / "vectors" / "fixtures" / "raft-node"
 DIGEST = "cdc5365dca319f823bee8e0a737ac67be5169b16d69f2a4ca0d247ec94b480a6"
 SOON = RaftConfig(heartbeat_timeout_s=0.05, election_timeout_s=0.05, leader_lease_timeout_s=0.05)
 
 
 async def test_peer_continues_from_the_data_folder_of_an_earlier_version(tmp_path: Path) -> None:
-    with tarfile.open(FIXTURES / "raft-folder-of-1bc56ef.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")  # which ignores the modes of folders
-    (tmp_path / "raft").chmod(0o700)
+    extract_fixture("raft-folder-of-1bc56ef", tmp_path)
     peer = Identity(bytes(32)).peer_id
     transport = MemoryNetwork().transport(ServerID(str(peer)))
 

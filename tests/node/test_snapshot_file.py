@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import tarfile
 from pathlib import Path
 
 import pytest
@@ -13,6 +12,7 @@ from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import NoLeader
+from tests.compatibility.releases import extract_archive
 from tests.node.cli_runner import Run
 from tests.node.fakes import CID_V0, A, B, C, FakeConsensus
 from tests.node.test_snapshot_restore_command import GO_SNAPSHOT, Peer
@@ -86,8 +86,7 @@ def test_snapshot_restore_warns_of_pins_that_expire(
 def test_tar_unpacks_a_saved_file_to_a_snapshot_folder(
     run: Run, saved: Path, tmp_path: Path
 ) -> None:
-    with tarfile.open(saved) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_archive(saved, tmp_path)
 
     ran = run("snapshot", "inspect", str(tmp_path / "3-7-1765000000000"))
 
