@@ -28,4 +28,4 @@ jobs:
           go-version-file: tests/interop/go/peer/go.mod
           cache-dependency-path: tests/**/go.sum
       # Root creates the network namespaces of the tests.
-      - run: sudo --preserve-env env "PATH=$PATH" .ci/run
+      - run: sudo --preserve-env env "PATH=$PATH" PYTHON=python3 .ci/run
