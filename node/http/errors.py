@@ -21,7 +21,7 @@ from node.content.allocation import CannotAllocate, NotEnoughPeers
 from node.content.cluster_pins import NotPinned, PinConflict
 from node.content.delivery import TooFewCopies
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.importer import BadUpload
+from node.ipfs.multipart import BadUpload
 from raft_over_libp2p.errors import (
     ChangeConflict,
     ChangeInProgress,

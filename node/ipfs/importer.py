@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import AsyncGenerator, AsyncIterable, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass
-from email.message import Message
 from typing import TYPE_CHECKING, Any, Final
 
 from node.errors import IPFSError
+from node.ipfs.multipart import BadUpload, boundary_of, checked_body
 from node.rpc.iteration import closing
 from pinstate.cid import parse_cid
 
@@ -18,12 +17,6 @@ if TYPE_CHECKING:
 
 MAX_ROOTS: Final = 100_000
 """Files and folders of one upload that have no folder around them. Each gets a pin."""
-_BOUNDARY: Final = re.compile(r"[ !#-\[\]-~]+")
-"""Printable ASCII that needs no escapes between quotes."""
-
-
-class BadUpload(Exception):
-    """The body of an upload is malformed or incomplete. Nothing was pinned."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,7 +63,7 @@ async def import_files(
 
     """
     boundary = boundary_of(content_type)
-    whole = _whole(body, boundary)
+    whole = checked_body(body, boundary)
     answers = ipfs.add(whole, f'multipart/form-data; boundary="{boundary}"', _query_of(options))
     roots, is_complete = 0, False
     async with aclosing(whole), closing(answers):
@@ -84,29 +77,6 @@ async def import_files(
             yield item
     if not is_complete:
         raise BadUpload("the upload contains no file")
-
-
-def boundary_of(content_type: str) -> str:
-    """Return the boundary of a multipart body, or raise ``BadUpload``."""
-    header = Message()
-    header["Content-Type"] = content_type
-    boundary = header.get_param("boundary")
-    is_multipart = header.get_content_maintype() == "multipart"
-    if not (is_multipart and isinstance(boundary, str) and _BOUNDARY.fullmatch(boundary)):
-        raise BadUpload("an upload needs the Content-Type multipart/form-data with a boundary")
-    return boundary
-
-
-async def _whole(body: AsyncIterable[bytes], boundary: str) -> AsyncGenerator[bytes]:
-    """Yield ``body``, and fail if it lacks its last boundary. Kubo accepts some of these bodies."""
-    end = f"\n--{boundary}--".encode()
-    recent, has_ended = b"\n", False
-    async for piece in body:
-        recent = recent[-len(end) :] + piece
-        has_ended = has_ended or end in recent
-        yield piece
-    if not has_ended:
-        raise BadUpload("the body is incomplete: it ends before its last multipart boundary")
 
 
 def _query_of(options: ImportOptions) -> dict[str, str]:

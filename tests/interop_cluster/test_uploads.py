@@ -109,6 +109,16 @@ def test_body_that_ends_within_the_head_of_its_second_file_is_refused(cluster: C
     assert (400, "not-done") == (line["code"], line["outcome"])
 
 
+def test_folder_that_is_sent_as_a_file_is_refused(cluster: Cluster) -> None:
+    """Kubo would store an empty file, and skip the content of the folder."""
+    inside = _HEAD.replace(b'filename="file"', b'filename="file/inside"')
+
+    line = add(cluster.members[0], "", iter([_HEAD, b"\r\n", inside, b"text", _TAIL]))
+
+    assert (400, "not-done") == (line["code"], line["outcome"])
+    assert "application/x-directory" in line["message"]
+
+
 def test_upload_fails_if_garbage_collection_removes_its_first_blocks(cluster: Cluster) -> None:
     own, data = cluster.members[0], os.urandom(600_000)  # Kubo writes blocks in batches.
     first = cid_text(raw_sha256_cid(data[:2000]))
