@@ -91,9 +91,11 @@ class Moves:
         """Drop surplus and ``leaving`` holders where that is safe now. Return the new pins.
 
         It is safe if the staying holders have ``replication_factor_min`` copies, and no copy is given
-        up while one of them has none.
+        up while one of them has none. A member that is dropped may have a copy, even if it reports none:
+        its IPFS daemon may be restarting.
         """
-        allowed = set(self._members()).difference(leaving)
+        members = set(self._members())
+        allowed = members.difference(leaving)
         moving = [
             p for p in pins if has_surplus(p) or set(p.allocations or ()).intersection(leaving)
         ]
@@ -103,7 +105,8 @@ class Moves:
             staying = [peer for peer in pin.allocations or () if peer in allowed]
             del staying[pin.replication_factor_max if has_surplus(pin) else len(staying) :]
             copies = confirmed[pin.cid]
-            needed = max(1, pin.replication_factor_min, min(len(staying), len(copies)))
+            dropped = members.intersection(pin.allocations or ()).difference(staying)
+            needed = max(1, pin.replication_factor_min, min(len(staying), len(copies | dropped)))
             if len(copies.intersection(staying)) >= needed:
                 changes.append((pin, pin.replace(allocations=tuple(staying))))
         done = await self.commit(changes)

@@ -73,6 +73,18 @@ async def test_no_copy_is_given_up_while_a_staying_holder_has_none(autojump_cloc
     assert [] == await _member(pin, lacking={(OTHER, CID)}).pins().moves.finish([pin])
 
 
+async def test_leaving_holder_that_is_silent_may_have_a_copy(autojump_clock) -> None:
+    pin = _pin(2, OWN, OTHER, THIRD, replication_factor_min=1)
+    member = _member(pin, lacking={(OTHER, CID)})
+    member.monitor.silent.add(THIRD)
+    assert [] == await member.pins().moves.finish([pin])
+
+    member.lacking.clear()
+    await member.pins().moves.finish([pin])
+
+    assert [[OWN, OTHER]] == _commits(member)
+
+
 @pytest.mark.parametrize(
     ("known", "own_ipfs", "count"),
     [
