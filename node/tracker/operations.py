@@ -60,9 +60,12 @@ class Operation:
     @property
     def reported_status(self) -> TrackerStatus:
         """The status for users. A pin that failed stays an error until a retry makes progress."""
-        if self.is_pin and self.error:
-            return TrackerStatus.PIN_ERROR
-        return TrackerStatus.REMOTE if self.moved and not self.has_failed else self.status
+        return TrackerStatus.PIN_ERROR if self.is_pin and self.error else self.status
+
+    @property
+    def is_queued_pin(self) -> bool:
+        """Whether it is a pin that waits for a worker, and has no error."""
+        return self.reported_status == TrackerStatus.PIN_QUEUED
 
     @contextmanager
     def running(self, pin: Pin | None) -> Iterator[None]:

@@ -78,11 +78,11 @@ class Releases:
             stored = await self._stored_elsewhere(moved)
             for operation in operations:
                 cid = operation.cid
-                if (
-                    self._operations.get(cid) is operation
-                    and (operation.moved is None or cid in stored)
-                    and not self._custody.is_kept(cid)
-                ):
+                if self._operations.get(cid) is not operation:
+                    continue
+                is_kept = self._custody.is_kept(cid)
+                operation.error = "an upload may still need this pin" if is_kept else ""
+                if not is_kept and (operation.moved is None or cid in stored):
                     self.discard(cid)
                     operation.confirmed_time = trio.current_time()
                     self._release(operation)

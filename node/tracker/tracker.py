@@ -151,15 +151,19 @@ class IPFSTracker:
     async def status(self, cid: bytes) -> PinInfo:
         pin = self._catch_up().get(cid)
         held, outage = None, self._outage
-        is_asked = cid not in self._workers.operations and (pin is None or self._is_ours(pin))
+        earlier = self._workers.operations.get(cid)
+        is_asked = (earlier is None or earlier.is_queued_pin) and (
+            pin is None or self._is_ours(pin)
+        )
         if is_asked and not outage:
             try:
                 with short_question():
                     held = await self._ipfs.held(cid)
             except IPFSError as error:
                 outage = str(error)
-        operation = self._workers.operations.get(cid)
-        modes = {cid: held.mode} if held else {}
+        later = self._workers.operations.get(cid)
+        # If an operation began or ended meanwhile, the daemon's answer may be out of date.
+        operation, modes = later or earlier, {cid: held.mode} if held and later is earlier else {}
         info = self._info(cid, self._state.get(cid) if operation else pin, operation, modes, outage)
         return self._unpinned(info, held, outage) if info.status == TrackerStatus.UNPINNED else info
 
@@ -214,8 +218,10 @@ class IPFSTracker:
     ) -> PinInfo:
         since = pin.timestamp if pin is not None else None
         error, attempts = "", 0
+        if operation and operation.is_queued_pin and pin and covers(held.get(cid), pin):
+            operation = None  # The daemon holds the content already, so the worker will do nothing.
         if operation is not None:
-            status, since = operation.reported_status, operation.since
+            status, since = self._status_during(operation, pin), operation.since
             if status != TrackerStatus.REMOTE:
                 attempts = operation.attempts
                 error = operation.error or (self._outage if status & QUEUED else "")
@@ -251,6 +257,12 @@ class IPFSTracker:
             blocks=operation.blocks if operation else 0,
             pin=pin or Pin(),
         )
+
+    def _status_during(self, operation: Operation, pin: Pin | None) -> TrackerStatus:
+        """Return the status of ``pin``. It may have changed since ``operation`` began."""
+        if operation.moved and pin is not None and not operation.has_failed:
+            return TrackerStatus.PIN_QUEUED if self._is_ours(pin) else TrackerStatus.REMOTE
+        return operation.reported_status
 
     # -- following the pinset
 

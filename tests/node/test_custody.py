@@ -17,7 +17,7 @@ from pinstate.log_op import LogOp
 from pinstate.pin import NANOSECONDS_PER_S, PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import InconsistentState, NoLeader, OutcomeUnknown
-from tests.node.tracker_rig import HISTORY, OTHER, cid, on_other_peer, pin, running
+from tests.node.tracker_rig import CONFIG, HISTORY, OTHER, cid, on_other_peer, pin, running
 
 A, B = cid("a"), cid("b")
 NEW = History(log_id="new log", cluster_id="new cluster", opened_index=5)
@@ -210,6 +210,85 @@ async def test_remote_pin_shows_no_attempt_while_its_copy_is_removed(
         info = await peer.tracker.status(A)
 
         assert (TrackerStatus.REMOTE, 0, "") == (info.status, info.attempts, info.error)
+
+
+@pytest.mark.parametrize(
+    ("change", "status"), [("pin", TrackerStatus.PIN_QUEUED), ("unpin", TrackerStatus.UNPINNING)]
+)
+async def test_pin_is_remote_only_while_it_is_allocated_to_others(
+    tmp_path, autojump_clock, change, status
+) -> None:
+    """Other members would conclude that this peer has no IPFS daemon."""
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        peer.ipfs.unpin_s = 5
+        peer.consensus.pin(on_other_peer(pin("a")))
+        await peer.until(lambda: peer.ipfs.commands[-1].startswith("pin/rm"))
+
+        getattr(peer.consensus, change)(pin("a"))
+
+        assert status is await peer.status("a")
+
+
+async def test_stored_pin_is_pinned_while_all_workers_are_busy(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        peer.ipfs.pin_s = 3600
+        peer.consensus.pin(*map(pin, range(CONFIG.concurrent_pins)))
+        await trio.sleep(5)
+
+        peer.consensus.pin(pin("a"), pin("b"))
+
+        assert [TrackerStatus.PINNED, TrackerStatus.PIN_QUEUED] == [
+            await peer.status(n) for n in "ab"
+        ]
+        assert {A: TrackerStatus.PINNED} == await peer.statuses(TrackerStatus.PINNED)
+        assert {B: TrackerStatus.PIN_QUEUED} == await peer.statuses(TrackerStatus.PIN_QUEUED)
+
+
+async def test_pin_that_finishes_during_a_status_request_is_not_called_lost(
+    tmp_path, autojump_clock, monkeypatch
+) -> None:
+    async with running(tmp_path) as peer:
+        await peer.until_idle()
+
+        async def late_answer(_cid: bytes) -> None:
+            monkeypatch.undo()
+            await peer.until_idle()
+
+        monkeypatch.setattr(peer.tracker._ipfs, "held", late_answer)
+        peer.consensus.pin(pin("a"))
+
+        assert TrackerStatus.PINNING is await peer.status("a")
+        assert TrackerStatus.PINNED is await peer.status("a")
+
+
+async def test_unpin_loses_its_error_when_the_peer_is_in_sync_again(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        peer.ipfs.unpin_s, peer.consensus.raft.is_in_sync = 60, False
+        peer.consensus.unpin(pin("a"))
+        await trio.sleep(1)
+        assert "not in sync" in (await peer.tracker.status(A)).error
+
+        peer.consensus.raft.is_in_sync = True
+        await trio.sleep(30)
+
+        info = await peer.tracker.status(A)
+        assert (TrackerStatus.UNPINNING, "") == (info.status, info.error)
+
+
+async def test_unpin_says_that_it_waits_for_an_upload(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path) as peer:
+        await peer.until_idle()
+        with trio.move_on_after(1):
+            async with peer.tracker.custody.keep(A):
+                await trio.sleep_forever()
+        await trio.sleep(1)
+
+        assert "an upload may still need" in (await peer.tracker.status(A)).error
 
 
 async def test_confirmation_is_void_if_the_pin_came_back_meanwhile(
