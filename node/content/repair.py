@@ -1,7 +1,7 @@
 """Brings pins up to their replication factor, at the operator's request.
 
-A repair only adds holders. A member that it replaces stays allocated behind the others, and the duties
-drop it when these store the content (see ``node.content.moves``).
+A member that a repair replaces stays allocated behind the others, and the duties drop it when these store
+the content (see ``node.content.moves``). The repair itself drops only members that have no IPFS daemon.
 """
 
 from __future__ import annotations
@@ -57,6 +57,12 @@ class Plan:
     def is_fetching(self) -> bool:
         return not self.holders <= self.copies
 
+    def can_spare(self, members: set[bytes]) -> bool:
+        """Tell whether the pin names some of ``members``, and is complete without them."""
+        is_complete = self.new == self.old and not (self.is_fetching or self.has_too_few_holders)
+        is_named = not members.isdisjoint(self.old.allocations or ())
+        return is_complete and is_named and members.isdisjoint(self.holders)
+
 
 class Repair:
     """Gives pins the holders that they lack."""
@@ -81,10 +87,13 @@ class Repair:
             # A member that takes no new pins still stores those for everywhere.
             storing = frozenset(p.multihash for p in self._consensus.peers()) - inquiry.without_ipfs
             plans = [replace(p, holders=storing) if p.old.is_everywhere else p for p in plans]
+            shrinking = [plan.old for plan in plans if plan.can_spare(inquiry.without_ipfs)]
             if is_dry_run:
-                progress.changed += sum(plan.new != plan.old for plan in plans)
+                progress.changed += sum(plan.new != plan.old for plan in plans) + len(shrinking)
             else:
                 progress.changed += await self.commit(plans)
+                shrunk = await self._pins.moves.finish(shrinking, leaving=inquiry.without_ipfs)
+                progress.changed += len(shrunk)
                 await self.retry(plans if retries else (), inquiry)
             down = inquiry.failed.difference(self.able_members())
             for plan in plans:

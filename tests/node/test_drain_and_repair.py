@@ -333,6 +333,30 @@ async def test_repair_waits_for_a_full_member_but_not_for_one_without_ipfs(
     assert is_done == (await repair(member)).is_done
 
 
+@pytest.mark.parametrize(
+    ("lacking", "is_dry_run", "changed", "left"),
+    [
+        ((), False, 1, [OTHER, THIRD]),
+        ((), True, 1, [OWN, OTHER, THIRD]),
+        ((THIRD,), False, 0, [OWN, OTHER, THIRD]),
+    ],
+)
+async def test_repair_drops_a_holder_without_ipfs_when_the_others_have_the_content(
+    autojump_clock: object,
+    lacking: tuple[PeerID, ...],
+    is_dry_run: bool,
+    changed: int,
+    left: list[PeerID],
+) -> None:
+    member = member_with(pin_on(OWN, OTHER, THIRD, least=1, most=3), lacking=lacking)
+    del member.monitor.space[OWN], member.tracker.status
+    member.tracker.report(TrackerStatus.REMOTE, CID)
+
+    progress = await repair(member, is_dry_run=is_dry_run)
+
+    assert (changed, left) == (progress.changed, holders(member))
+
+
 async def test_repair_stops_asking_a_member_whose_ipfs_daemon_is_down(
     autojump_clock: object,
 ) -> None:
