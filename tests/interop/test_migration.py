@@ -130,8 +130,8 @@ async def _pin(asked: PeerProcess, cid: str, name: str) -> None:
 
 async def _same_pinset(everyone: Sequence[PeerProcess]) -> dict[str, str]:
     """Wait until all peers have applied the leader's log, and return their pinset, which must be equal."""
-    leader, *followers = await agree(everyone)
-    await await_applied(followers, (await leader.status()).last_index)
+    leader, *_ = await agree(everyone)
+    await await_applied(everyone, (await leader.status()).last_index)
     pinsets = {}
     for peer in everyone:
         result: dict[str, Any] = await peer.ask("pinset")

@@ -46,7 +46,7 @@ async def _pinsets(peers: Sequence[PeerProcess]) -> dict[str, dict[str, str]]:
 
 
 async def _sync(leader: PeerProcess, followers: Sequence[PeerProcess]) -> None:
-    await await_applied(followers, (await leader.status()).last_index)
+    await await_applied([leader, *followers], (await leader.status()).last_index)
 
 
 def _pin(cid: str, name: str) -> dict[str, object]:

@@ -25,10 +25,10 @@ var commands = map[string]command{
 	"add_nonvoter": with(addNonvoter),
 	"demote":       with(demote),
 	"remove":       with(remove),
-	"snapshot":     with(snapshot),
+	"snapshot":     afterFSM(with(snapshot)),
 	"lose_no_more": with(loseNoMore),
 	"dump":         with(dump),
-	"state":        state,
+	"state":        afterFSM(state),
 	"connect":      with(connect),
 	"block":        with(block),
 	"unblock":      with(unblock),
@@ -38,7 +38,7 @@ var commands = map[string]command{
 	"rollback":     with(rollback),
 	"add_peer":     with(addPeer),
 	"rm_peer":      with(rmPeer),
-	"pinset":       pinset,
+	"pinset":       afterFSM(pinset),
 	"cluster_id":   with(clusterID),
 }
 
@@ -93,7 +93,7 @@ type waitArgs struct {
 	State        string `json:"state"`   // wait for this state; "" for any
 	Leader       bool   `json:"leader"`  // wait until the peer knows a leader
 	Not          string `json:"not"`     // with leader: wait for another leader than this
-	AppliedIndex uint64 `json:"applied"` // wait until this index is applied
+	AppliedIndex uint64 `json:"applied"` // wait until this index is queued for the FSM; see afterFSM
 	Term         uint64 `json:"term"`    // wait for this term or a later one
 	TimeoutMs    int    `json:"timeout_ms"`
 
