@@ -172,15 +172,6 @@ func verify(p *peerNode, _ nothing) (any, error) {
 	return nothing{}, p.raft.VerifyLeader().Error()
 }
 
-// transfer transfers leadership to a peer. If none is given, hashicorp/raft chooses the voter with the
-// longest log.
-func transfer(p *peerNode, to serverID) (any, error) {
-	if to.Peer == "" {
-		return nothing{}, p.raft.LeadershipTransfer().Error()
-	}
-	return nothing{}, p.raft.LeadershipTransferToServer(to.id(), to.address()).Error()
-}
-
 func addVoter(p *peerNode, s serverID) (any, error) {
 	return changed(p.raft.AddVoter(s.id(), s.address(), 0, enqueueTimeout))
 }
