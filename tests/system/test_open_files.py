@@ -6,17 +6,20 @@ import json
 import socket
 import subprocess
 import sys
+import time
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from tests.node.fakes import CID_V0
-from tests.system.daemons import Daemon, made_peers
+from tests.system.daemons import PATIENCE_S, Daemon, made_peers
 
 pytestmark = pytest.mark.slow
 
 _CONNECTIONS = 800
+_SNAPSHOT_FILES = 8
+"""More than a snapshot and new segments of the log keep open."""
 
 
 def _start_with_few_files(daemon: Daemon, most: int) -> None:
@@ -49,6 +52,18 @@ def _hold_connections(daemon: Daemon, held: ExitStack) -> None:
         held.enter_context(socket.create_connection(("127.0.0.1", port), timeout=10))
 
 
+def _count_open_files(daemon: Daemon) -> int:
+    assert daemon.process is not None
+    return len(list(Path(f"/proc/{daemon.process.pid}/fd").iterdir()))
+
+
+def _wait_for_open_files(daemon: Daemon, *, at_most: int) -> None:
+    deadline = time.monotonic() + PATIENCE_S
+    while (count := _count_open_files(daemon)) > at_most:
+        assert time.monotonic() < deadline, f"{count} files stay open"
+        time.sleep(0.05)
+
+
 def test_idle_connections_leave_a_daemon_the_files_for_its_log_and_snapshots(
     tmp_path: Path,
 ) -> None:
@@ -56,14 +71,15 @@ def test_idle_connections_leave_a_daemon_the_files_for_its_log_and_snapshots(
         _snapshot_often(daemon)
         _start_with_few_files(daemon, 256)
         daemon.wait_for("leader: ")
-        before = daemon.status()
+        before, idle_files = daemon.status(), _count_open_files(daemon)
         _hold_connections(daemon, held)
-        assert daemon.process is not None
-        open_files = len(list(Path(f"/proc/{daemon.process.pid}/fd").iterdir()))
+        open_files = _count_open_files(daemon)
         with daemon.http() as http:
             pinned = {http.post(f"/pins/{CID_V0}?name={n}").status_code for n in range(50)}
         daemon.wait_until(lambda status: status["snapshot_index"] > before["last_index"])
         held.close()
+        # Until the daemon has closed its ends, it may refuse a new connection with status 503.
+        _wait_for_open_files(daemon, at_most=idle_files + _SNAPSHOT_FILES)
         after = daemon.status()
         code = daemon.stop()
 
