@@ -197,15 +197,20 @@ async def test_copy_stays_until_enough_holders_have_it_also_after_a_restart(
         assert {} == peer.ipfs.pinned
 
 
+async def _move_away_until_unpinning(peer) -> None:
+    """Allocate the pin "a" to another member, and return while the IPFS daemon removes it."""
+    await peer.until_idle()
+    peer.ipfs.unpin_s = 5
+    peer.consensus.pin(on_other_peer(pin("a")))
+    await peer.until(lambda: peer.ipfs.commands[-1].startswith("pin/rm"))
+
+
 async def test_remote_pin_shows_no_attempt_while_its_copy_is_removed(
     tmp_path, autojump_clock
 ) -> None:
     """A Go peer reports the same."""
     async with running(tmp_path, pin("a")) as peer:
-        await peer.until_idle()
-        peer.ipfs.unpin_s = 5
-        peer.consensus.pin(on_other_peer(pin("a")))
-        await peer.until(lambda: peer.ipfs.commands[-1].startswith("pin/rm"))
+        await _move_away_until_unpinning(peer)
 
         info = await peer.tracker.status(A)
 
@@ -220,10 +225,7 @@ async def test_pin_is_remote_only_while_it_is_allocated_to_others(
 ) -> None:
     """Other members would conclude that this peer has no IPFS daemon."""
     async with running(tmp_path, pin("a")) as peer:
-        await peer.until_idle()
-        peer.ipfs.unpin_s = 5
-        peer.consensus.pin(on_other_peer(pin("a")))
-        await peer.until(lambda: peer.ipfs.commands[-1].startswith("pin/rm"))
+        await _move_away_until_unpinning(peer)
 
         getattr(peer.consensus, change)(pin("a"))
 
