@@ -265,6 +265,29 @@ async def test_pin_that_finishes_during_a_status_request_is_not_called_lost(
         assert TrackerStatus.PINNED is await peer.status("a")
 
 
+async def test_copy_that_is_removed_during_a_status_request_is_not_called_pinned(
+    tmp_path, autojump_clock, monkeypatch
+) -> None:
+    """Another member would give up its copy in reliance on that status."""
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        ask = peer.tracker._ipfs.held
+
+        async def outdated_answer(asked: bytes):
+            monkeypatch.undo()
+            held = await ask(asked)
+            peer.consensus.unpin(pin("a"))
+            await peer.until(lambda: not peer.ipfs.pinned)
+            await peer.until_idle()
+            peer.consensus.pin(pin("a"))
+            peer.tracker._catch_up()
+            return held
+
+        monkeypatch.setattr(peer.tracker._ipfs, "held", outdated_answer)
+
+        assert TrackerStatus.PIN_QUEUED is await peer.status("a")
+
+
 async def test_unpin_loses_its_error_when_the_peer_is_in_sync_again(
     tmp_path, autojump_clock
 ) -> None:

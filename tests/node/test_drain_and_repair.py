@@ -21,6 +21,7 @@ from node.content.repair import (
     NOT_STORED,
     SHARED,
     TOO_FEW,
+    Plan,
     Repair,
 )
 from node.http.app import build_app
@@ -355,6 +356,14 @@ async def test_repair_drops_a_holder_without_ipfs_when_the_others_have_the_conte
     progress = await repair(member, is_dry_run=is_dry_run)
 
     assert (changed, left) == (progress.changed, holders(member))
+
+
+def test_member_that_stores_a_pin_cannot_be_spared() -> None:
+    """A program's own tracker can look like a member without IPFS while it lags behind another pin."""
+    pin = pin_on(OWN, OTHER, least=1, most=2)
+    both = frozenset(pin.allocations)
+
+    assert not Plan(pin, pin, holders=both, copies=both).can_spare({OWN.multihash})
 
 
 async def test_repair_stops_asking_a_member_whose_ipfs_daemon_is_down(
