@@ -63,10 +63,10 @@ async def import_files(
 
     """
     boundary = boundary_of(content_type)
-    whole = checked_body(body, boundary)
-    answers = ipfs.add(whole, f'multipart/form-data; boundary="{boundary}"', _query_of(options))
+    checked = checked_body(body, boundary)
+    answers = ipfs.add(checked, f'multipart/form-data; boundary="{boundary}"', _query_of(options))
     roots, is_complete = 0, False
-    async with aclosing(whole), closing(answers):
+    async with aclosing(checked), closing(answers):
         async for answer in answers:
             item = _read(answer, options)
             if isinstance(item, Imported):

@@ -151,19 +151,18 @@ class IPFSTracker:
     async def status(self, cid: bytes) -> PinInfo:
         pin = self._catch_up().get(cid)
         held, outage = None, self._outage
-        earlier = self._workers.operations.get(cid)
-        is_asked = (earlier is None or earlier.is_queued_pin) and (
-            pin is None or self._is_ours(pin)
-        )
-        if is_asked and not outage:
+        before = self._workers.operations.get(cid)
+        depends_on_daemon = before is None or before.is_queued_pin
+        if depends_on_daemon and (pin is None or self._is_ours(pin)) and not outage:
             try:
                 with short_question():
                     held = await self._ipfs.held(cid)
             except IPFSError as error:
                 outage = str(error)
-        later = self._workers.operations.get(cid)
+        after = self._workers.operations.get(cid)
+        operation = after or before
         # If an operation began or ended meanwhile, the daemon's answer may be out of date.
-        operation, modes = later or earlier, {cid: held.mode} if held and later is earlier else {}
+        modes = {cid: held.mode} if held and after is before else {}
         info = self._info(cid, self._state.get(cid) if operation else pin, operation, modes, outage)
         return self._unpinned(info, held, outage) if info.status == TrackerStatus.UNPINNED else info
 
