@@ -58,7 +58,7 @@ class Plan:
         return not self.holders <= self.copies
 
     def can_spare(self, members: set[bytes]) -> bool:
-        """Tell whether the pin names some of ``members``, and is complete without them."""
+        """Tell whether the pin is allocated to some of ``members``, but other holders have all its copies."""
         is_complete = self.new == self.old and not (self.is_fetching or self.has_too_few_holders)
         is_named = not members.isdisjoint(self.old.allocations or ())
         return is_complete and is_named and members.isdisjoint(self.holders)

@@ -11,9 +11,9 @@ from typing import Final
 from urllib.parse import unquote_plus
 
 MAX_HEADERS_BYTES: Final = 32 * 1024
-"""For one part. Its headers may contain two paths of 4096 bytes, each byte escaped."""
+"""The limit for the headers of one multipart part. Two percent-encoded paths of 4096 bytes fit."""
 _BOUNDARY: Final = re.compile(r"[ !#-\[\]-~]+")
-"""Printable ASCII that needs no escapes between quotes."""
+"""A boundary that can be quoted in a header for Kubo: printable ASCII without quotes or backslashes."""
 _END_OF_HEADERS: Final = re.compile(rb"\n\r?\n")
 _FOLDER_TYPES: Final = frozenset({"application/x-directory", "multipart/form-data"})
 
@@ -36,8 +36,8 @@ def boundary_of(content_type: str) -> str:
 async def checked_body(body: AsyncIterable[bytes], boundary: str) -> AsyncGenerator[bytes]:
     """Yield ``body``, and raise ``BadUpload`` if Kubo would silently store only a part of it.
 
-    Kubo accepts some bodies that lack their last boundary. It also skips a part whose path lies below
-    the file before it, for example if a client sends a folder with the content type of a file.
+    Kubo accepts some multipart bodies that lack their closing boundary. Kubo also skips the part ``d/a``
+    if it follows a file named ``d``. That happens if a client sends a folder with a file's content type.
     """
     scanner = _HeaderScanner(boundary)
     last_file = None
@@ -65,7 +65,7 @@ def _parameter(headers: Message, header: str, name: str) -> str:
     """Return a parameter of a header. The extended form of RFC 2231 is read as UTF-8."""
     try:
         value = headers.get_param(name, "", header=header)
-    except (TypeError, ValueError) as error:  # The sections of RFC 2231 have wrong numbers.
+    except (TypeError, ValueError) as error:  # Malformed continuations (RFC 2231, section 3).
         raise BadUpload(f"the header {header} is malformed") from error
     if isinstance(value, str):
         return value
@@ -73,7 +73,7 @@ def _parameter(headers: Message, header: str, name: str) -> str:
 
 
 class _HeaderScanner:
-    """Finds the headers of each part in a stream. It keeps none of the content."""
+    """Finds the headers of each part of a streamed multipart body, without buffering the files."""
 
     def __init__(self, boundary: str) -> None:
         self.has_ended = False

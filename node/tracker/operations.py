@@ -64,7 +64,7 @@ class Operation:
 
     @property
     def is_queued_pin(self) -> bool:
-        """Whether it is a pin that waits for a worker, and has no error."""
+        """Whether this operation is a pin that waits for a worker, with no error from an earlier attempt."""
         return self.reported_status == TrackerStatus.PIN_QUEUED
 
     @contextmanager

@@ -22,7 +22,7 @@ _NEEDS: Final = (
 )
 _MOST_MEMORY: Final = "-Xmx2g"
 _FAST_START: Final = "-XX:TieredStopAtLevel=1"
-"""In a run of a few seconds, Java's optimising compiler costs more time than it saves."""
+"""Turns off Java's optimising compiler, which costs more time than it saves in a short run of TLC."""
 
 
 @dataclass(frozen=True, slots=True)

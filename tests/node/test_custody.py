@@ -208,7 +208,7 @@ async def _move_away_until_unpinning(peer) -> None:
 async def test_remote_pin_shows_no_attempt_while_its_copy_is_removed(
     tmp_path, autojump_clock
 ) -> None:
-    """A Go peer reports the same."""
+    """A Go peer reports no attempts for a pin that is allocated to others, even while it unpins."""
     async with running(tmp_path, pin("a")) as peer:
         await _move_away_until_unpinning(peer)
 
@@ -223,7 +223,7 @@ async def test_remote_pin_shows_no_attempt_while_its_copy_is_removed(
 async def test_pin_is_remote_only_while_it_is_allocated_to_others(
     tmp_path, autojump_clock, change, status
 ) -> None:
-    """Other members would conclude that this peer has no IPFS daemon."""
+    """If a holder reports its own pin as remote, other members conclude that it has no IPFS daemon."""
     async with running(tmp_path, pin("a")) as peer:
         await _move_away_until_unpinning(peer)
 

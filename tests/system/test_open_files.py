@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 
 _CONNECTIONS = 800
 _SNAPSHOT_FILES = 8
-"""More than a snapshot and new segments of the log keep open."""
+"""The number of extra files that the daemon may have open for snapshots and new log segments."""
 
 
 def _start_with_few_files(daemon: Daemon, most: int) -> None:
