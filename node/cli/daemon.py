@@ -43,7 +43,7 @@ def daemon_command(
     member added this peer; 2 if the configuration or the folder cannot be used; 74 if a write to the
     disk failed.
     """
-    from node.daemon import run_daemon
+    from node.daemon.run import run_daemon
     from node.errors import NodeError
     from node.monitoring.log_output import LogOutput
 

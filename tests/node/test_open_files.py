@@ -6,8 +6,8 @@ import resource
 
 import pytest
 
+from node.daemon.open_files import ConnectionLimits, allow_connections
 from node.errors import NodeError
-from node.open_files import ConnectionLimits, allow_connections
 
 
 class _Process:

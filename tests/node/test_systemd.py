@@ -12,7 +12,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from node.systemd import notifying_systemd
+from node.daemon.systemd import notifying_systemd
 
 
 class Systemd:

@@ -14,7 +14,7 @@ from keys.peer_id import PeerID
 from node.addresses import Peerstore, SwarmAddresses
 from node.consensus import Consensus
 from node.consensus_config import ConsensusConfig
-from node.interpreter import tune_interpreter
+from node.daemon.interpreter import tune_interpreter
 from node.join import joining_methods
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer

@@ -21,12 +21,16 @@ from node.addresses import Peerstore, SwarmAddresses, own_addresses
 from node.config import Folder, NodeConfig, load_config
 from node.config.peer_multiaddr import split_peer_address
 from node.consensus import Consensus
+from node.daemon.interpreter import tune_interpreter
+from node.daemon.open_files import ConnectionLimits, allow_connections
+from node.daemon.reload import ReloadableAPI, Reloader
+from node.daemon.signals import receive_signals
+from node.daemon.systemd import notifying_systemd
 from node.errors import ConfigError, ExitCode, FolderError, NodeError
 from node.http.app import build_app
 from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
 from node.http.server import APIServer
-from node.interpreter import tune_interpreter
 from node.ipfs.daemon import IPFSDaemon
 from node.join import Joiner
 from node.lost_state import check_for_loss, member_file_of
@@ -34,13 +38,9 @@ from node.member import Member
 from node.monitoring.events import Events
 from node.monitoring.log_output import LogOutput
 from node.monitoring.start_report import report_start
-from node.open_files import ConnectionLimits, allow_connections
-from node.reload import ReloadableAPI, Reloader
 from node.rpc.client import RpcClient
-from node.signals import receive_signals
 from node.swarm.errors import ListenFailed
 from node.swarm.host import PeerSwarm, open_swarm
-from node.systemd import notifying_systemd
 from raft_over_libp2p.errors import (
     CorruptLog,
     CorruptSnapshot,
