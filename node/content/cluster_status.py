@@ -12,6 +12,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus.forwarding import RemoteCall
 from node.content.holders import Holders, Inquiry, is_version_of
 from node.content.member_trackers import (
     FETCHING,
@@ -31,7 +32,6 @@ from node.content.pin_survey import (
 )
 from node.content.shards import needed_parts
 from node.errors import IPFSError
-from node.forwarding import RemoteCall
 from node.ipfs.repo_info import PeerGarbage, decode_garbage
 from node.rpc.client import RpcClient
 from node.rpc.limits import MAX_GARBAGE_REPLY_BYTES

@@ -35,7 +35,7 @@ LOG_RM_PEER: Final = ServiceID("Consensus", "LogRmPeer")
 LOG_PEER_ADDRESS: Final = ServiceID("Consensus", "LogPeerAddress")
 """Log the calling member's address. Unlike ``LogAddPeer`` it never adds a peer."""
 LOG_IF_UNCHANGED: Final = ServiceID("Consensus", "LogIfUnchanged")
-"""Commit each pin or unpin whose CID has the expected pin (``node.conditional``)."""
+"""Commit each pin or unpin whose CID has the expected pin (``node.consensus.conditional``)."""
 TRANSFER_LEADERSHIP: Final = ServiceID("Consensus", "TransferLeadership")
 """Transfer leadership to the given peer, or to the best one."""
 CONNECT_TO: Final = ServiceID("Cluster", "ConnectTo")

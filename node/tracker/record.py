@@ -15,7 +15,7 @@ import trio
 
 from node import limits
 from node.config.folder import PINNED_BY_GO
-from node.history import History
+from node.consensus.history import History
 from pinstate.cid import parse_cid
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import DiskFull, StorageError

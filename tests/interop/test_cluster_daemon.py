@@ -39,7 +39,7 @@ def run_by_go(daemon: Daemon, binary: Path) -> None:
 def test_a_go_daemon_restarted_under_a_python_leader_does_not_panic(
     tmp_path: Path, cluster_daemon: Path
 ) -> None:
-    """Without ``node.readiness``, about every third start of the Go daemon ends in a panic."""
+    """Without ``node.consensus.readiness``, about every third start of the Go daemon ends in a panic."""
     with made_peers(tmp_path, 3) as [one, two, go]:
         run_by_go(go, cluster_daemon)
         one.start()

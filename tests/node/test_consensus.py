@@ -16,7 +16,8 @@ import trio.testing
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.consensus import Consensus, first_configuration, is_in_sync
+from node.consensus import Consensus
+from node.consensus.component import first_configuration, is_in_sync
 from node.consensus_config import ConsensusConfig
 from node.rpc.limits import MAX_CONCURRENT_CALLS_OUT
 from node.rpc.server import RpcServer

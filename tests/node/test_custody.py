@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from node import limits
+from node.consensus.history import History
 from node.errors import IPFSError
-from node.history import History
 from node.tracker.interface import TrackerStatus
 from pinstate.log_op import LogOp
 from pinstate.pin import NANOSECONDS_PER_S, PinMode

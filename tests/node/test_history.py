@@ -8,7 +8,7 @@ from itertools import combinations
 import pytest
 import trio
 
-from node.history import History
+from node.consensus.history import History
 from pinstate import OpCodec, PinState
 from raft_over_libp2p import Configuration, DataFolder, DiskFull
 from raft_over_libp2p.oplog import OpFSM

@@ -14,7 +14,7 @@ from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.consensus import Consensus
-from node.readiness import Readiness
+from node.consensus.readiness import Readiness
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID
 from node.swarm.host import open_swarm

@@ -13,7 +13,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.config.settings import TrackerConfig
-from node.history import History
+from node.consensus.history import History
 from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
 from node.tracker.record import PinRecord
 from node.tracker.tracker import IPFSTracker

@@ -18,17 +18,17 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from keys.peer_id import PeerID
-from node import conditional
 from node.addresses import NoAddresses, Peerstore, SwarmAddresses
+from node.consensus import conditional
+from node.consensus.forwarding import Forwarder, call_to_commit
+from node.consensus.history import History, history_of
+from node.consensus.membership import ClusterMembership
+from node.consensus.readiness import Readiness
+from node.consensus.write_groups import WriteGroups
 from node.consensus_config import ConsensusConfig
-from node.forwarding import Forwarder, call_to_commit
-from node.history import History, history_of
-from node.membership import ClusterMembership
-from node.readiness import Readiness
 from node.rpc.client import RpcClient
 from node.swarm.plain_host import PlainHost
 from node.swarm.stream_host import SwarmStreams
-from node.write_groups import WriteGroups
 from pinstate.log_op import LogOp, OpCodec
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -429,7 +429,7 @@ class Consensus:
         The leader first connects to the peer, so an unreachable peer changes nothing. Then it logs
         the address, and sends the log to the peer, which becomes a voter when it has caught up. If
         the peer is a member, only its new address is logged. If a Go peer leads, the new peer
-        becomes a voter at once (``node.membership``).
+        becomes a voter at once (``node.consensus.membership``).
 
         Raises:
             ValueError: ``multiaddr`` is malformed.

@@ -8,7 +8,7 @@ from typing import Final
 
 import trio
 
-from node.conditional import MAX_REQUEST_CHANGES, Write
+from node.consensus.conditional import MAX_REQUEST_CHANGES, Write
 from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused, RaftError
 
 _GATHER_S: Final = 0.02

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from keys.peer_id import PeerID
-from node.forwarding import Forwarder, RemoteCall
+from node.consensus.forwarding import Forwarder, RemoteCall
 from node.peer_description import PeerDescription, decode_description, encode_description
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
 from node.rpc.error_codes import decode_error
