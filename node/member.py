@@ -10,7 +10,6 @@ import trio
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.address_sync import AddressSync
 from node.addresses import SwarmAddresses, own_addresses
 from node.config import NodeConfig
 from node.consensus import Consensus
@@ -22,12 +21,9 @@ from node.content.informer import Informer
 from node.content.intake import Intake
 from node.content.metric_store import TOPIC, MetricStore
 from node.content.pinset_check import PINSET, PinsetCheck
-from node.directory import Directory
-from node.discovery import MemberFinder
 from node.http.backend import Backend
 from node.http.server import APIServer
 from node.ipfs.daemon import IPFSDaemon
-from node.join import joining_methods, peer_add_method
 from node.monitoring.condition_monitor import ConditionMonitor
 from node.monitoring.content_overview import ContentSources
 from node.monitoring.events import Events
@@ -35,12 +31,17 @@ from node.monitoring.ipfs_space import DISK_FULL, IPFSSpace
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
 from node.peer_description import encode_version
+from node.peers.address_sync import AddressSync
+from node.peers.directory import Directory
+from node.peers.discovery import MemberFinder
+from node.peers.join import joining_methods, peer_add_method
+from node.peers.policy import policy_of
+from node.peers.services import cluster_methods, consensus_methods
+from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
-from node.services.cluster import cluster_methods, consensus_methods
 from node.services.content import ContentServices
-from node.services.policy import policy_of
 from node.swarm.dht import DHT
 from node.swarm.floodsub import Floodsub
 from node.swarm.host import PeerSwarm
@@ -49,7 +50,6 @@ from node.swarm.mdns import discover
 from node.swarm.stream_host import SwarmStreams
 from node.tracker.interface import PinTracker
 from node.tracker.tracker import IPFSTracker
-from node.transfer import LeadershipTransfer
 from raft_over_libp2p.transport.streams import RaftStream
 
 _VERSION: Final = version("raft-over-libp2p")

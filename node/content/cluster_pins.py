@@ -38,8 +38,8 @@ from raft_over_libp2p.errors import (
 if TYPE_CHECKING:
     from node.consensus import Consensus
     from node.content.metric_store import MetricStore
-    from node.directory import Directory
     from node.ipfs.daemon import IPFSDaemon
+    from node.peers.directory import Directory
 
 _FIND_EVERY_S: Final = 0.01
 _PARTS: Final[dict[int, str]] = {PinType.SHARD: "shard", PinType.CLUSTER_DAG: "Cluster DAG"}

@@ -54,8 +54,8 @@ from raft_over_libp2p.errors import NoState
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
-    from node.directory import Directory
     from node.ipfs.daemon import IPFSDaemon
+    from node.peers.directory import Directory
 
 _LOST: Final = TrackerStatus.UNEXPECTEDLY_UNPINNED
 _UNPINNING: Final = TrackerStatus.UNPIN_QUEUED | TrackerStatus.UNPINNING | TrackerStatus.UNPIN_ERROR

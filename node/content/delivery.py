@@ -36,8 +36,8 @@ from pinstate.pin import Pin
 
 if TYPE_CHECKING:
     from node.content.cluster_status import ClusterStatus
-    from node.directory import Directory
     from node.ipfs.daemon import IPFSDaemon
+    from node.peers.directory import Directory
 
 BATCH_BYTES: Final = 2 * 1024 * 1024
 BATCH_BLOCKS: Final = 64

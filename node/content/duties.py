@@ -35,7 +35,7 @@ from raft_over_libp2p.errors import RaftError
 if TYPE_CHECKING:
     from node.consensus import Consensus
     from node.content.metric_store import MetricStore
-    from node.directory import Directory
+    from node.peers.directory import Directory
 
 logger = logging.getLogger(__name__)
 

@@ -37,8 +37,8 @@ from raft_over_libp2p.errors import OutcomeUnknown, RaftError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
-    from node.directory import Directory
     from node.ipfs.daemon import IPFSDaemon
+    from node.peers.directory import Directory
     from node.rpc.client import RpcClient
     from node.tracker.custody import Custody
 

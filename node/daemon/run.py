@@ -32,12 +32,12 @@ from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
 from node.http.server import APIServer
 from node.ipfs.daemon import IPFSDaemon
-from node.join import Joiner
 from node.lost_state import check_for_loss, member_file_of
 from node.member import Member
 from node.monitoring.events import Events
 from node.monitoring.log_output import LogOutput
 from node.monitoring.start_report import report_start
+from node.peers.join import Joiner
 from node.rpc.client import RpcClient
 from node.swarm.errors import ListenFailed
 from node.swarm.host import PeerSwarm, open_swarm

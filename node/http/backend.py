@@ -14,13 +14,13 @@ if TYPE_CHECKING:
     from node.content.duties import Duties
     from node.content.intake import Intake
     from node.content.metric_store import MetricStore
-    from node.directory import Directory
     from node.ipfs.daemon import IPFSDaemon
     from node.monitoring.overview import Overview
+    from node.peers.directory import Directory
+    from node.peers.transfer import LeadershipTransfer
     from node.rpc.client import RpcClient
     from node.tracker.custody import Custody
     from node.tracker.interface import PinTracker
-    from node.transfer import LeadershipTransfer
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -52,7 +52,7 @@ from raft_over_libp2p.types import Server, ServerID, Suffrage
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
-    from node.directory import Directory
+    from node.peers.directory import Directory
 
 _Answers: TypeAlias = Mapping[PeerID, PeerReport | None]
 """The reports of the peers that answered; None of a Go peer."""

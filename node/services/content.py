@@ -7,11 +7,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 import trio
 
 from keys.peer_id import PeerID
-from node.directory import Directory
 from node.errors import IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, RemovedBlock
 from node.ipfs.repo_info import PeerGarbage, encode_garbage, encode_repo_stat
 from node.peer_description import encode_description
+from node.peers.directory import Directory
 from node.rpc.iteration import closing
 from node.rpc.limits import MAX_LISTED_GARBAGE, SERVED_S
 from node.rpc.methods import (

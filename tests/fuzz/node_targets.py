@@ -27,7 +27,6 @@ from node.config import Folder, ServiceJSON, load_config
 from node.config.durations import parse_duration
 from node.config.peer_multiaddr import split_peer_address
 from node.content.metric_store import TOPIC, decode_metric, encode_metric
-from node.discovery import MemberFinder, _Announcements
 from node.errors import ConfigError
 from node.http.app import build_app
 from node.http.errors import APIError
@@ -35,9 +34,10 @@ from node.http.pinning_service import build_pinning_service
 from node.http.request import IncomingRequest
 from node.ipfs.repo_info import decode_garbage, decode_repo_stat, encode_garbage, encode_repo_stat
 from node.peer_description import decode_description, encode_description
+from node.peers.discovery import MemberFinder, _Announcements
+from node.peers.services import cluster_methods, consensus_methods
 from node.rpc import wire
 from node.rpc.server import RpcServer
-from node.services.cluster import cluster_methods, consensus_methods
 from node.swarm import limits as swarm_limits
 from node.swarm.delimited import delimited
 from node.swarm.dht import DHT, addresses_in

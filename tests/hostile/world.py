@@ -20,10 +20,10 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.consensus_config import ConsensusConfig
+from node.peers.services import cluster_methods, consensus_methods
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
-from node.services.cluster import cluster_methods, consensus_methods
 from node.swarm.dht import DHT
 from node.swarm.host import PeerSwarm, open_swarm
 from node.swarm.stream_host import SwarmStreams

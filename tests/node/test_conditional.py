@@ -12,11 +12,11 @@ import trio
 from msgpack import packb
 
 from node.consensus import Consensus
+from node.peers.services import consensus_methods
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import LOG_IF_UNCHANGED, LOG_PIN
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
-from node.services.cluster import consensus_methods
 from pinstate import LogOp, Pin
 from raft_over_libp2p import NoLeader, OutcomeUnknown, ProposalRefused, RaftError
 from tests.node.world import PEERS, World, pin, three_peers

@@ -9,7 +9,6 @@ from types import SimpleNamespace
 import trio
 
 from keys.peer_id import PeerID
-from node.directory import Directory
 from node.errors import IPFSUnavailable
 from node.peer_description import (
     IPFSDescription,
@@ -17,6 +16,7 @@ from node.peer_description import (
     decode_description,
     encode_description,
 )
+from node.peers.directory import Directory
 from node.rpc.client import CallNotSent
 from node.rpc.wire import ServiceID
 from tests.node.fakes import A, B, C, FakeIPFS

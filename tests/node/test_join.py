@@ -11,17 +11,17 @@ import trio
 from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
-from node.address_sync import AddressSync
 from node.errors import NodeError
-from node.join import Joiner
 from node.monitoring.events import Events
 from node.monitoring.raft_monitor import RaftMonitor
 from node.peer_description import PeerDescription, encode_description
+from node.peers.address_sync import AddressSync
+from node.peers.join import Joiner
+from node.peers.policy import policy_of
+from node.peers.services import consensus_methods
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.server import Method, RpcServer
 from node.rpc.wire import PROTOCOL_ID, ServiceID, encode_bytes
-from node.services.cluster import consensus_methods
-from node.services.policy import policy_of
 from node.swarm.errors import DialFailed
 from raft_over_libp2p.raft.single_error import single_error
 from tests.node.world import PEERS, Addresses, World, a_world, pin

@@ -12,11 +12,11 @@ from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
 from node.consensus import Consensus
-from node.join import joining_methods
 from node.peer_description import PeerDescription, encode_description
+from node.peers.join import joining_methods
+from node.peers.policy import policy_of
 from node.rpc.server import Method, RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, decode_bytes
-from node.services.policy import policy_of
 from node.swarm.errors import DialFailed
 from raft_over_libp2p.errors import NotAMember, OutcomeUnknown, ProposalRefused
 from raft_over_libp2p.types import ServerID

@@ -17,12 +17,12 @@ from node.monitoring.overview import Overview
 from node.monitoring.peer_report import PeerReport, decode_report, encode_report
 from node.monitoring.raft_monitor import RaftMonitor
 from node.peer_description import PeerDescription
+from node.peers.policy import policy_of
+from node.peers.services import consensus_methods
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import PEER_REPORT
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ErrorType, encode_bytes
-from node.services.cluster import consensus_methods
-from node.services.policy import policy_of
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import MalformedMessage
 from tests.node.fakes import A, B, C, FakeConsensus, FakeDirectory, FakeTracker, fake_overview

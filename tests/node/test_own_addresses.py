@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from node.address_sync import address_to_log
 from node.addresses import best_address, is_loopback, own_addresses
+from node.peers.address_sync import address_to_log
 
 LOOPBACK = "/ip4/127.0.0.1/tcp/9096"
 PRIVATE = "/ip4/10.0.0.1/tcp/9096"

@@ -12,11 +12,11 @@ from multiaddr import Multiaddr
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
+from node.peers.policy import policy_of
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import CLUSTER_PEER_ADD
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID, encode_bytes, encode_service_id
-from node.services.policy import policy_of
 from pinstate.pin_msgpack import encode_pin
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.types import ServerID

@@ -6,11 +6,11 @@ import pytest
 import trio
 
 from keys.identity import Identity
+from node.peers.services import consensus_methods
+from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
-from node.services.cluster import consensus_methods
-from node.transfer import LeadershipTransfer
 from raft_over_libp2p.errors import NoLeader, ProposalRefused
 from tests.node.world import PEERS, World, three_peers
 

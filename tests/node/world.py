@@ -13,11 +13,11 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.consensus_config import ConsensusConfig
+from node.peers.policy import policy_of
+from node.peers.services import consensus_methods
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
-from node.services.cluster import consensus_methods
-from node.services.policy import policy_of
 from node.swarm.errors import DialFailed
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin

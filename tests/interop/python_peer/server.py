@@ -15,12 +15,12 @@ from node.addresses import Peerstore, SwarmAddresses
 from node.consensus import Consensus
 from node.consensus_config import ConsensusConfig
 from node.daemon.interpreter import tune_interpreter
-from node.join import joining_methods
+from node.peers.join import joining_methods
+from node.peers.policy import policy_of
+from node.peers.services import consensus_methods
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
-from node.services.cluster import consensus_methods
-from node.services.policy import policy_of
 from node.swarm.errors import DialFailed
 from node.swarm.host import PeerSwarm, open_swarm
 from node.swarm.stream_host import SwarmStreams

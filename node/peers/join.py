@@ -43,7 +43,7 @@ from raft_over_libp2p.raft.status import RaftStatus
 if TYPE_CHECKING:
     from node.addresses import SwarmAddresses
     from node.consensus import Consensus
-    from node.directory import Directory
+    from node.peers.directory import Directory
     from node.swarm.host import PeerSwarm
 
 
