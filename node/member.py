@@ -21,6 +21,7 @@ from node.content.informer import Informer
 from node.content.intake import Intake
 from node.content.metric_store import TOPIC, MetricStore
 from node.content.pinset_check import PINSET, PinsetCheck
+from node.content.services import ContentServices
 from node.http.backend import Backend
 from node.http.server import APIServer
 from node.ipfs.daemon import IPFSDaemon
@@ -41,7 +42,6 @@ from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
-from node.services.content import ContentServices
 from node.swarm.dht import DHT
 from node.swarm.floodsub import Floodsub
 from node.swarm.host import PeerSwarm

@@ -30,6 +30,7 @@ from node.content.pin_survey import (
     reason_of,
     status_without_asking,
 )
+from node.content.services import removed_blocks
 from node.content.shards import needed_parts
 from node.errors import IPFSError
 from node.ipfs.repo_info import PeerGarbage, decode_garbage
@@ -43,7 +44,6 @@ from node.rpc.methods import (
     REPO_GC_LOCAL,
 )
 from node.rpc.wire import EMPTY_STRUCT, ServiceID, encode_bytes
-from node.services.content import removed_blocks
 from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
 from pinstate import go_msgpack

@@ -13,10 +13,10 @@ from node.consensus import Consensus
 from node.content.census import PAUSE_FACTOR, Census
 from node.content.copy_counts import CopyCounts, decode_counts
 from node.content.pin_survey import status_without_asking
+from node.content.services import ContentServices
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, encode_bytes
-from node.services.content import ContentServices
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType

@@ -13,6 +13,7 @@ import trio
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
+from node.content.services import removed_blocks
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
 from node.ipfs.repo_info import decode_garbage, decode_repo_stat
@@ -21,7 +22,6 @@ from node.rpc.client import CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import PIN_TRACKER_STATUS, PIN_TRACKER_STATUS_ALL, REPO_GC_LOCAL
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, ObjectReader, encode_bytes
-from node.services.content import removed_blocks
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
 from pinstate.cid import raw_sha256_cid
@@ -211,7 +211,7 @@ async def test_list_of_removed_blocks_says_how_many_are_missing(monkeypatch) -> 
             for _ in range(5):
                 yield RemovedBlock(cid=CID)
 
-    monkeypatch.setattr("node.services.content.MAX_LISTED_GARBAGE", 3)
+    monkeypatch.setattr("node.content.services.MAX_LISTED_GARBAGE", 3)
     *listed, last = await removed_blocks(Daemon())  # type: ignore[arg-type]
 
     assert [RemovedBlock(cid=CID)] * 3 == listed
