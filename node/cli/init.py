@@ -10,7 +10,7 @@ from node.cli.console import print_fields, print_json, warn
 from node.cli.options import Options, folder_options
 
 if TYPE_CHECKING:
-    from node.folder_setup import NewPeer
+    from node.maintenance.folder_setup import NewPeer
 
 
 @click.command("init")
@@ -93,7 +93,7 @@ def init_command(
     on all machines, and name all other peers.
     """
     from node.config import load_config
-    from node.folder_setup import NewPeer, create_folder
+    from node.maintenance.folder_setup import NewPeer, create_folder
 
     folder = options.folder()
     keeps_secret = force and folder.service_json.exists()

@@ -12,7 +12,7 @@ from node.cli.console import print_fields, print_json, warn
 from node.cli.options import Options, folder_options
 
 if TYPE_CHECKING:
-    from node.recover import Recovery
+    from node.maintenance.recover import Recovery
 
 
 @click.command("recover-cluster")
@@ -28,7 +28,7 @@ def recover_cluster_command(options: Options, *, peers_json: str, dry_run: bool)
     start them. The file has the format of hashicorp/raft: [{"id": "12D3...", "address":
     "12D3..."}, ...].
     """
-    from node.recover import recover
+    from node.maintenance.recover import recover
 
     with storage_errors():
         recovery = recover(options.folder(), peers_json, is_rehearsal=dry_run)

@@ -17,7 +17,7 @@ from node.errors import RequestFailed
 
 if TYPE_CHECKING:
     from node.cli.api_client import APIClient
-    from node.recover import SnapshotContents
+    from node.maintenance.recover import SnapshotContents
 
 
 @click.group("snapshot")
@@ -37,7 +37,7 @@ def save_command(options: Options, *, file: Path, stale: bool) -> None:
 
     FILE contains neither the pinned content, nor the peers' private keys and the cluster's secret.
     """
-    from node.recover import inspect
+    from node.maintenance.recover import inspect
 
     with (
         options.client() as client,
@@ -60,7 +60,7 @@ def save_command(options: Options, *, file: Path, stale: bool) -> None:
 def _download(
     client: APIClient, file: Path, started: Callable[[], None], *, is_stale: bool
 ) -> None:
-    from node.snapshot_file import write_snapshot_file
+    from node.maintenance.snapshot_file import write_snapshot_file
 
     query = {
         "consistency": "local" if is_stale else "linearizable",
@@ -87,7 +87,7 @@ def inspect_command(options: Options, *, snapshot: Path, pins: bool) -> None:
 
     FILE can also be a folder of raft/snapshots. `raft-node pin import` reads the list of --pins.
     """
-    from node.recover import inspect
+    from node.maintenance.recover import inspect
     from pinstate.pin_json import pin_to_json
 
     with storage_errors():
@@ -148,7 +148,7 @@ def restore_command(options: Options, *, snapshot: Path) -> None:
     Do not add peers that still have Raft data of the old cluster: their pins could differ. Empty
     their folders first.
     """
-    from node.recover import restore
+    from node.maintenance.recover import restore
 
     with storage_errors():
         peer = restore(options.folder(), snapshot)

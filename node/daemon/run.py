@@ -32,7 +32,7 @@ from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
 from node.http.server import APIServer
 from node.ipfs.daemon import IPFSDaemon
-from node.lost_state import check_for_loss, member_file_of
+from node.maintenance.lost_state import check_for_loss, member_file_of
 from node.member import Member
 from node.monitoring.events import Events
 from node.monitoring.log_output import LogOutput

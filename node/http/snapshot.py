@@ -1,4 +1,4 @@
-"""``GET /raft/snapshot``: the pinset and the members as one file (``node.snapshot_file``)."""
+"""``GET /raft/snapshot``: the pinset and the members as one file (``node.maintenance.snapshot_file``)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from node import limits
 from node.http.backend import Backend
 from node.http.errors import APIError
 from node.http.pin_options import timeout_of
-from node.snapshot_file import archive_parts
+from node.maintenance.snapshot_file import archive_parts
 from raft_over_libp2p.errors import NoState
 from raft_over_libp2p.storage.interface import SnapshotReader
 

@@ -27,7 +27,7 @@ import trio
 from keys.identity import Identity
 from node.config import Folder
 from node.config.service_json import ServiceJSON
-from node.folder_setup import NewPeer, create_folder
+from node.maintenance.folder_setup import NewPeer, create_folder
 from tests.chaos.api_client import Answer, AnswerLost, Connection, NotSent
 from tests.chaos.namespaces import Namespace
 from tests.interop.peer_process import PeerError, PeerOptions, PeerProcess, id_of, seed_of

@@ -18,7 +18,7 @@ import trio
 
 from keys.identity import Identity
 from node.config import Folder
-from node.folder_setup import NewPeer, create_folder
+from node.maintenance.folder_setup import NewPeer, create_folder
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.storage.go.bolt_reader import BoltFile
 from raft_over_libp2p.storage.go.bolt_writer import write_bolt_file

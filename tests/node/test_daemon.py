@@ -12,7 +12,7 @@ import trio
 
 from node.cli.main import main
 from node.config import Folder
-from node.folder_setup import NewPeer, create_folder
+from node.maintenance.folder_setup import NewPeer, create_folder
 from raft_over_libp2p.errors import DurabilityLost, StorageError, TooManyOpenFiles
 from raft_over_libp2p.raft.single_error import single_error
 from tests.node.fakes import FakeConsensus

@@ -23,7 +23,7 @@ import httpx
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from node.config import Folder
-from node.folder_setup import NewPeer, create_folder
+from node.maintenance.folder_setup import NewPeer, create_folder
 from pinstate.cid import cid_text, raw_sha256_cid
 
 PATIENCE_S = 40.0

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from node.config import Folder
-from node.folder_setup import NewPeer, create_folder
+from node.maintenance.folder_setup import NewPeer, create_folder
 from tests.node.fakes import CID_V0, CID_V1
 from tests.system.daemons import PATIENCE_S, Daemon, made_peers, pins_of, writing
 

@@ -15,7 +15,7 @@ from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.config import Folder, load_config
-from node.folder_setup import NewPeer, create_folder
+from node.maintenance.folder_setup import NewPeer, create_folder
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.wire import ServiceID
 from node.swarm.host import open_swarm

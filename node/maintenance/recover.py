@@ -10,7 +10,7 @@ from keys.errors import InvalidPeerID
 from keys.peer_id import PeerID
 from node.config import Folder, NodeConfig, load_config
 from node.errors import FolderError
-from node.snapshot_file import open_snapshot, saved_by
+from node.maintenance.snapshot_file import open_snapshot, saved_by
 from pinstate.log_op import OpCodec
 from pinstate.state import PinState
 from raft_over_libp2p.core.ready import SnapshotMeta
