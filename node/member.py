@@ -10,7 +10,6 @@ import trio
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.addresses import SwarmAddresses, own_addresses
 from node.config import NodeConfig
 from node.consensus import Consensus
 from node.content.census import Census
@@ -42,6 +41,7 @@ from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
+from node.swarm.addresses import SwarmAddresses, own_addresses
 from node.swarm.dht import DHT
 from node.swarm.floodsub import Floodsub
 from node.swarm.host import PeerSwarm

@@ -14,8 +14,8 @@ from multiaddr import Multiaddr
 from multiaddr.exceptions import Error as MultiaddrError
 
 from keys.peer_id import PeerID
-from node.addresses import is_loopback
 from node.rpc.wire import decode_object, read_map
+from node.swarm.addresses import is_loopback
 from pinstate import go_msgpack
 from raft_over_libp2p.errors import MalformedMessage
 

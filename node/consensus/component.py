@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from keys.peer_id import PeerID
-from node.addresses import NoAddresses, Peerstore, SwarmAddresses
 from node.consensus import conditional
 from node.consensus.forwarding import Forwarder, call_to_commit
 from node.consensus.history import History, history_of
@@ -27,6 +26,7 @@ from node.consensus.readiness import Readiness
 from node.consensus.write_groups import WriteGroups
 from node.consensus_config import ConsensusConfig
 from node.rpc.client import RpcClient
+from node.swarm.addresses import NoAddresses, Peerstore, SwarmAddresses
 from node.swarm.plain_host import PlainHost
 from node.swarm.stream_host import SwarmStreams
 from pinstate.log_op import LogOp, OpCodec

@@ -54,7 +54,7 @@ from raft_over_libp2p.errors import (
 from raft_over_libp2p.types import ServerID
 
 if TYPE_CHECKING:
-    from node.addresses import NoAddresses, SwarmAddresses
+    from node.swarm.addresses import NoAddresses, SwarmAddresses
     from pinstate.state import PinState
     from raft_over_libp2p.oplog import OpLog
 

@@ -17,7 +17,6 @@ from multiaddr import Multiaddr
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.addresses import Peerstore, SwarmAddresses, own_addresses
 from node.config import Folder, NodeConfig, load_config
 from node.config.peer_multiaddr import split_peer_address
 from node.consensus import Consensus
@@ -39,6 +38,7 @@ from node.monitoring.log_output import LogOutput
 from node.monitoring.start_report import report_start
 from node.peers.join import Joiner
 from node.rpc.client import RpcClient
+from node.swarm.addresses import Peerstore, SwarmAddresses, own_addresses
 from node.swarm.errors import ListenFailed
 from node.swarm.host import PeerSwarm, open_swarm
 from raft_over_libp2p.errors import (

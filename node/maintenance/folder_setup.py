@@ -9,12 +9,12 @@ from pathlib import Path
 
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
-from node.addresses import Peerstore
 from node.config.folder import Folder
 from node.config.schema import JSONValue
 from node.config.service_json import ServiceJSON
 from node.config.settings import load_config
 from node.errors import ConfigError, FolderError
+from node.swarm.addresses import Peerstore
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from node.addresses import Peerstore
 from node.config import NodeConfig
 from node.errors import FolderError
+from node.swarm.addresses import Peerstore
 from raft_over_libp2p.storage.cluster_store import MemberFile
 
 

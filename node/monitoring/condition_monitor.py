@@ -14,8 +14,8 @@ from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.types import ServerID
 
 if TYPE_CHECKING:
-    from node.addresses import SwarmAddresses
     from node.consensus import Consensus
+    from node.swarm.addresses import SwarmAddresses
 
 _CHECK_EVERY_S: Final = 0.5
 _LOST_S: Final = 3.0

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import TypeAlias
 
-from node.addresses import SwarmAddresses, is_loopback
 from node.config import NodeConfig
 from node.consensus import Consensus
 from node.monitoring.events import Events
+from node.swarm.addresses import SwarmAddresses, is_loopback
 
 Report: TypeAlias = Callable[[str, str], None]
 """Reports one fact: its name and its value."""

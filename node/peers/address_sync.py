@@ -16,21 +16,21 @@ import trio
 from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
-from node.addresses import is_loopback
 from node.config.peer_multiaddr import split_peer_address
 from node.peer_description import decode_description
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import CLUSTER_ID, LOG_PEER_ADDRESS
 from node.rpc.server import Method
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, decode_bytes, encode_bytes
+from node.swarm.addresses import is_loopback
 from node.swarm.errors import DialFailed
 from pinstate.log_op import LogOp, OpCodec
 from raft_over_libp2p.errors import NotAMember, NotLeader, ProposalRefused, RaftError
 from raft_over_libp2p.types import ServerID
 
 if TYPE_CHECKING:
-    from node.addresses import SwarmAddresses
     from node.consensus import Consensus
+    from node.swarm.addresses import SwarmAddresses
 
 
 logger = logging.getLogger(__name__)

@@ -23,8 +23,8 @@ from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID
 from raft_over_libp2p.errors import RemoteProtocolError
 
 if TYPE_CHECKING:
-    from node.addresses import SwarmAddresses
     from node.consensus import Consensus
+    from node.swarm.addresses import SwarmAddresses
 
 
 _CALL_S: Final = 5.0

@@ -22,8 +22,8 @@ from node.config.peer_multiaddr import split_peer_address
 from node.swarm.errors import DialFailed
 
 if TYPE_CHECKING:
-    from node.addresses import SwarmAddresses
     from node.consensus import Consensus
+    from node.swarm.addresses import SwarmAddresses
     from node.swarm.dht import DHT
 
 

@@ -20,7 +20,6 @@ from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
 from node import limits
-from node.addresses import best_address
 from node.config.peer_multiaddr import split_peer_address
 from node.errors import NodeError
 from node.peer_description import PeerDescription, decode_description, encode_description
@@ -35,15 +34,16 @@ from node.rpc.methods import (
 )
 from node.rpc.server import Method
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, decode_bytes, encode_bytes
+from node.swarm.addresses import best_address
 from node.swarm.errors import DialFailed
 from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import ChangeConflict, MalformedMessage, ProposalRefused
 from raft_over_libp2p.raft.status import RaftStatus
 
 if TYPE_CHECKING:
-    from node.addresses import SwarmAddresses
     from node.consensus import Consensus
     from node.peers.directory import Directory
+    from node.swarm.addresses import SwarmAddresses
     from node.swarm.host import PeerSwarm
 
 

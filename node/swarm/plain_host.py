@@ -17,7 +17,7 @@ from raft_over_libp2p.types import ServerID
 
 
 class PlainHost:
-    """The part of ``PeerSwarm`` that ``node.addresses`` uses, for any py-libp2p host."""
+    """The part of ``PeerSwarm`` that ``node.swarm.addresses`` uses, for any py-libp2p host."""
 
     def __init__(self, host: IHost, dial: Dial | None = None) -> None:
         """Connect ``host`` with ``dial``, by default with the host's own dialler."""

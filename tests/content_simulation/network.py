@@ -8,7 +8,7 @@ from contextvars import Context, copy_context
 import trio
 
 from keys.peer_id import PeerID
-from node.addresses import NoAddresses
+from node.swarm.addresses import NoAddresses
 from node.swarm.errors import DialFailed
 from raft_over_libp2p.transport.memory import MemoryNetwork
 from raft_over_libp2p.transport.streams import PeerUnreachable, StreamBroken

@@ -22,7 +22,6 @@ from keys.cluster_secret import ClusterSecret
 from keys.errors import InvalidClusterSecret, InvalidIdentity, InvalidPeerID
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.addresses import Peerstore, SwarmAddresses
 from node.config import Folder, ServiceJSON, load_config
 from node.config.durations import parse_duration
 from node.config.peer_multiaddr import split_peer_address
@@ -39,6 +38,7 @@ from node.peers.services import cluster_methods, consensus_methods
 from node.rpc import wire
 from node.rpc.server import RpcServer
 from node.swarm import limits as swarm_limits
+from node.swarm.addresses import Peerstore, SwarmAddresses
 from node.swarm.delimited import delimited
 from node.swarm.dht import DHT, addresses_in
 from node.swarm.errors import DialFailed

@@ -17,11 +17,11 @@ from multiaddr import Multiaddr
 from zeroconf import DNSOutgoing, DNSPointer, DNSText
 
 from keys.peer_id import PeerID
-from node.addresses import Peerstore, SwarmAddresses
 from node.peers.discovery import MemberFinder
 from node.rpc.limits import MAX_CONCURRENT_STREAMS_SERVED, MAX_RPC_MESSAGE_BYTES
 from node.rpc.methods import BLOCK_STREAM
 from node.rpc.wire import ServiceID, encode_bytes, encode_service_id
+from node.swarm.addresses import Peerstore, SwarmAddresses
 from node.swarm.delimited import delimited
 from node.swarm.dht import LAN_PROTOCOL
 from node.swarm.host import PeerSwarm

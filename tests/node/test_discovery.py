@@ -12,8 +12,8 @@ from multiaddr import Multiaddr
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.addresses import Peerstore, SwarmAddresses
 from node.peers.discovery import MemberFinder
+from node.swarm.addresses import Peerstore, SwarmAddresses
 from node.swarm.errors import DialFailed
 
 OWN, OTHER, STRANGER = (Identity(bytes([n]) * 32).peer_id for n in (1, 2, 3))

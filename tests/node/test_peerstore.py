@@ -3,9 +3,9 @@ from pathlib import Path
 
 import pytest
 
-from node.addresses import Peerstore
 from node.config.peer_multiaddr import split_peer_address
 from node.errors import ConfigError
+from node.swarm.addresses import Peerstore
 
 SERVICE = Path(__file__).parent.parent / "vectors/fixtures/ipfs-cluster/service"
 A = "12D3KooWMouSYH5NswSHYzd2CaDBS7XPvHCyHswANCS2W24r74E6"

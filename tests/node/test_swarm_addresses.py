@@ -15,7 +15,7 @@ from multiaddr import Multiaddr
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.addresses import Peerstore, SwarmAddresses
+from node.swarm.addresses import Peerstore, SwarmAddresses
 from node.swarm.errors import DialFailed
 from node.swarm.host import PeerSwarm, open_swarm
 
@@ -165,7 +165,7 @@ async def test_failed_write_of_the_peerstore_is_logged_and_repeated_with_the_nex
     async with _swarms(2) as [one, two]:
         addresses = _addresses(one, tmp_path)
         with monkeypatch.context() as patched, caplog.at_level(logging.ERROR):
-            patched.setattr("node.addresses.replace_private_file", full)
+            patched.setattr("node.swarm.addresses.replace_private_file", full)
             addresses.remember(two.peer_id, _multiaddr(two.peer_id, ELSEWHERE))
         told = "No space left on device" in caplog.text
         addresses.remember(one.peer_id, _multiaddr(one.peer_id, ELSEWHERE))

@@ -11,7 +11,6 @@ import trio
 from libp2p.peer.id import ID
 
 from keys.peer_id import PeerID
-from node.addresses import Peerstore, SwarmAddresses
 from node.consensus import Consensus
 from node.consensus_config import ConsensusConfig
 from node.daemon.interpreter import tune_interpreter
@@ -21,6 +20,7 @@ from node.peers.services import consensus_methods
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
+from node.swarm.addresses import Peerstore, SwarmAddresses
 from node.swarm.errors import DialFailed
 from node.swarm.host import PeerSwarm, open_swarm
 from node.swarm.stream_host import SwarmStreams
