@@ -30,7 +30,6 @@ from node.monitoring.events import Events
 from node.monitoring.ipfs_space import DISK_FULL, IPFSSpace
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
-from node.peer_description import encode_version
 from node.peers.address_sync import AddressSync
 from node.peers.directory import Directory
 from node.peers.discovery import MemberFinder
@@ -39,6 +38,7 @@ from node.peers.policy import policy_of
 from node.peers.services import cluster_methods, consensus_methods
 from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
+from node.rpc.peer_description import encode_version
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import SwarmAddresses, own_addresses

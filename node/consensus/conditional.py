@@ -32,7 +32,8 @@ import msgspec
 import trio
 
 from keys.peer_id import PeerID
-from node.consensus.forwarding import Forwarder, RemoteCall, call_to_commit
+from node.consensus.forwarding import Forwarder, call_to_commit
+from node.rpc.client import RemoteCall
 from node.rpc.limits import MAX_RPC_MESSAGE_BYTES
 from node.rpc.methods import LOG_IF_UNCHANGED
 from pinstate.log_op import LogOp, LogOpType, OpCodec

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import TypeAlias, TypeVar
 
 import trio
@@ -16,7 +15,7 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus_config import ConsensusConfig
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteCall, RemoteError, RpcClient
 from node.rpc.error_codes import decode_error
 from node.rpc.methods import LOG_PIN, LOG_UNPIN
 from node.rpc.wire import ErrorType, ServiceID
@@ -38,14 +37,6 @@ T = TypeVar("T")
 
 RunAtGoLeader: TypeAlias = Callable[[PeerID, float], Awaitable[T]]
 """Runs an operation for which a Go leader has no method. Takes its ID and the seconds left."""
-
-
-@dataclass(frozen=True, slots=True)
-class RemoteCall:
-    """A method of the leader, and its encoded argument."""
-
-    service_id: ServiceID
-    argument: bytes
 
 
 def call_to_commit(op: LogOp) -> RemoteCall:

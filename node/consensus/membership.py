@@ -25,9 +25,8 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from keys.peer_id import PeerID
-from node.consensus.forwarding import Forwarder, RemoteCall
-from node.peer_description import PeerDescription, decode_description, encode_description
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
+from node.consensus.forwarding import Forwarder
+from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteCall, RemoteError
 from node.rpc.error_codes import decode_error
 from node.rpc.methods import (
     ADD_PEER,
@@ -38,6 +37,7 @@ from node.rpc.methods import (
     RM_PEER,
     WAIT_FOR_SYNC,
 )
+from node.rpc.peer_description import PeerDescription, decode_description, encode_description
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, encode_bytes
 from node.swarm.errors import DialFailed
 from pinstate.log_op import LogOp, LogOpType

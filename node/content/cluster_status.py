@@ -12,7 +12,6 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.consensus.forwarding import RemoteCall
 from node.content.holders import Holders, Inquiry, is_version_of
 from node.content.member_trackers import (
     FETCHING,
@@ -34,7 +33,7 @@ from node.content.services import removed_blocks
 from node.content.shards import needed_parts
 from node.errors import IPFSError
 from node.ipfs.repo_info import PeerGarbage, decode_garbage
-from node.rpc.client import RpcClient
+from node.rpc.client import RemoteCall, RpcClient
 from node.rpc.limits import MAX_GARBAGE_REPLY_BYTES
 from node.rpc.methods import (
     PIN_TRACKER_RECOVER,

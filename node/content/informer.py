@@ -16,7 +16,7 @@ from node.config.settings import MetricsConfig
 from node.content.metric_store import PING, Metric, MetricStore
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon, RepoStat
-from node.peer_description import IPFSDescription
+from node.rpc.peer_description import IPFSDescription
 from node.swarm.floodsub import Floodsub
 from pinstate.pin import NANOSECONDS_PER_S
 

@@ -18,11 +18,10 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.consensus.forwarding import RemoteCall
 from node.content.member_trackers import may_be_stored_directly, silence_s, with_failure_shown
 from node.content.orphans import Orphans, status_in_shortage
 from node.errors import IPFSError
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteCall, RemoteError, RpcClient
 from node.rpc.iteration import closing
 from node.rpc.methods import PIN_TRACKER_STATUS
 from node.rpc.wire import ErrorType, encode_bytes

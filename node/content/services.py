@@ -10,7 +10,6 @@ from keys.peer_id import PeerID
 from node.errors import IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, RemovedBlock
 from node.ipfs.repo_info import PeerGarbage, encode_garbage, encode_repo_stat
-from node.peer_description import encode_description
 from node.peers.directory import Directory
 from node.rpc.iteration import closing
 from node.rpc.limits import MAX_LISTED_GARBAGE, SERVED_S
@@ -27,6 +26,7 @@ from node.rpc.methods import (
     REPO_STAT,
     SWARM_PEERS,
 )
+from node.rpc.peer_description import encode_description
 from node.rpc.server import Method
 from node.rpc.streaming import StreamingMethod
 from node.rpc.wire import decode_bytes, decode_object, read_map

@@ -11,9 +11,9 @@ from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.concurrent import call_each
 from node.http.json_objects import JSONObject
-from node.peer_description import PeerDescription, decode_description
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
 from node.rpc.methods import CLUSTER_PEERS, SWARM_PEERS
+from node.rpc.peer_description import PeerDescription, decode_description
 from node.rpc.wire import EMPTY_STRUCT
 from pinstate import go_msgpack
 from raft_over_libp2p.errors import RemoteProtocolError

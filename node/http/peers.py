@@ -23,7 +23,7 @@ from node.http.body import read_body
 from node.http.errors import APIError, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, json_response, parse_object
 from node.http.pin_options import timeout_of
-from node.peer_description import PeerDescription
+from node.rpc.peer_description import PeerDescription
 
 _EXPECTED_BODY: Final = (
     'the body must be {"peer_multiaddress": "/ip4/.../tcp/.../p2p/12D3Koo..."} or'

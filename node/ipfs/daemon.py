@@ -29,7 +29,7 @@ from node import limits
 from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.http_client import HTTPClient, Query
-from node.peer_description import IPFSDescription
+from node.rpc.peer_description import IPFSDescription
 from pinstate.cid import cid_text, parse_cid, read_varint
 from pinstate.pin import PinMode
 

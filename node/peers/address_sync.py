@@ -17,9 +17,9 @@ from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
 from node.config.peer_multiaddr import split_peer_address
-from node.peer_description import decode_description
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import CLUSTER_ID, LOG_PEER_ADDRESS
+from node.rpc.peer_description import decode_description
 from node.rpc.server import Method
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, decode_bytes, encode_bytes
 from node.swarm.addresses import is_loopback

@@ -11,14 +11,14 @@ from keys.peer_id import PeerID
 from node import limits
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
-from node.peer_description import (
+from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.methods import CLUSTER_ID
+from node.rpc.peer_description import (
     IPFSDescription,
     PeerDescription,
     decode_description,
     encode_description,
 )
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
-from node.rpc.methods import CLUSTER_ID
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID
 from raft_over_libp2p.errors import RemoteProtocolError
 

@@ -22,7 +22,6 @@ from keys.peer_id import PeerID
 from node import limits
 from node.config.peer_multiaddr import split_peer_address
 from node.errors import NodeError
-from node.peer_description import PeerDescription, decode_description, encode_description
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.error_codes import decode_error
 from node.rpc.methods import (
@@ -32,6 +31,7 @@ from node.rpc.methods import (
     LOG_ADD_PEER,
     WAIT_FOR_SYNC,
 )
+from node.rpc.peer_description import PeerDescription, decode_description, encode_description
 from node.rpc.server import Method
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, decode_bytes, encode_bytes
 from node.swarm.addresses import best_address

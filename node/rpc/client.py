@@ -6,6 +6,7 @@ import math
 from collections import defaultdict
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass
 
 import trio
 
@@ -59,6 +60,14 @@ class RemoteError(Exception):
 def _slots(count: int) -> defaultdict[PeerID, trio.Semaphore]:
     """Return ``count`` slots for each peer. So a peer that hangs delays no calls to others."""
     return defaultdict(lambda: trio.Semaphore(count))
+
+
+@dataclass(frozen=True, slots=True)
+class RemoteCall:
+    """A method of another peer, and its encoded argument."""
+
+    service_id: ServiceID
+    argument: bytes
 
 
 class RpcClient:

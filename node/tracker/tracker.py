@@ -16,7 +16,7 @@ from node import limits
 from node.config.settings import TrackerConfig
 from node.errors import IPFSError
 from node.ipfs.daemon import HeldPin, IPFSDaemon, short_question
-from node.peer_description import IPFSDescription
+from node.rpc.peer_description import IPFSDescription
 from node.tracker.custody import Custody, covers
 from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
 from node.tracker.operations import Operation

@@ -32,10 +32,10 @@ from node.http.errors import APIError
 from node.http.pinning_service import build_pinning_service
 from node.http.request import IncomingRequest
 from node.ipfs.repo_info import decode_garbage, decode_repo_stat, encode_garbage, encode_repo_stat
-from node.peer_description import decode_description, encode_description
 from node.peers.discovery import MemberFinder, _Announcements
 from node.peers.services import cluster_methods, consensus_methods
 from node.rpc import wire
+from node.rpc.peer_description import decode_description, encode_description
 from node.rpc.server import RpcServer
 from node.swarm import limits as swarm_limits
 from node.swarm.addresses import Peerstore, SwarmAddresses

@@ -15,8 +15,8 @@ from node.content.cluster_pins import ClusterPins
 from node.content.metric_store import Metric
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
-from node.peer_description import IPFSDescription, PeerDescription
 from node.rpc.client import CallNotSent
+from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.wire import ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info

@@ -9,7 +9,7 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.content.services import ContentServices
 from node.ipfs.daemon import RemovedBlock, RepoStat
-from node.peer_description import PeerDescription, encode_description
+from node.rpc.peer_description import PeerDescription, encode_description
 from node.tracker.interface import PinInfo, TrackerStatus
 
 OWN = Identity(bytes([2]) * 32).peer_id

@@ -29,8 +29,8 @@ from node.monitoring.content_overview import ContentSources
 from node.monitoring.events import Events
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import Election
-from node.peer_description import IPFSDescription, PeerDescription
 from node.rpc.client import CallNotSent
+from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import parse_cid
 from pinstate.log_op import LogOp, OpCodec

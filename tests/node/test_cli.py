@@ -15,7 +15,7 @@ import pytest
 
 from node.cli.api_client import base_url
 from node.config import ServiceJSON
-from node.peer_description import IPFSDescription
+from node.rpc.peer_description import IPFSDescription
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.storage.bootstrap import bootstrap_cluster
 from raft_over_libp2p.storage.data_folder import DataFolder

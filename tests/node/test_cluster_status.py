@@ -6,8 +6,8 @@ import pytest
 
 from node.content.member_trackers import FAILED, FETCHING
 from node.errors import IPFSError
-from node.peer_description import IPFSDescription
 from node.rpc.client import CallNotSent, RemoteError
+from node.rpc.peer_description import IPFSDescription
 from node.rpc.wire import ErrorType
 from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info

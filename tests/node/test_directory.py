@@ -10,14 +10,14 @@ import trio
 
 from keys.peer_id import PeerID
 from node.errors import IPFSUnavailable
-from node.peer_description import (
+from node.peers.directory import Directory
+from node.rpc.client import CallNotSent
+from node.rpc.peer_description import (
     IPFSDescription,
     PeerDescription,
     decode_description,
     encode_description,
 )
-from node.peers.directory import Directory
-from node.rpc.client import CallNotSent
 from node.rpc.wire import ServiceID
 from tests.node.fakes import A, B, C, FakeIPFS
 

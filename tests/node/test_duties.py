@@ -16,7 +16,7 @@ from node.content.allocation import nearest_peers
 from node.content.duties import Duties
 from node.content.replacing import marked
 from node.errors import IPFSUnavailable
-from node.peer_description import IPFSDescription
+from node.rpc.peer_description import IPFSDescription
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType

@@ -12,8 +12,8 @@ import pytest
 from keys.peer_id import PeerID
 from node.content.metric_store import Metric
 from node.http.app import build_app
-from node.peer_description import IPFSDescription, PeerDescription, encode_description
 from node.rpc.client import CallNotSent
+from node.rpc.peer_description import IPFSDescription, PeerDescription, encode_description
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import ProposalRefused
 from tests.node.fakes import (

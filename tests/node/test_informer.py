@@ -14,7 +14,7 @@ from node.content.informer import Informer
 from node.content.metric_store import Metric
 from node.errors import IPFSUnavailable
 from node.ipfs.daemon import RepoStat
-from node.peer_description import IPFSDescription
+from node.rpc.peer_description import IPFSDescription
 from pinstate.pin import NANOSECONDS_PER_S
 from tests.node.fake_floodsub import FakeFloodsub, metrics_config, wall_clock
 

@@ -14,12 +14,12 @@ from keys.peer_id import PeerID
 from node.errors import NodeError
 from node.monitoring.events import Events
 from node.monitoring.raft_monitor import RaftMonitor
-from node.peer_description import PeerDescription, encode_description
 from node.peers.address_sync import AddressSync
 from node.peers.join import Joiner
 from node.peers.policy import policy_of
 from node.peers.services import consensus_methods
 from node.rpc.client import RemoteError, RpcClient
+from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.server import Method, RpcServer
 from node.rpc.wire import PROTOCOL_ID, ServiceID, encode_bytes
 from node.swarm.errors import DialFailed

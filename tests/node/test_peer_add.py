@@ -10,16 +10,16 @@ import trio
 from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
-from node.peer_description import (
-    PeerDescription,
-    decode_description,
-    encode_description,
-)
 from node.peers.directory import Directory
 from node.peers.join import peer_add_method
 from node.peers.policy import policy_of
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import CLUSTER_PEER_ADD
+from node.rpc.peer_description import (
+    PeerDescription,
+    decode_description,
+    encode_description,
+)
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, encode_bytes
 from tests.node.fakes import FakeIPFS

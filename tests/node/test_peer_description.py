@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.peer_description import (
+from node.rpc.peer_description import (
     IPFSDescription,
     PeerDescription,
     decode_description,

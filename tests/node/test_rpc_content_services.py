@@ -17,9 +17,9 @@ from node.content.services import removed_blocks
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
 from node.ipfs.repo_info import decode_garbage, decode_repo_stat
-from node.peer_description import PeerDescription, decode_description
 from node.rpc.client import CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import PIN_TRACKER_STATUS, PIN_TRACKER_STATUS_ALL, REPO_GC_LOCAL
+from node.rpc.peer_description import PeerDescription, decode_description
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, ObjectReader, encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus

@@ -14,9 +14,9 @@ from node.content.cluster_pins import ClusterPins
 from node.errors import IPFSError
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
-from node.peer_description import IPFSDescription, PeerDescription
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
 from node.rpc.methods import PIN_TRACKER_RECOVER, REPO_STAT, WAIT_FOR_SYNC
+from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.wire import ErrorType, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
