@@ -22,7 +22,8 @@ from node.content.metric_store import TOPIC, MetricStore
 from node.content.pinset_check import PINSET, PinsetCheck
 from node.content.services import ContentServices
 from node.http.backend import Backend
-from node.http.server import APIServer
+from node.http.server.http_stream import HTTP_PROTOCOL, HTTPStream
+from node.http.server.server import APIServer
 from node.ipfs.daemon import IPFSDaemon
 from node.monitoring.condition_monitor import ConditionMonitor
 from node.monitoring.content_overview import ContentSources
@@ -45,7 +46,6 @@ from node.swarm.addresses import SwarmAddresses, own_addresses
 from node.swarm.dht import DHT
 from node.swarm.floodsub import Floodsub
 from node.swarm.host import PeerSwarm
-from node.swarm.http_stream import HTTP_PROTOCOL, HTTPStream
 from node.swarm.mdns import discover
 from node.swarm.stream_host import SwarmStreams
 from node.tracker.interface import PinTracker

@@ -12,7 +12,7 @@ from node.config import NodeConfig
 from node.config.schema import RELOADED, WITHOUT_EFFECT
 from node.config.settings import APIConfig
 from node.errors import ConfigError
-from node.http.server import APIServer
+from node.http.server.server import APIServer
 from node.monitoring.events import Events
 
 

@@ -16,7 +16,7 @@ from starlette.routing import Route
 
 from node.http.application import build_application
 from node.http.page.handlers import PageHandlers
-from node.http.server import APIServer
+from node.http.server.server import APIServer
 from tests.node.fakes import api_config
 
 _IDS: Final = (

@@ -30,7 +30,7 @@ from node.errors import ConfigError
 from node.http.app import build_app
 from node.http.errors import APIError
 from node.http.pinning_service import build_pinning_service
-from node.http.request import IncomingRequest
+from node.http.server.request import IncomingRequest
 from node.ipfs.repo_info import decode_garbage, decode_repo_stat, encode_garbage, encode_repo_stat
 from node.peers.discovery import MemberFinder, _Announcements
 from node.peers.services import cluster_methods, consensus_methods

@@ -14,7 +14,7 @@ import trio
 import trio.testing
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from node.http.connection import ClientStream, Connection
+from node.http.server.connection import ClientStream, Connection
 from tests.node.certificates import TLSContexts
 from tests.node.fakes import api_config
 

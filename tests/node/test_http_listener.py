@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import assert_checkpoints, assert_no_checkpoints
 
-from node.http.listener import BatchListener
+from node.http.server.listener import BatchListener
 
 
 @pytest.mark.parametrize(

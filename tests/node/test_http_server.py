@@ -16,7 +16,7 @@ from node import limits
 from node.errors import ConfigError
 from node.http.app import build_app
 from node.http.body import BodyStream
-from node.http.server import APIServer
+from node.http.server.server import APIServer
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from tests.node.certificates import self_signed

@@ -10,7 +10,7 @@ import pytest
 
 from node.config import Folder, load_config
 from node.errors import ConfigError, NodeError
-from node.http.server import APIServer
+from node.http.server.server import APIServer
 from tests.node.fakes import api_config
 
 

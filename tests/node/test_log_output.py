@@ -80,7 +80,7 @@ def test_an_exception_is_logged_with_its_traceback(is_json: bool) -> None:
     try:
         int("of the test")
     except ValueError:
-        logging.getLogger("node.http.server").exception("a connection failed")
+        logging.getLogger("node.http.server.server").exception("a connection failed")
     log.close()
 
     assert "ValueError: invalid literal" in stream.getvalue().decode()

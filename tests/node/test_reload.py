@@ -16,7 +16,7 @@ from node.config import Folder, ServiceJSON, load_config
 from node.config.schema import JSONValue
 from node.daemon.reload import ReloadableAPI, Reloader
 from node.http.app import build_app
-from node.http.server import APIServer
+from node.http.server.server import APIServer
 from node.monitoring.events import Events
 from tests.node.certificates import self_signed
 from tests.node.fakes import FakeConsensus, fake_backend

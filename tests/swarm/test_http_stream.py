@@ -13,8 +13,8 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from keys.peer_id import PeerID
 from node.http.body import BodyStream
-from node.http.server import APIServer
-from node.swarm.http_stream import HTTP_PROTOCOL, HTTPStream
+from node.http.server.http_stream import HTTP_PROTOCOL, HTTPStream
+from node.http.server.server import APIServer
 from node.swarm.stream_host import SwarmStreams
 from raft_over_libp2p.transport.streams import RaftStream
 from tests.node.fakes import api_config

@@ -12,7 +12,7 @@ from multiaddr import Multiaddr
 from keys import ClusterSecret, Identity, PeerID
 from node import open_swarm
 from node.config import ServiceJSON
-from node.swarm.http_stream import HTTP_PROTOCOL
+from node.http.server.http_stream import HTTP_PROTOCOL
 from node.swarm.stream_host import SwarmStreams
 from raft_over_libp2p.transport.streams import NotServed
 from tests.system.daemons import PATIENCE_S, made_peers

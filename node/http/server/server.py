@@ -22,9 +22,9 @@ from trio import TaskStatus
 from node import limits
 from node.config.settings import APIConfig
 from node.errors import ConfigError, ExitCode, NodeError
-from node.http.connection import ClientStream, Connection, Scheme
 from node.http.errors import RETRY_SOON, APIError
-from node.http.listener import BatchListener
+from node.http.server.connection import ClientStream, Connection, Scheme
+from node.http.server.listener import BatchListener
 
 _log = logging.getLogger(__name__)
 

@@ -13,8 +13,8 @@ from starlette.types import ASGIApp, Message
 from node import limits
 from node.config.settings import APIConfig
 from node.http.errors import APIError
-from node.http.request import IncomingRequest
-from node.http.response import ResponseWriter
+from node.http.server.request import IncomingRequest
+from node.http.server.response import ResponseWriter
 from node.swarm import sockets
 
 Scheme: TypeAlias = Literal["http", "https", "libp2p"]

@@ -11,7 +11,7 @@ from http.client import responses
 from starlette.types import Message
 
 from node import limits
-from node.http.request import IncomingRequest
+from node.http.server.request import IncomingRequest
 
 
 class ResponseWriter:

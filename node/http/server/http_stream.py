@@ -13,7 +13,7 @@ HTTP_PROTOCOL: Final = "/libp2p-http"
 
 
 class HTTPStream(trio.abc.Stream):
-    """A libp2p stream with the methods that :class:`node.http.server.APIServer` needs."""
+    """A libp2p stream with the methods that :class:`node.http.server.server.APIServer` needs."""
 
     def __init__(self, stream: RaftStream) -> None:
         """Wrap ``stream``."""
