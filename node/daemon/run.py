@@ -26,9 +26,9 @@ from node.daemon.reload import ReloadableAPI, Reloader
 from node.daemon.signals import receive_signals
 from node.daemon.systemd import notifying_systemd
 from node.errors import ConfigError, ExitCode, FolderError, NodeError
-from node.http.app import build_app
 from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
+from node.http.rest.app import build_app
 from node.http.server.server import APIServer
 from node.ipfs.daemon import IPFSDaemon
 from node.maintenance.lost_state import check_for_loss, member_file_of

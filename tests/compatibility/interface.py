@@ -26,8 +26,8 @@ import click
 
 from node.cli.main import cli
 from node.config.schema import COMPONENTS
-from node.http.app import build_app
 from node.http.pinning_service import build_pinning_service
+from node.http.rest.app import build_app
 
 PACKAGES: Final = (
     "keys",

@@ -34,7 +34,7 @@ def test_check_reports_each_seeded_removal(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr(
         check_command, "params", [p for p in check_command.params if p.name != "repair"]
     )
-    monkeypatch.setattr("node.http.check.CheckHandlers.routes", lambda _: [])
+    monkeypatch.setattr("node.http.rest.check.CheckHandlers.routes", lambda _: [])
     kept = [each for each in COMPONENTS if each.name != "allocator.balanced"]
     monkeypatch.setitem(broken.__globals__, "COMPONENTS", kept)
 

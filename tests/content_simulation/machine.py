@@ -17,9 +17,9 @@ from starlette.types import ASGIApp
 from keys.peer_id import PeerID
 from node.config import Folder
 from node.consensus import Consensus
-from node.http.app import build_app
 from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
+from node.http.rest.app import build_app
 from node.ipfs.daemon import IPFSDaemon
 from node.member import Member
 from node.monitoring.events import Events

@@ -27,9 +27,9 @@ from node.config.durations import parse_duration
 from node.config.peer_multiaddr import split_peer_address
 from node.content.metric_store import TOPIC, decode_metric, encode_metric
 from node.errors import ConfigError
-from node.http.app import build_app
 from node.http.errors import APIError
 from node.http.pinning_service import build_pinning_service
+from node.http.rest.app import build_app
 from node.http.server.request import IncomingRequest
 from node.ipfs.repo_info import decode_garbage, decode_repo_stat, encode_garbage, encode_repo_stat
 from node.peers.discovery import MemberFinder, _Announcements

@@ -15,8 +15,8 @@ import trio
 from starlette.types import ASGIApp
 
 from node.config import Folder, load_config
-from node.http.app import build_app
 from node.http.pinning_service import build_pinning_service
+from node.http.rest.app import build_app
 from node.http.server.server import APIServer
 from node.ipfs.daemon import IPFSDaemon
 from pinstate.cid import cid_text, parse_cid

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import trio
 
-from node.http.app import build_app
+from node.http.rest.app import build_app
 from node.http.server.server import APIServer
 from pinstate.state import PinState
 from tests.node.fakes import (

@@ -21,8 +21,8 @@ from node.content.metric_store import Alert, Metric
 from node.content.pin_survey import GlobalPinInfo
 from node.content.replacing import marked
 from node.errors import IPFSError
-from node.http.app import build_app
 from node.http.backend import Backend
+from node.http.rest.app import build_app
 from node.ipfs.daemon import RemovedBlock
 from node.ipfs.repo_info import PeerGarbage
 from node.monitoring.content_overview import ContentSources

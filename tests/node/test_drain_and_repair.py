@@ -24,7 +24,7 @@ from node.content.repair import (
     Plan,
     Repair,
 )
-from node.http.app import build_app
+from node.http.rest.app import build_app
 from node.rpc.client import CallNotSent
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info

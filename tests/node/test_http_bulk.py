@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from node import limits
-from node.http.app import build_app
+from node.http.rest.app import build_app
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.pin_json import pin_to_json

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from keys.peer_id import PeerID
 from node.content.pinset_check import PINSET, PinsetCheck
-from node.http.app import build_app
+from node.http.rest.app import build_app
 from node.rpc.client import CallNotSent
 from node.rpc.wire import ServiceID
 from pinstate.cid import parse_cid

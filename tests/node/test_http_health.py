@@ -11,7 +11,7 @@ import pytest
 
 from keys.peer_id import PeerID
 from node.content.metric_store import Metric
-from node.http.app import build_app
+from node.http.rest.app import build_app
 from node.rpc.client import CallNotSent
 from node.rpc.peer_description import IPFSDescription, PeerDescription, encode_description
 from raft_over_libp2p.core.ready import Role

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from keys.peer_id import PeerID
-from node.http.app import build_app
+from node.http.rest.app import build_app
 from raft_over_libp2p.errors import (
     ChangeConflict,
     ChangeInProgress,

@@ -9,7 +9,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from keys.peer_id import PeerID
-from node.http.app import build_app
+from node.http.rest.app import build_app
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin

@@ -11,7 +11,7 @@ import pytest
 
 from keys.peer_id import PeerID
 from node.content.pin_survey import GlobalPinInfo
-from node.http.pin_status import pin_info_to_json
+from node.http.rest.pin_status import pin_info_to_json
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin

@@ -14,8 +14,8 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from node import limits
 from node.errors import ConfigError
-from node.http.app import build_app
 from node.http.body import BodyStream
+from node.http.rest.app import build_app
 from node.http.server.server import APIServer
 from pinstate.pin import Pin
 from pinstate.state import PinState

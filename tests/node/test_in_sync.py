@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack
 import pytest
 import trio
 
-from node.http.ready import find_obstacle
+from node.http.rest.ready import find_obstacle
 from raft_over_libp2p import RaftConfig
 from tests.node.world import PEERS, a_world, pin
 

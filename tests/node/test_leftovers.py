@@ -10,7 +10,7 @@ import httpx
 import pytest
 
 from node.errors import IPFSError
-from node.http.app import build_app
+from node.http.rest.app import build_app
 from pinstate.cid import parse_cid
 from pinstate.pin import PinMode
 from tests.node.cli_runner import Run

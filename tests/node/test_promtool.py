@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from node.content.copy_counts import CopyCounts
-from node.http.app import build_app
+from node.http.rest.app import build_app
 from tests.interop.go_build import build_promtool, go_command
 from tests.node.fakes import (
     FakeConsensus,

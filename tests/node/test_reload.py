@@ -15,7 +15,7 @@ import trio
 from node.config import Folder, ServiceJSON, load_config
 from node.config.schema import JSONValue
 from node.daemon.reload import ReloadableAPI, Reloader
-from node.http.app import build_app
+from node.http.rest.app import build_app
 from node.http.server.server import APIServer
 from node.monitoring.events import Events
 from tests.node.certificates import self_signed

@@ -9,7 +9,7 @@ line for each object, in the same order::
 ``outcome`` is also one of those in :mod:`node.http.errors`. An error concerns only its own line, and
 adding or removing a pin again is harmless. IPFS Cluster has no such requests.
 
-:mod:`node.http.pin_import` describes what happens to a CID that is pinned already.
+:mod:`node.http.rest.pin_import` describes what happens to a CID that is pinned already.
 
 Read the response while you send the body, or send a few thousand lines at a time: the server reads
 no more lines while the client reads no results.
@@ -31,8 +31,8 @@ from node.http.body import BodyStream
 from node.http.concurrent import call_each
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, in_batches, parse_object
-from node.http.pin_import import PinImport
 from node.http.pin_options import cid_of, timeout_of
+from node.http.rest.pin_import import PinImport
 
 _RETRY_EVERY_S: Final = 0.5
 """An election takes about a second."""

@@ -11,10 +11,10 @@ from starlette.routing import Route
 
 from node.content.metric_store import Metric
 from node.http.backend import Backend
-from node.http.connection_graph import connection_graph
 from node.http.json_objects import JSONObject, json_response
-from node.http.pin_status import asks_only_this_peer
-from node.http.ready import find_obstacle
+from node.http.rest.connection_graph import connection_graph
+from node.http.rest.pin_status import asks_only_this_peer
+from node.http.rest.ready import find_obstacle
 from node.ipfs.repo_info import PeerGarbage
 from pinstate.cid import cid_text
 from pinstate.pin_json import time_text

@@ -5,21 +5,21 @@ from __future__ import annotations
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
 
-from node.http.add import AddHandlers
 from node.http.application import build_application
 from node.http.backend import Backend
-from node.http.bulk import BulkHandlers
-from node.http.check import CheckHandlers
-from node.http.health import HealthHandlers
-from node.http.leftovers import LeftoverHandlers
-from node.http.metrics import MetricsHandlers
-from node.http.moves import MoveHandlers
 from node.http.page.handlers import PageHandlers
-from node.http.peers import PeerHandlers
-from node.http.pin_status import PinStatusHandlers
-from node.http.pins import PinHandlers
-from node.http.raft import RaftHandlers
-from node.http.snapshot import SnapshotHandlers
+from node.http.rest.add import AddHandlers
+from node.http.rest.bulk import BulkHandlers
+from node.http.rest.check import CheckHandlers
+from node.http.rest.health import HealthHandlers
+from node.http.rest.leftovers import LeftoverHandlers
+from node.http.rest.metrics import MetricsHandlers
+from node.http.rest.moves import MoveHandlers
+from node.http.rest.peers import PeerHandlers
+from node.http.rest.pin_status import PinStatusHandlers
+from node.http.rest.pins import PinHandlers
+from node.http.rest.raft import RaftHandlers
+from node.http.rest.snapshot import SnapshotHandlers
 
 
 def build_app(backend: Backend) -> Starlette:

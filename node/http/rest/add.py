@@ -20,9 +20,9 @@ from node.content.uploads import Uploads
 from node.http.backend import Backend
 from node.http.body import BodyStream
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
-from node.http.held_lines import HeldLines
 from node.http.json_objects import ArrayResponse, JSONObject, StreamResponse
 from node.http.pin_options import pin_options, timeout_of
+from node.http.rest.held_lines import HeldLines
 from node.ipfs.daemon import short_question
 from node.ipfs.importer import Imported, ImportOptions, Progress, import_files
 from pinstate.cid import cid_text

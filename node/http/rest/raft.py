@@ -11,7 +11,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from node.http.backend import Backend
-from node.http.pins import freshness_headers
+from node.http.rest.pins import freshness_headers
 from node.http.status import status_body
 from raft_over_libp2p.errors import InconsistentState, NoState
 

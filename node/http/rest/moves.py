@@ -25,8 +25,8 @@ from node.content.repair import Repair
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, Failure
 from node.http.json_objects import JSONObject, StreamResponse
-from node.http.peers import parse_peer_id
 from node.http.pin_options import timeout_of
+from node.http.rest.peers import parse_peer_id
 
 
 class MoveHandlers:
