@@ -17,8 +17,8 @@ from node.errors import ExitCode, NodeError, RequestFailed
 
 if TYPE_CHECKING:
     from node.cli.api_client import APIClient
-    from node.http.status import MemberStatus, StatusBody
     from node.monitoring.overview_body import OverviewBody
+    from node.monitoring.status_body import MemberStatus, StatusBody
 
 
 _STANDINGS: Final = {

@@ -12,7 +12,7 @@ from starlette.routing import Route
 
 from node.http.backend import Backend
 from node.http.rest.pins import freshness_headers
-from node.http.status import status_body
+from node.monitoring.status_body import status_body
 from raft_over_libp2p.errors import InconsistentState, NoState
 
 
