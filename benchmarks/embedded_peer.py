@@ -14,8 +14,8 @@ from typing import Any
 import trio
 
 from benchmarks.library_peer import KEYS, PeerFlags, ReplicatedDict, serve
-from node import open_host
 from raft_over_libp2p import AsyncioRaft, BlockingRaft, JSONState, Raft
+from raft_over_libp2p.host import open_host
 from tests.interop.python_peer.load_meter import Figures, LoadMeter
 
 

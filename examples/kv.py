@@ -2,8 +2,8 @@
 
 import sys
 
-from node import open_host
 from raft_over_libp2p import BlockingRaft, JSONState
+from raft_over_libp2p.host import open_host
 
 
 class Store(JSONState):

@@ -45,11 +45,11 @@ from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import SwarmAddresses, own_addresses
 from node.swarm.dht import DHT
 from node.swarm.floodsub import Floodsub
-from node.swarm.host import PeerSwarm
 from node.swarm.mdns import discover
 from node.swarm.stream_host import SwarmStreams
 from node.tracker.interface import PinTracker
 from node.tracker.tracker import IPFSTracker
+from raft_over_libp2p.host.host import PeerSwarm
 from raft_over_libp2p.transport.streams import RaftStream
 
 _VERSION: Final = version("raft-over-libp2p")

@@ -39,7 +39,6 @@ from node.rpc.methods import (
 )
 from node.rpc.peer_description import PeerDescription, decode_description, encode_description
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, encode_bytes
-from node.swarm.errors import DialFailed
 from pinstate.log_op import LogOp, LogOpType
 from raft_over_libp2p.errors import (
     ChangeConflict,
@@ -51,6 +50,7 @@ from raft_over_libp2p.errors import (
     RaftError,
     RemoteProtocolError,
 )
+from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.types import ServerID
 
 if TYPE_CHECKING:

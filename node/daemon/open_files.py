@@ -13,7 +13,7 @@ from typing import Final
 
 from node import limits
 from node.errors import ExitCode, NodeError
-from node.swarm import limits as swarm_limits
+from raft_over_libp2p.host import limits as swarm_limits
 
 _NOFILE: Final = resource.RLIMIT_NOFILE
 

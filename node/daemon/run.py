@@ -39,8 +39,6 @@ from node.monitoring.start_report import report_start
 from node.peers.join import Joiner
 from node.rpc.client import RpcClient
 from node.swarm.addresses import Peerstore, SwarmAddresses, own_addresses
-from node.swarm.errors import ListenFailed
-from node.swarm.host import PeerSwarm, open_swarm
 from raft_over_libp2p.errors import (
     CorruptLog,
     CorruptSnapshot,
@@ -49,6 +47,8 @@ from raft_over_libp2p.errors import (
     StorageError,
     TooManyOpenFiles,
 )
+from raft_over_libp2p.host.errors import ListenFailed
+from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 

@@ -18,7 +18,7 @@ from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
 
 from node import limits
 from node.errors import IPFSError, IPFSUnavailable
-from node.swarm import sockets
+from raft_over_libp2p.host import sockets
 
 Query: TypeAlias = Mapping[str, object]
 """Arguments of a command. A list is sent as several arguments with the same name."""

@@ -23,9 +23,9 @@ from node.rpc.peer_description import decode_description
 from node.rpc.server import Method
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, decode_bytes, encode_bytes
 from node.swarm.addresses import is_loopback
-from node.swarm.errors import DialFailed
 from pinstate.log_op import LogOp, OpCodec
 from raft_over_libp2p.errors import NotAMember, NotLeader, ProposalRefused, RaftError
+from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.types import ServerID
 
 if TYPE_CHECKING:

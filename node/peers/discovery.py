@@ -19,7 +19,7 @@ from multiaddr import Multiaddr
 from keys.peer_id import PeerID
 from node import limits
 from node.config.peer_multiaddr import split_peer_address
-from node.swarm.errors import DialFailed
+from raft_over_libp2p.host.errors import DialFailed
 
 if TYPE_CHECKING:
     from node.consensus import Consensus

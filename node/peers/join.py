@@ -35,16 +35,16 @@ from node.rpc.peer_description import PeerDescription, decode_description, encod
 from node.rpc.server import Method
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, decode_bytes, encode_bytes
 from node.swarm.addresses import best_address
-from node.swarm.errors import DialFailed
 from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import ChangeConflict, MalformedMessage, ProposalRefused
+from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.raft.status import RaftStatus
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
     from node.peers.directory import Directory
     from node.swarm.addresses import SwarmAddresses
-    from node.swarm.host import PeerSwarm
+    from raft_over_libp2p.host.host import PeerSwarm
 
 
 logger = logging.getLogger(__name__)

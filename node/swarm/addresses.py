@@ -25,12 +25,12 @@ from node import limits
 from node.config.folder import read_limited
 from node.config.peer_multiaddr import split_peer_address
 from node.errors import ConfigError
-from node.swarm.errors import DialFailed
 from pinstate.multiaddr_check import parse_multiaddr
+from raft_over_libp2p.host.errors import DialFailed
 
 if TYPE_CHECKING:
-    from node.swarm.host import PeerSwarm
     from node.swarm.plain_host import PlainHost
+    from raft_over_libp2p.host.host import PeerSwarm
 
 
 logger = logging.getLogger(__name__)

@@ -1,66 +1,15 @@
-"""Limits of the swarm: connections, streams, memory and waiting times."""
+"""Limits of the protocols that a member speaks beside Raft: RPC streams, the DHT, mDNS and pubsub."""
 
 from __future__ import annotations
 
 from typing import Final
 
-KIB: Final = 1024
-MIB: Final = 1024 * KIB
+from raft_over_libp2p.host.limits import KIB
 
-MAX_CONNECTIONS: Final = 256
-"""Open connections. A cluster has tens of peers with at most two connections each."""
-MAX_PEERS: Final = 1024
-"""Peers in an address book."""
-MAX_ADDRESSES_PER_PEER: Final = 16
-"""Addresses of one peer in an address book, and dialled for one connection."""
-MAX_ADDRESS_BYTES: Final = 512
-"""One address in an answer of the DHT. A domain name has at most 253 bytes."""
-DIAL_STAGGER_S: Final = 0.1
-"""If an address has not answered after this time, the next one is dialled in parallel."""
 OPEN_STREAM_S: Final = 5.0
 """For connecting and negotiating the protocol. A dial alone may take 3 s."""
-IDENTIFY_PUSH_S: Final = 5.0
-"""For one identify push to all peers, so that a stuck peer does not delay the next push."""
-
-INITIAL_WINDOW_BYTES: Final = 256 * KIB
-"""The window of a new stream, as yamux defines it."""
-LARGE_WINDOW_BYTES: Final = 4 * MIB
-"""The window of a stream that carried more than half of its initial window: appends and snapshots.
-py-libp2p grows windows to 16 MiB by the number of reads, whatever they carry."""
-MAX_WINDOWS_BYTES: Final = 64 * MIB
-"""All windows of one connection together. At this limit no window is enlarged."""
-MAX_DATA_FRAME_BYTES: Final = 64 * KIB
-"""One sent frame. Small frames keep heartbeats from waiting behind other streams."""
-MAX_QUEUED_BYTES: Final = 256 * KIB
-"""Bytes queued for the socket. Above this, writers wait."""
-MAX_QUEUED_CONTROL_BYTES: Final = 4 * MIB
-"""Window updates and answers to pings queued in addition. Above this, the connection ends: the
-peer sends requests and does not read the answers."""
-MAX_STREAMS: Final = 1024
-"""Open streams of one connection, opened by either side."""
-ACCEPT_BACKLOG: Final = 256
-"""Streams that wait for py-libp2p to accept them, as in go-yamux. Further ones are reset."""
-NEW_STREAMS_PER_S: Final = 1000
-"""Streams that a member may open per second and connection. A Go peer opens one for each call, and
-forwards about 600 pins a second. Further ones are reset."""
-NEW_STREAMS_BURST: Final = 1024
-NON_MEMBER_STREAMS_PER_S: Final = 50
-"""The same for a peer outside the cluster. It needs few: identify, and the request to join."""
-NON_MEMBER_STREAMS_BURST: Final = 256
-LIBP2P_STREAMS_PER_S: Final = 20
-"""Streams served by py-libp2p (identify, ping, pubsub), at about 80 scheduler steps each."""
-LIBP2P_STREAMS_BURST: Final = ACCEPT_BACKLOG
-"""Calls of a stock py-libp2p peer also arrive this way."""
-KEEPALIVE_EVERY_S: Final = 5.0
-"""A peer that sent nothing for this time is pinged, and is dead if it sends nothing for this time
-again. A dead peer is detected after 10 to 15 s (go-yamux: 30 to 40 s)."""
-FIRST_BYTES_S: Final = 0.2
-"""For the protocol proposal of a new stream to arrive. After that, py-libp2p serves the stream."""
-HALF_CLOSED_S: Final = 60.0
-"""For the peer to close its side of a stream after this side was closed, or to send more data. Then the
-stream is reset."""
-GOODBYE_S: Final = 0.2
-"""For queued bytes to leave when a connection is closed."""
+MAX_ADDRESS_BYTES: Final = 512
+"""One address in an answer of the DHT. A domain name has at most 253 bytes."""
 MAX_DHT_QUESTION_BYTES: Final = 4 * KIB
 """A question of the DHT. It contains one peer ID."""
 MAX_DHT_ANSWER_BYTES: Final = 256 * KIB

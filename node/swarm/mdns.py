@@ -19,6 +19,7 @@ from zeroconf import Error as ZeroconfError
 from zeroconf import ServiceBrowser, ServiceInfo, ServiceStateChange, Zeroconf
 
 from node.swarm import limits
+from raft_over_libp2p.host.limits import MAX_ADDRESSES_PER_PEER
 
 SERVICE: Final = "_ipfs-cluster-discovery._udp.local."
 _PREFIX: Final = b"dnsaddr="
@@ -77,14 +78,14 @@ def _run(own: Sequence[str], hosts: list[str], found: Found) -> None:
 
 def encode_txt(multiaddrs: Sequence[str]) -> bytes:
     """Return the TXT record that announces ``multiaddrs``. Those that are too long are left out."""
-    strings = [_PREFIX + line.encode() for line in multiaddrs[: limits.MAX_ADDRESSES_PER_PEER]]
+    strings = [_PREFIX + line.encode() for line in multiaddrs[:MAX_ADDRESSES_PER_PEER]]
     return b"".join(bytes([len(s)]) + s for s in strings if len(s) <= _MAX_STRING_BYTES)
 
 
 def decode_txt(record: bytes) -> list[str]:
     """Return the multiaddrs in a TXT record. Other strings in it are ignored."""
     found: list[str] = []
-    while record and len(found) < limits.MAX_ADDRESSES_PER_PEER:
+    while record and len(found) < MAX_ADDRESSES_PER_PEER:
         string, record = record[1 : 1 + record[0]], record[1 + record[0] :]
         if string.startswith(_PREFIX):
             found.append(string.removeprefix(_PREFIX).decode("utf-8", "replace"))

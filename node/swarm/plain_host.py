@@ -10,8 +10,8 @@ from libp2p.peer.peerstore import PERMANENT_ADDR_TTL, PeerStoreError
 from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
-from node.swarm.dialing import AddressBook
-from node.swarm.errors import DialFailed
+from raft_over_libp2p.host.dialing import AddressBook
+from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.transport.streams import Dial, HostAdapter, PeerUnreachable
 from raft_over_libp2p.types import ServerID
 

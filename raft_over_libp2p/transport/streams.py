@@ -111,7 +111,7 @@ class RaftStream:
         self._host = host
         self._is_closed = False
         self.peer = _server_id(stream.muxed_conn.peer_id)
-        # Only the muxer in node.swarm.yamux has these.
+        # Only the muxer in raft_over_libp2p.host.yamux has these.
         self._write_nowait: Callable[[bytes], bool] | None = getattr(
             self._muxed, "write_nowait", None
         )

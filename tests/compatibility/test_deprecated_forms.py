@@ -18,7 +18,6 @@ from keys import Identity
 from node import Consensus, open_swarm
 from node.config import load_config
 from node.errors import FolderError
-from node.swarm.errors import DialFailed
 from node.swarm.quiet import keep_libp2p_off_stderr
 from pinstate import LogOp, OpCodec, Pin, PinState
 from pinstate.cid import raw_sha256_cid
@@ -32,6 +31,7 @@ from raft_over_libp2p import (
     RaftConfig,
 )
 from raft_over_libp2p.core.membership_change import ChangeKind, MembershipChange
+from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.oplog import new_fsm
 from raft_over_libp2p.raft.state_machine import BytesCodec
 from raft_over_libp2p.testing import ClusterServer, MemoryCluster, MemoryNetwork, memory_cluster

@@ -9,7 +9,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.swarm.addresses import NoAddresses
-from node.swarm.errors import DialFailed
+from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.transport.memory import MemoryNetwork
 from raft_over_libp2p.transport.streams import PeerUnreachable, StreamBroken
 from tests.node.fake_floodsub import FakeFloodsub

@@ -4,8 +4,8 @@
 
 from typing import assert_type
 
-from node import open_host
 from raft_over_libp2p import AsyncioRaft, BlockingRaft, Change, Index, JSONCodec, Raft
+from raft_over_libp2p.host import open_host
 from raft_over_libp2p.replicated import Add, Counters
 
 

@@ -37,15 +37,15 @@ from node.peers.services import cluster_methods, consensus_methods
 from node.rpc import wire
 from node.rpc.peer_description import decode_description, encode_description
 from node.rpc.server import RpcServer
-from node.swarm import limits as swarm_limits
 from node.swarm.addresses import Peerstore, SwarmAddresses
 from node.swarm.delimited import delimited
 from node.swarm.dht import DHT, addresses_in
-from node.swarm.errors import DialFailed
 from node.swarm.floodsub import Floodsub
 from node.swarm.mdns import decode_txt, encode_txt
 from node.tracker.pin_info import decode_pin_info, encode_pin_info
 from raft_over_libp2p.errors import FrameTooLarge, MalformedMessage
+from raft_over_libp2p.host import limits as swarm_limits
+from raft_over_libp2p.host.errors import DialFailed
 from tests.fuzz.target import Target, cuts
 from tests.node.fake_content import FakeContent
 from tests.node.fakes import CID_V0, FakeClusterPins, FakeConsensus, api_config, fake_backend

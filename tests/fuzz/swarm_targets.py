@@ -5,10 +5,15 @@ from __future__ import annotations
 import trio
 from libp2p.stream_muxer.exceptions import MuxedStreamError
 
-from node.swarm import limits
-from node.swarm.private_network import NotInThisNetwork, PrivateConnection
-from node.swarm.xsalsa20 import XSalsa20
-from node.swarm.yamux import YAMUX_PROTOCOL, BareProtocols, ProtocolViolation, YamuxConnection
+from raft_over_libp2p.host import limits
+from raft_over_libp2p.host.private_network import NotInThisNetwork, PrivateConnection
+from raft_over_libp2p.host.xsalsa20 import XSalsa20
+from raft_over_libp2p.host.yamux import (
+    YAMUX_PROTOCOL,
+    BareProtocols,
+    ProtocolViolation,
+    YamuxConnection,
+)
 from raft_over_libp2p.transport.negotiation import preamble
 from tests.fuzz.target import Target, cuts
 from tests.pinstate.cluster_vectors import VECTORS

@@ -24,11 +24,11 @@ from node.rpc.wire import ServiceID, encode_bytes, encode_service_id
 from node.swarm.addresses import Peerstore, SwarmAddresses
 from node.swarm.delimited import delimited
 from node.swarm.dht import LAN_PROTOCOL
-from node.swarm.host import PeerSwarm
 from node.swarm.mdns import SERVICE, discover, encode_txt
 from pinstate.cid import raw_sha256_cid
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.messages import ErrorResponse, Request, Response
+from raft_over_libp2p.host.host import PeerSwarm
 from raft_over_libp2p.transport.negotiation import preamble
 from raft_over_libp2p.types import Index, ServerID, Term
 from raft_over_libp2p.wire.protocols import FORWARD, READ_INDEX, protocol_of

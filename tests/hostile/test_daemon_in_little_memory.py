@@ -14,7 +14,7 @@ from multiaddr import Multiaddr
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.swarm.host import open_swarm
+from raft_over_libp2p.host.host import open_swarm
 from tests.hostile.attacks import BROKEN_FRAMES
 from tests.hostile.world import LOOPBACK, RAFT, RPC, open_raw
 from tests.node.fakes import CID_V0

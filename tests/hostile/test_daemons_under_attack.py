@@ -27,7 +27,7 @@ from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.http.server.http_stream import HTTP_PROTOCOL
-from node.swarm.host import PeerSwarm, open_swarm
+from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 from raft_over_libp2p.transport.negotiation import preamble
 from tests.hostile.attacks import (
     ATTACKS,

@@ -25,11 +25,11 @@ from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from node.swarm.dht import DHT
-from node.swarm.host import PeerSwarm, open_swarm
 from node.swarm.stream_host import SwarmStreams
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from raft_over_libp2p.config import RaftConfig
+from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 from raft_over_libp2p.transport.libp2p_transport import Libp2pTransport
 from raft_over_libp2p.transport.negotiation import preamble
 from tests.node.fake_content import FakeContent

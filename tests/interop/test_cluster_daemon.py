@@ -16,7 +16,7 @@ from multiaddr import Multiaddr
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.swarm.host import open_swarm
+from raft_over_libp2p.host.host import open_swarm
 from tests.system.daemons import PATIENCE_S, Daemon, made_peers, pins_of, writing
 
 pytestmark = [pytest.mark.go, pytest.mark.slow]

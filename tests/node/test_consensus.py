@@ -22,7 +22,6 @@ from node.consensus_config import ConsensusConfig
 from node.rpc.limits import MAX_CONCURRENT_CALLS_OUT
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID
-from node.swarm.host import open_swarm
 from pinstate.log_op import LogOp
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -36,6 +35,7 @@ from raft_over_libp2p.errors import (
     ProposalRefused,
     ReadIndexUnsupported,
 )
+from raft_over_libp2p.host.host import open_swarm
 from raft_over_libp2p.transport.streams import PeerUnreachable
 from raft_over_libp2p.types import Index, ServerID
 from tests.node.memory_streams import MemoryStream

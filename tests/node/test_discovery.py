@@ -14,7 +14,7 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.peers.discovery import MemberFinder
 from node.swarm.addresses import Peerstore, SwarmAddresses
-from node.swarm.errors import DialFailed
+from raft_over_libp2p.host.errors import DialFailed
 
 OWN, OTHER, STRANGER = (Identity(bytes([n]) * 32).peer_id for n in (1, 2, 3))
 OLD, NEW, WRONG = (f"/ip4/10.0.0.{n}/tcp/9096" for n in (1, 2, 3))

@@ -22,7 +22,7 @@ from node.rpc.client import RemoteError, RpcClient
 from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.server import Method, RpcServer
 from node.rpc.wire import PROTOCOL_ID, ServiceID, encode_bytes
-from node.swarm.errors import DialFailed
+from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.raft.single_error import single_error
 from tests.node.world import PEERS, Addresses, World, a_world, pin
 

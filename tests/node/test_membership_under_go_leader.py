@@ -17,8 +17,8 @@ from node.peers.policy import policy_of
 from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.server import Method, RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, decode_bytes
-from node.swarm.errors import DialFailed
 from raft_over_libp2p.errors import NotAMember, OutcomeUnknown, ProposalRefused
+from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.types import ServerID
 from tests.node.world import PEERS, World, a_world, pin
 

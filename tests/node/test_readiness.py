@@ -17,8 +17,8 @@ from node.consensus import Consensus
 from node.consensus.readiness import Readiness
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID
-from node.swarm.host import open_swarm
 from node.swarm.stream_host import SwarmStreams
+from raft_over_libp2p.host.host import open_swarm
 from raft_over_libp2p.types import ServerID
 from tests.node.memory_streams import MemoryStreamHost, MemorySwarm
 from tests.node.world import pin

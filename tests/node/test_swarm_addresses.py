@@ -16,8 +16,8 @@ from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.swarm.addresses import Peerstore, SwarmAddresses
-from node.swarm.errors import DialFailed
-from node.swarm.host import PeerSwarm, open_swarm
+from raft_over_libp2p.host.errors import DialFailed
+from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 
 ANY = Multiaddr("/ip4/127.0.0.1/tcp/0")
 SECRET = ClusterSecret.from_hex("ab" * 32)

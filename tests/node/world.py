@@ -18,9 +18,9 @@ from node.peers.services import consensus_methods
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
-from node.swarm.errors import DialFailed
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
+from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.transport.memory import MemoryNetwork
 from raft_over_libp2p.types import ServerID
 from tests.node.memory_streams import MemorySwarm

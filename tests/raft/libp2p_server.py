@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from node.swarm.host import PeerSwarm
 from raft_over_libp2p import limits
 from raft_over_libp2p.config import RaftConfig
+from raft_over_libp2p.host.host import PeerSwarm
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.transport.libp2p_transport import Libp2pTransport

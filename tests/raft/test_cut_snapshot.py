@@ -10,8 +10,8 @@ import trio
 
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
-from node.swarm.host import open_swarm
 from raft_over_libp2p import limits
+from raft_over_libp2p.host.host import open_swarm
 from tests.raft.libp2p_server import Blob, Libp2pServer
 from tests.transport.test_libp2p_transport import LOOPBACK, introduce
 

@@ -12,8 +12,8 @@ import trio
 from libp2p.abc import IHost
 
 from keys import Identity
-from node import open_host
 from raft_over_libp2p import ClusterExists, NoLeader, Raft, RaftConfig
+from raft_over_libp2p.host import open_host
 from raft_over_libp2p.replicated import Add, Counters
 
 pytestmark = pytest.mark.slow

@@ -12,9 +12,9 @@ from libp2p.abc import INetStream
 
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
-from node.swarm.host import open_swarm
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.messages import AppendEntriesRequest, AppendEntriesResponse
+from raft_over_libp2p.host.host import open_swarm
 from raft_over_libp2p.transport.streams import RAFT_PROTOCOL
 from raft_over_libp2p.types import ServerID
 from raft_over_libp2p.wire.framing import RequestReader

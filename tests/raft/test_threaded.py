@@ -12,7 +12,6 @@ from unittest.mock import Mock, patch
 import pytest
 import trio
 
-from node import open_host
 from raft_over_libp2p import (
     AsyncioRaft,
     BlockingRaft,
@@ -23,6 +22,7 @@ from raft_over_libp2p import (
     ProposalRefused,
     RaftConfig,
 )
+from raft_over_libp2p.host import open_host
 from raft_over_libp2p.replicated import Add, Counters
 from raft_over_libp2p.threaded.mailbox import Mailbox
 

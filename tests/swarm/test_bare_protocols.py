@@ -11,8 +11,8 @@ from libp2p.abc import IMuxedStream
 from libp2p.custom_types import TProtocol
 from libp2p.stream_muxer.exceptions import MuxedStreamError, MuxedStreamReset
 
-from node.swarm.host import AnnouncingHost, PeerSwarm
-from node.swarm.yamux import YamuxStream
+from raft_over_libp2p.host.host import AnnouncingHost, PeerSwarm
+from raft_over_libp2p.host.yamux import YamuxStream
 from raft_over_libp2p.transport.negotiation import MULTISTREAM_HEADER, preamble
 from tests.swarm.test_host import ECHO, echo, echoed, swarm_pair
 

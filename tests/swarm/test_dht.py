@@ -16,8 +16,9 @@ from keys.peer_id import PeerID
 from node.swarm import limits
 from node.swarm.delimited import delimited, read_delimited
 from node.swarm.dht import DHT, LAN_PROTOCOL, WAN_PROTOCOL, addresses_in
-from node.swarm.host import open_swarm
 from node.swarm.stream_host import SwarmStreams
+from raft_over_libp2p.host.host import open_swarm
+from raft_over_libp2p.host.limits import MAX_ADDRESSES_PER_PEER
 from raft_over_libp2p.transport.streams import StreamBroken
 from tests.node.memory_streams import MemoryStream, MemoryStreamHost, MemorySwarm
 
@@ -190,7 +191,7 @@ async def test_number_of_addresses_in_an_answer_is_limited(dht: DHT, swarm: Memo
     answer.closerPeers.add(id=NEW.multihash, addrs=many)
     serve(swarm, OTHER, delimited(answer.SerializeToString()))
 
-    assert limits.MAX_ADDRESSES_PER_PEER == len(await dht.find(NEW))
+    assert MAX_ADDRESSES_PER_PEER == len(await dht.find(NEW))
 
 
 async def test_false_addresses_of_one_member_do_not_displace_those_of_another(

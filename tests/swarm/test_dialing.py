@@ -11,10 +11,10 @@ import trio.lowlevel
 from multiaddr import Multiaddr
 
 from keys.identity import Identity
-from node.swarm import limits
-from node.swarm.dialing import AddressBook
-from node.swarm.errors import DialFailed
-from node.swarm.host import open_swarm
+from raft_over_libp2p.host import limits
+from raft_over_libp2p.host.dialing import AddressBook
+from raft_over_libp2p.host.errors import DialFailed
+from raft_over_libp2p.host.host import open_swarm
 from tests.swarm.pipes import peer_id
 
 LOOPBACK = Multiaddr("/ip4/127.0.0.1/tcp/0")

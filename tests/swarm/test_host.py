@@ -19,8 +19,8 @@ from multiaddr import Multiaddr
 
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
-from node.swarm.errors import DialFailed, ListenFailed
-from node.swarm.host import PeerSwarm, open_swarm
+from raft_over_libp2p.host.errors import DialFailed, ListenFailed
+from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 
 LOOPBACK = Multiaddr("/ip4/127.0.0.1/tcp/0")
 ECHO = TProtocol("/test/echo")

@@ -10,6 +10,7 @@ import trio
 
 from node.swarm import limits, mdns
 from node.swarm.mdns import decode_txt, discover, encode_txt
+from raft_over_libp2p.host.limits import MAX_ADDRESSES_PER_PEER
 
 ONE, TWO = (
     f"/ip4/127.0.0.1/tcp/{port}/p2p/12D3KooWMouSYH5NswSHYzd2CaDBS7XPvHCyHswANCS2W24r74E6"
@@ -65,7 +66,7 @@ def test_txt_record_is_that_of_go() -> None:
         (b"\x03a=b" + encode_txt([ONE]), [ONE]),
         (b"\xffdnsaddr=/ip4", ["/ip4"]),
         (b"\x00\x00\x0adnsaddr=\xff\xfe", ["\ufffd\ufffd"]),
-        (1000 * encode_txt([ONE]), limits.MAX_ADDRESSES_PER_PEER * [ONE]),
+        (1000 * encode_txt([ONE]), MAX_ADDRESSES_PER_PEER * [ONE]),
     ],
 )
 def test_multiaddrs_are_read_from_a_txt_record(record: bytes, expected: list[str]) -> None:

@@ -13,10 +13,10 @@ from multiaddr import Multiaddr
 from keys.identity import Identity
 from node.consensus import Consensus
 from node.consensus_config import ConsensusConfig
-from node.swarm.errors import DialFailed
-from node.swarm.host import PeerSwarm, open_swarm
 from node.swarm.plain_host import PlainHost
 from raft_over_libp2p.config import RaftConfig
+from raft_over_libp2p.host.errors import DialFailed
+from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 
 ANY = Multiaddr("/ip4/127.0.0.1/tcp/0")
 FAST = ConsensusConfig(

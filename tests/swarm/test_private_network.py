@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.swarm.private_network import NotInThisNetwork, PrivateConnection
-from node.swarm.xsalsa20 import XSalsa20
+from raft_over_libp2p.host.private_network import NotInThisNetwork, PrivateConnection
+from raft_over_libp2p.host.xsalsa20 import XSalsa20
 from tests.swarm.pipes import pipe_pair
 
 VECTORS = json.loads((Path(__file__).parent.parent / "vectors" / "psk.json").read_text())["psk"]

@@ -16,7 +16,7 @@ from libp2p.peer.id import ID
 from libp2p.security.noise.transport import Transport as StockNoise
 from libp2p.security.tls.transport import TLSTransport as StockTLS
 
-from node.swarm.record_layer import NoiseSecurity, TLSSecurity
+from raft_over_libp2p.host.record_layer import NoiseSecurity, TLSSecurity
 from tests.swarm.pipes import Pipe, pipe_pair
 
 Security = type[StockNoise] | type[StockTLS]

@@ -13,8 +13,8 @@ from keys.peer_id import PeerID
 from node.rpc.client import CallNotSent, RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, ServiceID, encode_bytes
-from node.swarm.host import PeerSwarm
 from node.swarm.stream_host import SwarmStreams
+from raft_over_libp2p.host.host import PeerSwarm
 from tests.swarm.test_host import swarm_pair
 
 LOG_PIN = ServiceID("Consensus", "LogPin")

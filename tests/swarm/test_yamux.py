@@ -17,8 +17,8 @@ from libp2p.stream_muxer.exceptions import (
 )
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from node.swarm import limits
-from node.swarm.yamux import YamuxConnection
+from raft_over_libp2p.host import limits
+from raft_over_libp2p.host.yamux import YamuxConnection
 from tests.swarm.pipes import Pipe, PlainSession, peer_id, pipe_pair
 
 HEADER = struct.Struct("!BBHII")

@@ -18,9 +18,9 @@ from node.config import Folder, load_config
 from node.maintenance.folder_setup import NewPeer, create_folder
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.wire import ServiceID
-from node.swarm.host import open_swarm
 from node.swarm.stream_host import SwarmStreams
 from pinstate.pin_msgpack import encode_pin
+from raft_over_libp2p.host.host import open_swarm
 from tests.node.fakes import CID_V0, CID_V1
 from tests.node.world import pin
 from tests.system.daemons import Daemon, free_ports, made_peers

@@ -14,9 +14,9 @@ from libp2p.stream_muxer.exceptions import MuxedStreamError, MuxedStreamReset
 
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
-from node.swarm.host import PeerSwarm, open_swarm
 from raft_over_libp2p.core.events import RequestReceived
 from raft_over_libp2p.core.messages import Request
+from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 from raft_over_libp2p.transport.libp2p_transport import Libp2pTransport
 from raft_over_libp2p.transport.timing import TransportTiming
 from raft_over_libp2p.types import ServerID

@@ -17,8 +17,6 @@ from libp2p.peer.peerinfo import PeerInfo
 
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
-from node.swarm.host import PeerSwarm, open_swarm
-from node.swarm.yamux import YamuxConnection
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.events import (
     CallFailed,
@@ -27,6 +25,8 @@ from raft_over_libp2p.core.events import (
     ResponseReceived,
 )
 from raft_over_libp2p.core.messages import ReadIndexRequest, RequestVoteResponse
+from raft_over_libp2p.host.host import PeerSwarm, open_swarm
+from raft_over_libp2p.host.yamux import YamuxConnection
 from raft_over_libp2p.transport import outbound
 from raft_over_libp2p.transport.libp2p_transport import Libp2pTransport
 from raft_over_libp2p.transport.streams import RAFT_PROTOCOL, HostAdapter, StreamBroken

@@ -10,9 +10,9 @@ import trio
 
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
-from node.swarm.host import PeerSwarm, open_swarm
 from raft_over_libp2p.core.events import PeerConnected, RequestReceived, ResponseReceived
 from raft_over_libp2p.core.messages import AppendEntriesRequest
+from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 from raft_over_libp2p.transport.libp2p_transport import Libp2pTransport
 from raft_over_libp2p.types import CallID, Index, ServerID
 from tests.transport.contract import PATIENT, Server, accepted, append, heartbeat, serving

@@ -15,7 +15,7 @@ from node.config.settings import APIConfig
 from node.http.errors import APIError
 from node.http.server.request import IncomingRequest
 from node.http.server.response import ResponseWriter
-from node.swarm import sockets
+from raft_over_libp2p.host import sockets
 
 Scheme: TypeAlias = Literal["http", "https", "libp2p"]
 """The scheme of the request's URL, as ASGI's scope names it. go-libp2p-http uses ``libp2p``."""

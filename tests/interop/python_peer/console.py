@@ -10,8 +10,8 @@ from typing import Any, Final, TypeAlias
 
 import trio
 
-from node.swarm.errors import DialFailed
 from raft_over_libp2p.errors import RaftError
+from raft_over_libp2p.host.errors import DialFailed
 
 Command: TypeAlias = Callable[..., Awaitable[object]]
 """Takes the fields of a request as keyword arguments, and returns the result."""

@@ -8,7 +8,7 @@ from libp2p.abc import INetConn, INetStream, INetwork, INotifee
 from libp2p.peer.id import ID
 from multiaddr import Multiaddr
 
-from node.swarm.host import PeerSwarm
+from raft_over_libp2p.host.host import PeerSwarm
 from raft_over_libp2p.transport.streams import PeerUnreachable
 from raft_over_libp2p.types import ServerID
 

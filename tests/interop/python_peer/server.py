@@ -21,11 +21,11 @@ from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import Peerstore, SwarmAddresses
-from node.swarm.errors import DialFailed
-from node.swarm.host import PeerSwarm, open_swarm
 from node.swarm.stream_host import SwarmStreams
 from raft_over_libp2p.core.ready import Removed
 from raft_over_libp2p.errors import invariant
+from raft_over_libp2p.host.errors import DialFailed
+from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 from raft_over_libp2p.raft.observers import Observer
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.storage.data_folder import DataFolder

@@ -40,8 +40,8 @@ from libp2p.stream_muxer.exceptions import (
 from libp2p.stream_muxer.muxer_multistream import MuxerMultistream
 from multiaddr import Multiaddr
 
-from node.swarm import limits
-from node.swarm.record_layer import DirectWriter
+from raft_over_libp2p.host import limits
+from raft_over_libp2p.host.record_layer import DirectWriter
 from raft_over_libp2p.transport.negotiation import preamble
 from raft_over_libp2p.transport.stream_rate import StreamRate
 

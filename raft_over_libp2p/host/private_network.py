@@ -19,8 +19,8 @@ from typing import Final, cast
 from libp2p.io.abc import ReadWriteCloser
 from libp2p.io.exceptions import ConnectionClosedError
 
-from node.swarm.record_layer import DirectWriter
-from node.swarm.xsalsa20 import KEY_BYTES, NONCE_BYTES, XSalsa20
+from raft_over_libp2p.host.record_layer import DirectWriter
+from raft_over_libp2p.host.xsalsa20 import KEY_BYTES, NONCE_BYTES, XSalsa20
 
 _FIRST_BYTES: Final = b"\x13/multistream/1.0.0\n"
 """The first bytes that both sides of a libp2p connection over TCP send."""

@@ -29,8 +29,8 @@ from libp2p.network.connection.raw_connection import RawConnection
 from libp2p.transport.exceptions import OpenConnectionError
 from multiaddr import Multiaddr
 
-from node.swarm import sockets
-from node.swarm.private_network import PrivateConnection
+from raft_over_libp2p.host import sockets
+from raft_over_libp2p.host.private_network import PrivateConnection
 
 _READ_BYTES: Final = 96 * 1024
 """Each read allocates this much. From 128 KiB on, that takes system calls of its own."""

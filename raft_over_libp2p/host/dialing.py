@@ -21,13 +21,13 @@ from libp2p.peer.peerstore import PeerStoreError
 from libp2p.security.noise.exceptions import PeerIDMismatchesPubkey
 from multiaddr import Multiaddr
 
-from node.swarm import limits
-from node.swarm.errors import DialFailed
-from node.swarm.private_network import NotInThisNetwork
-from node.swarm.tcp import CannotConnect
+from raft_over_libp2p.host import limits
+from raft_over_libp2p.host.errors import DialFailed
+from raft_over_libp2p.host.private_network import NotInThisNetwork
+from raft_over_libp2p.host.tcp import CannotConnect
 
 if TYPE_CHECKING:
-    from node.swarm.tcp import TCPTransport
+    from raft_over_libp2p.host.tcp import TCPTransport
 
 
 _ACTUAL_PEER: Final = re.compile(r"(?:remote_peer_id_from_pubkey=|got )(\w+)")

@@ -1,0 +1,380 @@
+"""Opens a libp2p host with the transport, security, muxer and dialler of this package."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import AsyncIterator, Collection, Iterable, Sequence
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import dataclass
+from typing import Any, cast
+
+import libp2p.network.connection.swarm_connection as swarm_connection_module
+import trio
+from libp2p import new_swarm
+from libp2p.abc import IHost, INetStream
+from libp2p.crypto.ed25519 import create_new_key_pair
+from libp2p.crypto.x25519 import create_new_key_pair as create_new_x25519_key_pair
+from libp2p.custom_types import StreamHandlerFn, TProtocol
+from libp2p.host.basic_host import BasicHost
+from libp2p.identity.identify_push.identify_push import push_identify_to_peers
+from libp2p.network.config import ConnectionConfig, RetryConfig
+from libp2p.network.swarm import Swarm
+from libp2p.peer.id import ID
+from libp2p.security.noise.transport import PROTOCOL_ID as NOISE_PROTOCOL
+from libp2p.security.tls.transport import PROTOCOL_ID as TLS_PROTOCOL
+from multiaddr import Multiaddr
+
+from keys.cluster_secret import ClusterSecret
+from keys.identity import Identity
+from keys.peer_id import PeerID
+from raft_over_libp2p.deprecation import warn_deprecated
+from raft_over_libp2p.host import limits
+from raft_over_libp2p.host.dialing import AddressBook, Dialler, check_address
+from raft_over_libp2p.host.errors import DialFailed, ListenFailed
+from raft_over_libp2p.host.record_layer import NoiseSecurity, TLSSecurity
+from raft_over_libp2p.host.tcp import TCPTransport
+from raft_over_libp2p.host.yamux import BareHandler, BareProtocols, YamuxMuxer
+from raft_over_libp2p.transport.streams import PeerUnreachable
+from raft_over_libp2p.types import ServerID
+
+_log = logging.getLogger(__name__)
+
+
+class AnnouncingHost(BasicHost):
+    """A host that sends its peers an identify push when it starts to serve a protocol.
+
+    py-libp2p pushes new listen addresses only. A Go peer that connected earlier would not learn
+    of the protocol as long as the connection lasts.
+    """
+
+    def __init__(self, network: Swarm, bare: BareProtocols, **options: Any) -> None:  # noqa: ANN401
+        """Use ``network``, whose muxer serves the protocols in ``bare``."""
+        self.advertised: tuple[Multiaddr, ...] = ()
+        """The addresses in identify's answer, if not those that the host listens on."""
+        self.hides_listen_addrs = False
+        """Whether identify's answer has no address while ``advertised`` is empty."""
+        self.is_private = False
+        """Whether only peers with the cluster's secret can connect."""
+        self.book = AddressBook()
+        self.dialler = Dialler(network, self.book)
+        self._bare = bare
+        self._changed: trio.Event | None = None
+        self._is_announced = True
+        super().__init__(network, addrs_factory=self._announced, **options)
+
+    def _announced(self, listening: Sequence[Multiaddr]) -> list[Multiaddr]:
+        return list(self.advertised if self.advertised or self.hides_listen_addrs else listening)
+
+    async def dial(
+        self, peer: ServerID, timeout_s: float, addresses: Sequence[Multiaddr] = ()
+    ) -> None:
+        """Connect for the Raft transport, and try ``addresses`` first."""
+        try:
+            await self.dialler.connect(ID.from_base58(peer), addresses, timeout_s=timeout_s)
+        except DialFailed as error:
+            raise PeerUnreachable(str(error)) from error
+
+    async def announce_changes(self) -> None:
+        """Push each change to the connected peers, until cancelled."""
+        while True:
+            self._changed = trio.Event()
+            if self._is_announced:
+                await self._changed.wait()
+            # One push announces all handlers that are registered together.
+            await trio.lowlevel.checkpoint()
+            self._is_announced = True
+            with trio.move_on_after(limits.IDENTIFY_PUSH_S):
+                await push_identify_to_peers(self)
+
+    def set_stream_handler(self, protocol_id: TProtocol, stream_handler: StreamHandlerFn) -> None:
+        is_new = protocol_id not in self.multiselect.handlers
+        super().set_stream_handler(protocol_id, stream_handler)
+        if is_new:
+            self._is_announced = False
+            if self._changed is not None:
+                self._changed.set()
+
+    def set_members(self, members: Collection[str]) -> None:
+        """Allow ``members`` (peer IDs) to open streams at a higher rate than other peers."""
+        self._bare.members = frozenset(members)
+
+    def set_bare_stream_handler(self, protocol_id: TProtocol, stream_handler: BareHandler) -> None:
+        """Serve ``protocol_id`` with ``stream_handler``, without py-libp2p's stream wrapper."""
+        self._bare.set(protocol_id, stream_handler)
+        # Identify lists this handler, and streams whose proposal comes late use it. The handler
+        # uses only methods that both kinds of stream have.
+        self.set_stream_handler(protocol_id, cast("StreamHandlerFn", stream_handler))
+
+    def remove_stream_handler(self, protocol_id: TProtocol) -> None:
+        self._bare.remove(protocol_id)
+        super().remove_stream_handler(protocol_id)
+
+
+@dataclass(frozen=True, slots=True)
+class PeerSwarm:
+    """A running host with its address book and dialler."""
+
+    host: AnnouncingHost
+    peer_id: PeerID
+    book: AddressBook
+    dialler: Dialler
+    _swarm: Swarm
+    _transport: TCPTransport
+
+    @property
+    def listen_addrs(self) -> tuple[Multiaddr, ...]:
+        """The addresses that it listens on, with actual ports and without the peer ID."""
+        return tuple(self.host.get_transport_addrs())
+
+    async def listen(self, multiaddrs: Sequence[Multiaddr]) -> None:
+        """Listen on ``multiaddrs`` in addition to the present addresses.
+
+        Register stream handlers first. A Go peer asks for the protocols once, when it has
+        connected, and needs more steps to open a stream of a protocol that was not in the answer.
+
+        Raises:
+            ListenFailed: one address failed; the others were closed again.
+
+        """
+        opened: list[Multiaddr] = []
+        try:
+            for address in multiaddrs:
+                await _listen(self._swarm, self._transport, address)
+                opened.append(address)
+        except ListenFailed:
+            for address in opened:
+                await self._swarm.listeners.pop(str(address)).close()
+            raise
+
+    def advertise(self, addresses: Iterable[Multiaddr]) -> None:
+        """Tell other peers that this one has ``addresses``; do this before they connect.
+
+        Otherwise they learn the addresses that it listens on. They cannot dial 0.0.0.0.
+        """
+        self.host.advertised = tuple(addresses)
+
+    def addresses(self, peer: PeerID) -> Sequence[Multiaddr]:
+        """Return the known addresses of ``peer``, which may be this peer, without its ID."""
+        if peer == self.peer_id:
+            return self.host.advertised or self.listen_addrs
+        return self.dialler.addresses(ID(peer.multihash))
+
+    def remember(self, peer: PeerID | ServerID, addresses: Sequence[Multiaddr]) -> None:
+        """Add ``addresses`` to the address book, before the known ones of ``peer``."""
+        self.book.add(ID.from_base58(str(peer)), addresses)
+
+    def set_addresses(self, peer: PeerID, addresses: Sequence[Multiaddr]) -> None:
+        """Replace the addresses of ``peer``; without addresses, forget also those it announced."""
+        peer_id = ID.from_base58(str(peer))
+        self.book.set(peer_id, addresses)
+        if not addresses:
+            self.host.get_peerstore().clear_addrs(peer_id)
+
+    async def connect(
+        self,
+        peer: PeerID | ServerID,
+        addresses: Sequence[Multiaddr] = (),
+        *,
+        timeout_s: float = 3.0,
+        is_remembered: bool = True,
+    ) -> None:
+        """Connect to ``peer`` unless it is connected, and add ``addresses`` to the address book.
+
+        Raises:
+            DialFailed: no address answered within ``timeout_s``.
+
+        """
+        peer_id = ID.from_base58(str(peer))
+        if is_remembered and addresses:
+            self.book.add(peer_id, addresses)
+        await self.dialler.connect(peer_id, addresses, timeout_s=timeout_s)
+
+    async def check_address(
+        self, peer: PeerID | ServerID, address: Multiaddr, *, timeout_s: float = 3.0
+    ) -> None:
+        """Check that ``peer``, and no other peer, answers at ``address``.
+
+        Raises:
+            DialFailed: no peer, or another one, answers at ``address``.
+
+        """
+        peer_id = ID.from_base58(str(peer))
+        await check_address(self._swarm, self._transport, peer_id, address, timeout_s=timeout_s)
+
+    async def dial(self, peer: ServerID, timeout_s: float) -> None:
+        """Connect for the Raft transport (``raft_over_libp2p.transport.streams.Dial``)."""
+        await self.host.dial(peer, timeout_s)
+
+    def forget(self, peer: PeerID | ServerID) -> None:
+        """Deprecated: use :meth:`set_addresses`."""
+        warn_deprecated("PeerSwarm.forget", "set_addresses(peer, ())")
+        self.set_addresses(PeerID.parse(str(peer)), ())
+
+    async def probe(
+        self, peer: PeerID | ServerID, address: Multiaddr, *, timeout_s: float = 3.0
+    ) -> None:
+        """Deprecated: use :meth:`check_address`."""
+        warn_deprecated("PeerSwarm.probe", "check_address")
+        await self.check_address(peer, address, timeout_s=timeout_s)
+
+
+@asynccontextmanager
+async def open_host(
+    identity: Identity | str | os.PathLike[str],
+    *listen: str | Multiaddr,
+    secret: ClusterSecret | str | None = None,
+) -> AsyncIterator[IHost]:
+    """Run a py-libp2p host for ``Raft.serve`` until the block ends.
+
+    Args:
+        identity: the private key, or its file. A missing file is created.
+        listen: TCP addresses, such as ``/ip4/0.0.0.0/tcp/9000``.
+        secret: 64 hex digits. Only peers with the same secret can connect. Connections are encrypted
+            and authenticated in any case.
+
+    Raises:
+        InvalidIdentity, InvalidClusterSecret: the key or the secret is malformed.
+        ListenFailed: an address is in use, or does not belong to this machine.
+
+    """
+    if not isinstance(identity, Identity):
+        identity = Identity.load_or_create(identity)
+    if isinstance(secret, str):
+        secret = ClusterSecret.from_hex(secret)
+    try:
+        addresses = [Multiaddr(address) for address in listen]
+    except ValueError as error:
+        raise ListenFailed(f"{error}; write an address as /ip4/0.0.0.0/tcp/9000") from error
+    # Without a handler, py-libp2p writes several lines to stderr for each failed dial.
+    quiet = logging.NullHandler()
+    logging.getLogger("libp2p").addHandler(quiet)
+    try:
+        async with open_swarm(identity, secret, addresses) as swarm:
+            yield swarm.host
+    finally:
+        logging.getLogger("libp2p").removeHandler(quiet)
+
+
+@asynccontextmanager
+async def open_swarm(
+    identity: Identity,
+    secret: ClusterSecret | None = None,
+    listen_multiaddrs: Sequence[Multiaddr] = (),
+    *,
+    previous_secret: ClusterSecret | None = None,
+    max_connections: int = limits.MAX_CONNECTIONS,
+    announce_multiaddrs: Sequence[Multiaddr] | None = None,
+) -> AsyncIterator[PeerSwarm]:
+    """Run a host with ``identity`` in the private network of ``secret`` until the block ends.
+
+    Peers that still have only the ``previous_secret`` are in the same network.
+
+    Without ``listen_multiaddrs`` the host only dials, until :meth:`PeerSwarm.listen` is called.
+    ``announce_multiaddrs`` is deprecated: use :meth:`PeerSwarm.advertise`.
+
+    Raises:
+        ListenFailed: the host cannot listen on one of ``listen_multiaddrs``.
+
+    """
+    _give_libp2p_its_own_logger()
+    transport = TCPTransport(
+        None if secret is None else secret.reveal(),
+        None if previous_secret is None else previous_secret.reveal(),
+    )
+    host, swarm = _new_host(identity, transport, max_connections)
+    host.is_private = secret is not None
+    if announce_multiaddrs is not None:
+        warn_deprecated("open_swarm(announce_multiaddrs)", "PeerSwarm.advertise")
+        host.advertised = tuple(announce_multiaddrs)
+        host.hides_listen_addrs = True
+    failure: Exception | None = None
+    async with aclosing(transport), host.run(listen_addrs=[]), trio.open_nursery() as nursery:
+        nursery.start_soon(host.announce_changes)
+        try:
+            # The auto-connector dials every peer in the peerstore, also removed members.
+            await swarm.auto_connector.stop()
+            peer_swarm = PeerSwarm(
+                host,
+                PeerID.parse(str(host.get_id())),
+                host.book,
+                host.dialler,
+                swarm,
+                transport,
+            )
+            await peer_swarm.listen(listen_multiaddrs)
+            yield peer_swarm
+        except Exception as error:  # noqa: BLE001 - raised below
+            failure = error
+        nursery.cancel_scope.cancel()
+    if failure is not None:
+        # Raised outside the nursery, so the caller gets the error itself and not a group.
+        raise failure
+
+
+def _new_host(
+    identity: Identity, transport: TCPTransport, max_connections: int
+) -> tuple[AnnouncingHost, Swarm]:
+    key_pair = create_new_key_pair(identity.reveal_seed())
+    swarm = new_swarm(
+        key_pair=key_pair,
+        transports=[transport],
+        # py-libp2p's default also offers plaintext and secio.
+        sec_opt={
+            NOISE_PROTOCOL: NoiseSecurity(
+                key_pair, noise_privkey=create_new_x25519_key_pair().private_key
+            ),
+            TLS_PROTOCOL: TLSSecurity(key_pair),
+        },
+        connection_config=ConnectionConfig(
+            max_connections=max_connections,
+            high_watermark=max_connections,
+            min_connections=0,
+            low_watermark=0,
+        ),
+        retry_config=RetryConfig(max_retries=0),
+    )
+    if not isinstance(swarm, Swarm):
+        raise TypeError(f"py-libp2p made a {type(swarm).__name__}, not a Swarm")
+    # py-libp2p ignores a muxer class registered for yamux (upstream fault 12), so replace its negotiator.
+    bare = BareProtocols()
+    swarm.upgrader.muxer_multistream = YamuxMuxer(bare)
+    host = AnnouncingHost(swarm, bare, disable_identify_address_discovery=True)
+    swarm.set_stream_handler(_guarded(host._swarm_stream_handler))  # noqa: SLF001
+    return host, swarm
+
+
+def _guarded(handler: StreamHandlerFn) -> StreamHandlerFn:
+    """Return a handler that resets the stream when ``handler`` fails.
+
+    An exception that leaves a stream handler ends the whole host (upstream fault 1). py-libp2p's own
+    negotiation raises on an empty protocol name and on one that is not UTF-8, so without this
+    any peer could end the host with a dozen bytes.
+    """
+
+    async def serve(stream: INetStream) -> None:
+        try:
+            await handler(stream)
+        except Exception as error:  # noqa: BLE001 - one stream must not end the host
+            _log.warning("a stream of %s failed: %r", stream.muxed_conn.peer_id, error)
+            await stream.reset()
+
+    return serve
+
+
+async def _listen(swarm: Swarm, transport: TCPTransport, address: Multiaddr) -> None:
+    if not transport.can_listen(address):
+        raise ListenFailed(f"cannot listen on {address}: it is not /ip4|ip6|dns*/.../tcp/...")
+    if not await swarm.listen(address):
+        # py-libp2p reports only that it failed (upstream fault 14); the transport keeps the reason.
+        raise ListenFailed(f"cannot listen on {address}: {transport.listen_failure}")
+
+
+def _give_libp2p_its_own_logger() -> None:
+    """Replace the ``logging`` module in one module of py-libp2p by a logger of its name.
+
+    That module calls ``logging.debug()``, which adds a handler to the root logger of a program
+    that has not configured logging (upstream fault 17).
+    """
+    name = swarm_connection_module.__name__
+    setattr(swarm_connection_module, "logging", logging.getLogger(name))  # noqa: B010
