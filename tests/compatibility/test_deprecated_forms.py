@@ -38,7 +38,7 @@ from raft_over_libp2p.testing import ClusterServer, MemoryCluster, MemoryNetwork
 from raft_over_libp2p.wire.outcomes import Outcome, outcome_of
 from tests.node import conftest
 from tests.node.cli_runner import Run
-from tests.node.test_recover_cluster_command import Peer
+from tests.node.maintenance.test_recover_cluster_command import Peer
 from tests.pinstate.cluster_vectors import LOG_OPS, cases
 
 run = conftest.run

@@ -25,7 +25,9 @@ from tests.system.daemons import Daemon, made_peers
 SOON = RaftConfig(heartbeat_timeout_s=0.05, election_timeout_s=0.05, leader_lease_timeout_s=0.05)
 
 
-@pytest.fixture(params=RELEASES[1:])  # tests/node/test_old_data_folder.py covers the first release.
+@pytest.fixture(
+    params=RELEASES[1:]
+)  # tests/node/consensus/test_old_data_folder.py covers the first release.
 def data(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
 

@@ -16,8 +16,8 @@ from raft_over_libp2p.host.yamux import (
 )
 from raft_over_libp2p.transport.negotiation import preamble
 from tests.fuzz.target import Target, cuts
+from tests.host.pipes import PlainSession, peer_id, pipe_pair
 from tests.pinstate.cluster_vectors import VECTORS
-from tests.swarm.pipes import PlainSession, peer_id, pipe_pair
 
 _RAFT = "/raft/1.0.0/rpc"
 _HEADER_BYTES = 12
