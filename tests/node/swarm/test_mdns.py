@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 import pytest
 import trio
 
-from node.swarm import limits, mdns
+from node.swarm import mdns
 from node.swarm.mdns import decode_txt, discover, encode_txt
 from raft_over_libp2p.host.limits import MAX_ADDRESSES_PER_PEER
 
