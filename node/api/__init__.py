@@ -1,0 +1,1 @@
+"""The methods and results that embedded peers and HTTP clients have in common."""

@@ -1,0 +1,83 @@
+"""The errors of peers and clients. The class tells the outcome of the call.
+
+::
+
+    ClusterError
+    |- NotDone            nothing was changed
+    |  |- InvalidRequest  an argument is wrong, or the password is
+    |  |- NotFound        there is no such pin or member
+    |  |- Unavailable     no daemon, leader or IPFS daemon answers; the same call may work later
+    |  `- Unsupported     the peer cannot do this, for example because it is a Go peer
+    |- OutcomeUnknown     the change may have been made
+    `- WaitFailed         the change was made, but the holders have not followed it
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.errors import ExitCode, NodeError
+from pinstate.pin import Pin
+from raft_over_libp2p import errors as raft_errors
+
+_INVALID_STATUSES: Final = frozenset({400, 401, 403, 405, 413, 414, 431, 501})
+_NOT_FOUND: Final = 404
+_UNAVAILABLE: Final = 503
+
+
+class ClusterError(NodeError):
+    """Base class of the errors that calls of a peer or a client raise."""
+
+    def __init__(self, message: str, exit_code: ExitCode | None = None, *, status: int = 0) -> None:
+        self.status = status
+        """The HTTP status that stands for this error, or 0 if there was no answer."""
+        super().__init__(message, exit_code)
+
+
+class NotDone(ClusterError):
+    """The call changed nothing."""
+
+
+class InvalidRequest(NotDone, ValueError):
+    """An argument is wrong, or the daemon refused the credentials."""
+
+    exit_code = ExitCode.USAGE
+
+
+class NotFound(NotDone):
+    """The CID is not in the pinset, or the peer is not a member."""
+
+
+class Unavailable(NotDone):
+    """No daemon, leader or IPFS daemon answers. The same call may work later."""
+
+
+class Unsupported(NotDone):
+    """The peer cannot do this, for example because it is a Go peer."""
+
+
+class OutcomeUnknown(ClusterError, raft_errors.OutcomeUnknown):
+    """The change may have been made. It is harmless to add or remove the same pin again."""
+
+    exit_code = ExitCode.OUTCOME_UNKNOWN
+
+
+class WaitFailed(ClusterError):
+    """The change is committed and stays, but the holders have not followed it in time."""
+
+    def __init__(self, message: str, pin: Pin) -> None:
+        self.pin = pin
+        """The pin that was added or removed."""
+        super().__init__(message)
+
+
+def error_of(status: int, outcome: str, message: str) -> ClusterError:
+    """Return the error for the fields of an error response (``node.http.errors``)."""
+    if outcome == "unknown":
+        return OutcomeUnknown(message, status=status)
+    if outcome == "no-leader":
+        return Unavailable(message, ExitCode.NO_LEADER, status=status)
+    if status in _INVALID_STATUSES:
+        return InvalidRequest(message, status=status)
+    kind = {_NOT_FOUND: NotFound, _UNAVAILABLE: Unavailable}.get(status, NotDone)
+    return kind(message, status=status)

@@ -1,0 +1,103 @@
+"""The events of ``watch``, and their form in ``GET /raft/watch``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, TypeAlias
+
+import msgspec
+
+from node.api.results import PinStatus, result_from_json
+from pinstate.pin import Pin
+from pinstate.pin_json import pin_from_json, pin_to_json
+
+
+@dataclass(frozen=True, slots=True)
+class PinAdded:
+    """A pin was committed. It may replace an earlier pin of its CID, for example with other holders."""
+
+    pin: Pin
+
+
+@dataclass(frozen=True, slots=True)
+class PinRemoved:
+    """The removal of a pin was committed."""
+
+    cid: str
+
+
+@dataclass(frozen=True, slots=True)
+class StatusChanged:
+    """The members report a new status for a CID. A status that lasts only briefly may have no event."""
+
+    status: PinStatus
+
+
+@dataclass(frozen=True, slots=True)
+class MembersChanged:
+    """The cluster has these members now."""
+
+    peer_ids: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class LeaderChanged:
+    """The watched peer knows a new leader, or None."""
+
+    peer_id: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class EventsMissed:
+    """Events were lost. A program that keeps a copy of the pins must read them again."""
+
+    reason: str
+
+
+Event: TypeAlias = (
+    PinAdded | PinRemoved | StatusChanged | MembersChanged | LeaderChanged | EventsMissed
+)
+
+
+def event_to_json(event: Event) -> tuple[str, dict[str, Any]]:
+    """Return the name and the data of the server-sent event."""
+    match event:
+        case PinAdded(pin):
+            return "pin_added", pin_to_json(pin)
+        case PinRemoved(cid):
+            return "pin_removed", {"cid": cid}
+        case StatusChanged(status):
+            return "status_changed", msgspec.to_builtins(status)
+        case MembersChanged(peer_ids):
+            return "members_changed", {"peer_ids": list(peer_ids)}
+        case LeaderChanged(peer_id):
+            return "leader_changed", {"peer_id": peer_id}
+        case EventsMissed(reason):
+            return "events_missed", {"reason": reason}
+
+
+def event_from_json(name: str, data: Mapping[str, Any]) -> Event | None:
+    """Return the event with this name and data, or None if only a later release knows the name.
+
+    Raises:
+        ValueError: ``data`` is malformed.
+
+    """
+    event: Event | None = None
+    match name, data:
+        case "pin_added", _:
+            event = PinAdded(pin_from_json(data))
+        case "pin_removed", {"cid": str(cid)}:
+            event = PinRemoved(cid)
+        case "status_changed", _:
+            event = StatusChanged(result_from_json(data, PinStatus))
+        case "members_changed", {"peer_ids": list(peer_ids)}:
+            event = MembersChanged(tuple(map(str, peer_ids)))
+        case "leader_changed", {"peer_id": str() | None as peer_id}:
+            event = LeaderChanged(peer_id)
+        case "events_missed", {"reason": str(reason)}:
+            event = EventsMissed(reason)
+        case "pin_removed" | "members_changed" | "leader_changed" | "events_missed", _:
+            raise ValueError(f"the event {name} is malformed")
+    return event

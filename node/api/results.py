@@ -1,0 +1,95 @@
+"""What the calls of peers and clients return, besides pins. The JSON forms are IPFS Cluster's."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, TypeVar
+
+import msgspec
+from msgspec import Struct, field
+
+from node.escaping import escape_controls
+
+_ResultT = TypeVar("_ResultT", bound=Struct)
+
+
+class PeerStatus(Struct, frozen=True, kw_only=True):
+    """What one member does about a CID."""
+
+    status: str
+    """``pinned``, ``pinning``, ``pin_queued``, ``pin_error``, ``unpinned``, ``unpinning``,
+    ``unpin_queued``, ``unpin_error``, ``unexpectedly_unpinned`` or ``sharded``. It is ``remote`` if the
+    content is allocated to other members, and ``cluster_error`` if the member did not answer."""
+    peername: str = ""
+    error: str = ""
+    attempts: int = field(default=0, name="attempt_count")
+    ipfs_id: str = field(default="", name="ipfs_peer_id")
+    """The peer ID of the member's IPFS daemon, if it is known."""
+
+
+class PinStatus(Struct, frozen=True, kw_only=True):
+    """The status of one CID on each member. ``print`` shows it in one line."""
+
+    cid: str
+    name: str = ""
+    peers: Mapping[str, PeerStatus] = field(default_factory=dict, name="peer_map")
+    """By the member's peer ID."""
+
+    @property
+    def holders(self) -> dict[str, PeerStatus]:
+        """The entries of ``peers`` for the members to which the content is allocated."""
+        return {peer_id: peer for peer_id, peer in self.peers.items() if peer.status != "remote"}
+
+    @property
+    def copies(self) -> int:
+        """The number of stored copies. Members that share an IPFS daemon have one copy."""
+        pinned = (item for item in self.peers.items() if item[1].status == "pinned")
+        return len({peer.ipfs_id or peer_id for peer_id, peer in pinned})
+
+    def __str__(self) -> str:
+        texts = sorted(
+            f"{peer.peername or peer_id} {peer.status}" + (f" ({peer.error})" if peer.error else "")
+            for peer_id, peer in self.holders.items()
+        )
+        return escape_controls(f"{self.cid}: {', '.join(texts) or 'no holder'}")
+
+
+class IPFSInfo(Struct, frozen=True, kw_only=True):
+    """The IPFS daemon of a member."""
+
+    id: str = ""
+    addresses: tuple[str, ...] = ()
+    error: str = ""
+
+
+class PeerInfo(Struct, frozen=True, kw_only=True):
+    """One member, as it describes itself."""
+
+    id: str
+    peername: str = ""
+    addresses: tuple[str, ...] = ()
+    """Multiaddrs that end in the peer ID. A new peer can join at each of them."""
+    version: str = ""
+    ipfs: IPFSInfo = IPFSInfo()
+    error: str = ""
+    """Why the member could not be asked."""
+
+
+def result_from_json(fields: object, kind: type[_ResultT]) -> _ResultT:
+    """Return the result in an object from ``json.loads``. Unknown and null fields are ignored.
+
+    Raises:
+        ValueError: ``fields`` is no such result.
+
+    """
+    try:
+        return msgspec.convert(_without_nulls(fields), kind)
+    except msgspec.ValidationError as error:
+        raise ValueError(f"not a {kind.__name__}: {error}") from error
+
+
+def _without_nulls(value: object) -> Any:  # noqa: ANN401 - any JSON value
+    """Go writes an empty list or map as null."""
+    if not isinstance(value, Mapping):
+        return value
+    return {key: _without_nulls(item) for key, item in value.items() if item is not None}
