@@ -1,4 +1,4 @@
-"""Every name of 1bc56ef works, or docs/upgrade-notes.md says what replaces it.
+"""Every name of 1bc56ef works, or docs/upgrading.md says what replaces it.
 
 ``names-of-1bc56ef.txt`` has what that release exported, documented or used in its examples, and its
 commands with their flags. In a signature, ``=`` marks a default and ``*`` the start of the keywords.
@@ -18,7 +18,7 @@ import pytest
 from node.cli.main import cli
 
 LINES = Path(__file__).with_name("names-of-1bc56ef.txt").read_text().splitlines()
-NOTES = (Path(__file__).parents[2] / "docs/upgrade-notes.md").read_text()
+NOTES = (Path(__file__).parents[2] / "docs/upgrading.md").read_text()
 
 ADAPTED = {
     "FSM.restore",

@@ -19,7 +19,8 @@ RULES: Final = (ROOT / "docs/mixed-cluster-rules.md").read_text()
 TEXTS: Final = {
     "rules": RULES,
     "features": (ROOT / "docs/features.md").read_text(),
-    "interop": (ROOT / "docs/interop.md").read_text(),
+    "go-names": (ROOT / "docs/go-names.md").read_text(),
+    "guarantees": (ROOT / "docs/guarantees.md").read_text(),
     "testing": (ROOT / "docs/testing.md").read_text(),
 }
 _TEST: Final = re.compile(r"\btests/[\w/-]+\.(?:txt|py(?:::\w+)*)")
@@ -148,7 +149,7 @@ def test_a_test_that_does_not_name_its_rule_is_seen() -> None:
 
 
 def _table(title: str) -> list[list[str]]:
-    _, _, text = TEXTS["features"].partition(f"## {title}\n")
+    _, _, text = (TEXTS["features"] + TEXTS["go-names"]).partition(f"## {title}\n")
     rows = [line for line in text.partition("\n## ")[0].splitlines() if line.startswith("|")]
     return [[cell.strip() for cell in row.split(" | ")] for row in rows[2:]]
 

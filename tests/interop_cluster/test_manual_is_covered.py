@@ -7,7 +7,13 @@ import re
 from pathlib import Path
 
 _HERE = Path(__file__).parent
-_PAGES = ("operations.md", "lost-folders.md", "migration.md")
+_DOCS = _HERE.parents[1] / "docs"
+_PAGES = ("members.md", "content.md", "access.md", "backup.md", "lost-folders.md", "migration.md")
+_PROCEDURES_OF_OTHER_PAGES = {
+    "deployment.md": {"Settings", "Wide networks"},
+    "monitoring.md": {"Status and web page"},
+    "upgrading.md": {"Restarting and upgrading"},
+}
 _WITHOUT_PROCEDURE = {
     "Error messages",
     "What a peer does",
@@ -22,8 +28,14 @@ _WITHOUT_PROCEDURE = {
 }
 
 
+def _headings(page: str) -> list[str]:
+    return re.findall(r"(?m)^##+ (.+)$", (_DOCS / page).read_text())
+
+
 def test_every_procedure_of_the_manual_is_named_by_a_test() -> None:
-    manual = "".join((_HERE.parents[1] / "docs" / page).read_text() for page in _PAGES)
+    sections = [heading for page in _PAGES for heading in _headings(page)]
+    for page, procedures in _PROCEDURES_OF_OTHER_PAGES.items():
+        sections += procedures.intersection(_headings(page))
     named = {
         heading
         for file in _HERE.glob("test_manual_*.py")
@@ -32,4 +44,4 @@ def test_every_procedure_of_the_manual_is_named_by_a_test() -> None:
         for heading in getattr(test, "procedures", ())
     }
 
-    assert sorted(named | _WITHOUT_PROCEDURE) == sorted(re.findall(r"(?m)^##+ (.+)$", manual))
+    assert sorted(named | _WITHOUT_PROCEDURE) == sorted(sections)

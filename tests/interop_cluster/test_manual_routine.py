@@ -55,7 +55,7 @@ def test_mistaken_removal_is_undone_and_a_list_keeps_options(
         assert "kept" == stored_pin(first, cid)["name"]
 
 
-@follows("The pinning service", "Monitoring", "Transferring leadership")
+@follows("The pinning service", "Status and web page", "Transferring leadership")
 def test_remote_pin_is_kept_under_a_new_leader(cluster: Cluster) -> None:
     first, _, user = cluster.members
     with sole_copies(cluster) as files:

@@ -1,4 +1,4 @@
-"""docs/seed-api.md names only what exists, and every public call of the component."""
+"""docs/go-names.md names only what exists, and every public call of the component."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from node.consensus import Consensus
 ROOT = Path(__file__).parents[3]
 ROWS = [
     [cell.strip() for cell in line.split("|")[1:-1]]
-    for line in (ROOT / "docs/seed-api.md").read_text().splitlines()
+    for line in (ROOT / "docs/go-names.md").read_text().partition("## hashicorp")[0].splitlines()
     if line.startswith(("| `", "| observers"))
 ]
 BEYOND_THE_SEED = {
