@@ -225,3 +225,5 @@ LATENCY_SAMPLE_S: Final = 5.0
 """Between two samples of the durations of writes."""
 MAX_LATENCY_SAMPLES: Final = 12
 """The overview shows the latencies of the last minute."""
+HISTORY_S: Final = 300.0
+"""How long a peer keeps the samples for the charts of its web page."""

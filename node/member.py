@@ -31,6 +31,7 @@ from node.monitoring.events import Events
 from node.monitoring.ipfs_space import DISK_FULL, IPFSSpace
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
+from node.monitoring.write_history import WriteHistory
 from node.peers.address_sync import AddressSync
 from node.peers.directory import Directory
 from node.peers.discovery import MemberFinder
@@ -171,6 +172,7 @@ class Member:
             ipfs=ipfs,
             monitor=self._monitor,
             overview=self._overview,
+            history=WriteHistory(consensus),
             config=config.api,
             is_removed=lambda: self._raft_monitor.is_removed,
         )
@@ -231,6 +233,7 @@ class Member:
             nursery.start_soon(self._tracker.run)
             nursery.start_soon(self._informer.run)
             nursery.start_soon(self._overview.run)
+            nursery.start_soon(self.backend.history.run)
             nursery.start_soon(self._census.run)
             nursery.start_soon(self._space.run)
             nursery.start_soon(self._duties.run)

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from node.content.metric_store import MetricStore
     from node.ipfs.daemon import IPFSDaemon
     from node.monitoring.overview import Overview
+    from node.monitoring.write_history import WriteHistory
     from node.peers.directory import Directory
     from node.peers.transfer import LeadershipTransfer
     from node.rpc.client import RpcClient
@@ -40,6 +41,7 @@ class Backend:
     ipfs: IPFSDaemon
     monitor: MetricStore
     overview: Overview
+    history: WriteHistory
     config: APIConfig
     is_removed: Callable[[], bool]
     """Tells whether this peer was removed from its cluster."""

@@ -1,11 +1,11 @@
-"""A peer that serves the web page, with ``GET /raft/overview`` as a test wants it."""
+"""A peer that serves the web page, with the overview and the history that a test wants."""
 
 from __future__ import annotations
 
 import copy
-import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, Final
 
@@ -165,35 +165,46 @@ NO_QUORUM: Final[dict[str, Any]] = {
     ],
 }
 
+
+def sample(age_s: float, commits_per_s: float | None, **fields: object) -> dict[str, Any]:
+    """Return a sample of a follower. Its ``time`` is ``age_s`` before that of the overview."""
+    time = datetime.fromisoformat(HEALTHY["time"]) - timedelta(seconds=age_s)
+    return {
+        "time": time.isoformat(),
+        "age_s": age_s,
+        "commits_per_s": commits_per_s,
+        "commit_p99_s": None,
+        "fsync_p99_s": 0.0011,
+    } | fields
+
+
 FAKE_CLOCK: Final = """
 let now = 0;
 performance.now = () => now;
 const [sleep, request] = [setTimeout, fetch];
 window.setTimeout = (call) => sleep(call, 20);
-window.fetch = (...parameters) => { now += 2000; return request(...parameters); };
+window.fetch = (...parameters) => { now += 1000; return request(...parameters); };
 """
-"""For the page: lets two seconds pass at each request, and starts the next one soon."""
+"""For the page: lets a second pass at each request, and starts the next one soon."""
 
 
 class FakePeer:
-    """Serves ``overview``, or ``failure`` with the status 503. It commits entries at a changing rate."""
+    """Serves ``samples`` and ``overview``, or ``failure`` with the status 503."""
 
     def __init__(self) -> None:
         self.overview = copy.deepcopy(HEALTHY)
         self.failure = ""
-        self.answers = 0
+        self.samples: list[dict[str, Any]] = []
         self.stop = trio.Event()
         self.url = ""
 
     async def answer(self, _: Request) -> Response:
         if self.failure:
             return JSONResponse({"code": 503, "message": self.failure}, status_code=503)
-        wave = math.sin(self.answers / 9) + math.sin(self.answers / 3.5) / 3
-        self.answers += 1
-        writes, is_led = self.overview["writes"], self.overview["leader"] is not None
-        writes["committed"] += round(90 + 35 * wave) if is_led else 0
-        writes["commit_p99_s"] = round(0.0042 + 0.0009 * wave, 5) if is_led else None
         return JSONResponse(self.overview)
+
+    def history(self) -> dict[str, Any]:
+        return {"window_s": 300.0, "interval_s": 5.0, "samples": self.samples}
 
 
 @asynccontextmanager
@@ -203,7 +214,7 @@ async def serving(folder: Path, **settings: object) -> AsyncIterator[FakePeer]:
     config = api_config(folder, listen_multiaddrs=("/ip4/127.0.0.1/tcp/0",), **settings)
     server = APIServer.bind(config)
     peer.url = server.urls[0]
-    routes = [*PageHandlers().routes(), Route("/raft/overview", peer.answer)]
+    routes = [*PageHandlers(peer.history).routes(), Route("/raft/overview", peer.answer)]
     async with trio.open_nursery() as nursery:
         await nursery.start(server.run, build_application(routes, config), peer.stop)
         yield peer

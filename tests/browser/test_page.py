@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 
 from tests.browser.chromium import BINARY, Browser, chromium
-from tests.browser.fake_peer import DEGRADED, FAKE_CLOCK, NO_QUORUM, FakePeer, member, serving
+from tests.browser.fake_peer import (
+    DEGRADED,
+    FAKE_CLOCK,
+    NO_QUORUM,
+    FakePeer,
+    member,
+    sample,
+    serving,
+)
 
 pytestmark = [
     pytest.mark.browser,
@@ -19,11 +27,14 @@ pytestmark = [
 
 
 @asynccontextmanager
-async def _page(folder: Path, **overview: object) -> AsyncIterator[tuple[Browser, FakePeer]]:
-    """Open the page of a peer whose overview has these fields."""
+async def _page(
+    folder: Path, samples: Sequence[dict] = (), script: str = "", **overview: object
+) -> AsyncIterator[tuple[Browser, FakePeer]]:
+    """Open the page of a peer whose overview has these fields. ``script`` runs first."""
     async with serving(folder) as peer, chromium() as browser:
         peer.overview |= overview
-        await browser.devtools("Page.addScriptToEvaluateOnNewDocument", source=FAKE_CLOCK)
+        peer.samples += samples
+        await browser.devtools("Page.addScriptToEvaluateOnNewDocument", source=FAKE_CLOCK + script)
         await browser.open(peer.url)
         await _state(browser, "live")
         yield browser, peer
@@ -36,7 +47,6 @@ async def _state(browser: Browser, state: str) -> None:
 async def test_page_shows_the_overview(tmp_path: Path) -> None:
     async with _page(tmp_path) as (browser, _):
         shown = await browser.text("main")
-        await browser.until("document.querySelector('#commits .line')")
 
     for text in (
         "The cluster works normally.",
@@ -49,6 +59,51 @@ async def test_page_shows_the_overview(tmp_path: Path) -> None:
         "warning: no content is pinned at the moment: connection refused",
     ):
         assert text in shown
+
+
+async def _lines(browser: Browser, series: str) -> list[str]:
+    """Return the paths of a series. A chart is 300 wide and 100 high, with the origin at its top left."""
+    return await browser.evaluate(
+        f"[...document.querySelectorAll('.line.{series}')].map((line) => line.getAttribute('d'))"
+    )
+
+
+async def test_charts_open_with_the_history_and_its_gaps_despite_a_wrong_clock(
+    tmp_path: Path,
+) -> None:
+    samples = [sample(300, 10), sample(295, 5), sample(100, 0), sample(95, 2)]
+    samples += [sample(90, None), sample(85, 4), sample(80, 4)]
+    one_day_ahead = """
+        const RealDate = Date;
+        Date = class extends RealDate {
+            constructor(time = Date.now()) { super(time); }
+            static now() { return RealDate.now() + 86_400_000; }
+        };"""
+    async with _page(tmp_path, samples, one_day_ahead) as (browser, _):
+        lines = await _lines(browser, "commits")
+        current = await browser.text("#commits .value")
+
+    assert lines == [
+        "M0.00 0.00L5.00 50.00",
+        "M200.00 100.00L205.00 80.00",
+        "M215.00 60.00L220.00 60.00",
+    ]
+    assert current == "\N{EN DASH}"  # The latest sample is 80 s old.
+
+
+async def test_page_of_a_follower_adds_the_leaders_latency_and_forgets_it_after_a_restart(
+    tmp_path: Path,
+) -> None:
+    async with _page(tmp_path, [sample(10, 1), sample(5, 1)]) as (browser, peer):
+        peer.samples.append(sample(0, 7))
+        await browser.until("document.querySelector('#commits .value').innerText === '7'")
+        watched = await _lines(browser, "commit")
+        peer.samples = []
+        await browser.until("!document.querySelector('#commits .line')")
+        restarted = await _lines(browser, "commit")
+
+    # 4.2 ms of 6 ms, since the page was opened.
+    assert (["M295.00 30.00L300.00 30.00"], []) == (watched, restarted)
 
 
 async def test_page_shows_missing_copies_and_a_full_member_that_is_drained(tmp_path: Path) -> None:

@@ -29,6 +29,7 @@ from node.monitoring.content_overview import ContentSources
 from node.monitoring.events import Events
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import Election
+from node.monitoring.write_history import WriteHistory
 from node.rpc.client import CallNotSent
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -522,6 +523,7 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
     defaults = {
         "directory": directory,
         "overview": fake_overview(consensus, directory, tracker),
+        "history": WriteHistory(consensus),  # type: ignore[arg-type]
         "leadership": consensus,
         "rpc": UnreachablePeers(),
         "pins": FakeClusterPins(consensus),

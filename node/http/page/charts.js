@@ -3,34 +3,33 @@
 import { element, svg } from "./elements.js";
 import { duration, rate } from "./text.js";
 
-const WINDOW_S = 300;
-const GAP_S = 10; // A longer time without an answer interrupts the line.
 const WIDTH = 300;
 const HEIGHT = 100;
+const GAP_INTERVALS = 2; // A longer time without a sample interrupts the line.
 
-/** The measurements of the last minutes, from successive answers of `GET /raft/overview`. */
-export class History {
-  #samples = [];
-  #last = null;
+/** Draws the peer's samples. It places them by the ages that the peer reports, and reads no clock. */
+export class Charts {
+  #history = null;
+  // Only the leader measures commits. While the page is open, the overview tells a follower's page.
+  #commitsOfLeader = new Map(); // By the time of the sample.
 
-  /** Add the answer that arrived at `now`, in seconds of any clock that never jumps. */
-  add({ id, writes }, now) {
-    const last = this.#last;
-    this.#last = { id, committed: writes.committed, now };
-    // Another peer, or a restarted one, counts from another number.
-    const isSameCount = last?.id === id && last.committed <= writes.committed;
-    this.#samples.push({
-      now,
-      commits: isSameCount ? (writes.committed - last.committed) / (now - last.now) : null,
-      commit: writes.commit_p99_s,
-      fsync: writes.fsync_p99_s,
-    });
-    while (this.#samples[0].now < now - WINDOW_S) this.#samples.shift();
+  /** Take the answers of `GET /raft/history` and `GET /raft/overview`. */
+  update(history, { leader, id, writes }) {
+    const known = this.#commitsOfLeader;
+    if (leader !== null && leader.id !== id) known.set(history.samples.at(-1)?.time, writes.commit_p99_s);
+    this.#commitsOfLeader = new Map(history.samples.map(({ time }) => [time, known.get(time)]));
+    const samples = history.samples.map((sample) => ({
+      ageS: sample.age_s,
+      commits: sample.commits_per_s,
+      commit: known.get(sample.time) ?? sample.commit_p99_s,
+      fsync: sample.fsync_p99_s,
+    }));
+    this.#history = { samples, windowS: history.window_s, gapS: GAP_INTERVALS * history.interval_s };
   }
 
   /** Return the chart of commits per second. */
   commits() {
-    return this.#chart([["commits", "now"]], rate, 10);
+    return this.#chart([["commits", "applied here"]], rate, 10);
   }
 
   /** Return the chart of latencies. */
@@ -40,11 +39,12 @@ export class History {
 
   /** Draw `series`: pairs of a measurement and its label. `text` formats values. */
   #chart(series, text, smallestTop) {
-    const samples = this.#samples;
-    const highest = Math.max(...series.flatMap(([key]) => samples.map((sample) => sample[key] ?? 0)));
+    const { samples, windowS, gapS } = this.#history;
+    const highest = Math.max(0, ...series.flatMap(([key]) => samples.map((sample) => sample[key] ?? 0)));
     const top = roundedUp(Math.max(smallestTop, highest));
+    const current = samples.findLast((sample) => sample.ageS <= gapS);
     const latest = series.map(([key, label]) => {
-      const value = samples.at(-1)[key];
+      const value = current?.[key] ?? null;
       return element("span", {},
         element("span", { class: `value ${key}` }, value === null ? "–" : text(value)), ` ${label}`);
     });
@@ -53,20 +53,19 @@ export class History {
         element("span", { class: "top", "aria-hidden": "true" }, text(top))),
       svg("svg", {
         class: "plot", viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img",
-        "aria-label": `The last ${WINDOW_S / 60} minutes. Highest: ${text(highest)}.`,
+        "aria-label": `The last ${windowS / 60} minutes. Highest: ${text(highest)}.`,
       },
         svg("path", { class: "grid", d: `M0 0H${WIDTH}M0 ${HEIGHT / 2}H${WIDTH}M0 ${HEIGHT}H${WIDTH}` }),
-        ...series.flatMap(([key]) => lines(samples, key, top)),
+        ...series.flatMap(([key]) => lines(this.#history, key, top)),
       ),
       element("p", { class: "axis", "aria-hidden": "true" },
-        element("span", {}, `${WINDOW_S / 60} min ago`), element("span", {}, "now")),
+        element("span", {}, `${windowS / 60} min ago`), element("span", {}, "now")),
     ];
   }
 }
 
 /** Return a line for each uninterrupted series of values, with the area below it. */
-function lines(samples, key, top) {
-  const now = samples.at(-1).now;
+function lines({ samples, windowS, gapS }, key, top) {
   const runs = [];
   let previous = null;
   for (const sample of samples) {
@@ -74,8 +73,8 @@ function lines(samples, key, top) {
       previous = null;
       continue;
     }
-    if (previous === null || sample.now - previous.now > GAP_S) runs.push([]);
-    const x = WIDTH * (1 - (now - sample.now) / WINDOW_S);
+    if (previous === null || previous.ageS - sample.ageS > gapS) runs.push([]);
+    const x = WIDTH * (1 - sample.ageS / windowS);
     const y = HEIGHT * (1 - sample[key] / top);
     runs.at(-1).push([x.toFixed(2), y.toFixed(2)]);
     previous = sample;

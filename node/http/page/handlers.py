@@ -1,16 +1,21 @@
-"""The web page at ``/``. It shows ``GET /raft/overview`` and loads nothing from other sites."""
+"""The web page at ``/``. It loads nothing from other sites.
+
+The page shows ``GET /raft/overview``, and draws its charts from ``GET /raft/history``.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import cache
 from importlib import resources
 from typing import Final
 
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
-from starlette.responses import Response
+from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
+
+from node.monitoring.write_history import HistoryBody
 
 _MEDIA_TYPES: Final = {
     "index.html": "text/html",
@@ -43,15 +48,17 @@ def _read_files() -> Mapping[str, bytes]:
 
 
 class PageHandlers:
-    """Handlers of requests for the web page and its files."""
+    """Handlers of requests for the web page, its files and the samples of its charts."""
 
-    def __init__(self) -> None:
+    def __init__(self, history: Callable[[], HistoryBody]) -> None:
+        self._history = history
         self._files = _read_files()
 
     def routes(self) -> list[Route]:
         return [
             Route("/", self._page, methods=["GET"]),
             Route("/page/{name}", self._file, methods=["GET"]),
+            Route("/raft/history", self._get_history, methods=["GET"]),
         ]
 
     async def _page(self, _: Request) -> Response:
@@ -62,6 +69,9 @@ class PageHandlers:
         if name not in self._files:
             raise HTTPException(404)
         return self._response(name)
+
+    async def _get_history(self, _: Request) -> Response:
+        return JSONResponse(self._history())
 
     def _response(self, name: str) -> Response:
         return Response(self._files[name], media_type=_MEDIA_TYPES[name], headers=_HEADERS)

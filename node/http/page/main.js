@@ -1,6 +1,6 @@
-// Asks the peer for `GET /raft/overview` again and again, and shows each answer.
+// Asks the peer for `GET /raft/overview` and `GET /raft/history` again and again, and shows the answers.
 
-import { History } from "./charts.js";
+import { Charts } from "./charts.js";
 import { element, replace } from "./elements.js";
 import * as sections from "./sections.js";
 import { clock } from "./text.js";
@@ -11,25 +11,30 @@ const STALE_MS = 6000;
 
 const SECTIONS = ["headline", "problems", "leader", "tolerance", "members", "pins", "events"];
 
-const history = new History();
+const charts = new Charts();
 const pauseButton = document.getElementById("pause");
 let answer = null; // The latest overview.
 let answeredAt = performance.now();
 let failure = "";
 let wasPaused = false; // Since the latest answer.
 
+async function get(path) {
+  // Without a user and password, which the page's own URL may contain, and fetch() refuses.
+  const url = new URL(path, location.origin + location.pathname);
+  const response = await fetch(url, { cache: "no-store", signal: AbortSignal.timeout(ANSWER_MS) });
+  const body = await response.json();
+  if (!response.ok) throw new Error(body.message);
+  return body;
+}
+
 async function poll() {
   try {
-    // Without a user and password, which the page's own URL may contain, and fetch() refuses.
-    const url = new URL("raft/overview", location.origin + location.pathname);
-    const response = await fetch(url, { cache: "no-store", signal: AbortSignal.timeout(ANSWER_MS) });
-    const body = await response.json();
-    if (!response.ok) throw new Error(body.message);
-    answer = body;
+    const overview = await get("raft/overview");
+    charts.update(await get("raft/history"), overview);
+    answer = overview;
     answeredAt = performance.now();
     failure = "";
     wasPaused = false;
-    history.add(answer, answeredAt / 1000);
     showAnswer();
   } catch (error) {
     // Browsers word a refused connection differently, and none says more than "no response".
@@ -39,8 +44,8 @@ async function poll() {
 
 function showAnswer() {
   for (const name of SECTIONS) replace(name, sections[name](answer));
-  replace("commits", history.commits());
-  replace("latency", history.latency());
+  replace("commits", charts.commits());
+  replace("latency", charts.latency());
   document.getElementById("content").hidden = false;
 }
 

@@ -38,7 +38,7 @@ def build_app(backend: Backend) -> Starlette:
         CheckHandlers(backend),
         MoveHandlers(backend),
         LeftoverHandlers(backend),
-        PageHandlers(),
+        PageHandlers(backend.history.body),
     )
     app = build_application([r for each in handlers for r in each.routes()], backend.config)
     app.user_middleware.append(Middleware(pins.shortcut))  # Last, so behind the access control.

@@ -45,3 +45,12 @@ async def test_page_needs_the_password(tmp_path: Path) -> None:
 
     assert answer.status_code == 401
     assert answer.headers["www-authenticate"].startswith("Basic ")
+
+
+async def test_history_is_served_only_with_the_password(tmp_path: Path) -> None:
+    async with api_client(FakeConsensus(), tmp_path, basic_auth={"ann": "secret"}) as client:
+        refused = await client.get("/raft/history")
+        answer = await client.get("/raft/history", auth=("ann", "secret"))
+
+    assert refused.status_code == 401
+    assert answer.json() == {"window_s": 300, "interval_s": 5, "samples": []}
