@@ -143,7 +143,8 @@ LIVE_MEMBERS_CHECK_S: Final = 5.0
 DUTIES_RETRY_S: Final = 30.0
 """Pause before a retry for pins that could not be removed or moved, for example without a leader."""
 DUTIES_BATCH_PINS: Final = 32
-"""Pins that are removed or moved at the same time. Half of the calls to the leader stay free."""
+"""Pins that a background task removes or moves at the same time. Each may need a call to the leader, so
+this is half of ``MAX_CONCURRENT_CALLS_OUT``; the other half stays free for the requests of clients."""
 DUTIES_PAUSE_S: Final = 0.1
 """Pause between two of these batches. A starting Go daemon waits for a moment without writes."""
 DUTY_OPERATION_S: Final = 30.0

@@ -116,7 +116,11 @@ class StoreSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """Send ``request`` to ``peer``. The owner hands in the response or failure with ``call``."""
+    """Send ``request`` to ``peer``.
+
+    The driver reports the result to the core as ``ResponseReceived`` or ``CallFailed``, with the same
+    ``call``.
+    """
 
     call: CallID
     peer: ServerID

@@ -84,8 +84,9 @@ class DiskWriter:
         self._queue: queue.SimpleQueue[tuple[int, Write | None]] = queue.SimpleQueue()
         """Writes, and None for each probe, with the generation that they belong to."""
         self._generation = 0
+        """Grows whenever the driver replaces the core, for example after a full disk."""
         self._ended_generation = -1
-        """Nothing more of this generation and of earlier ones is written."""
+        """Queued writes are discarded if their generation is this one or an earlier one."""
         self._is_writing = threading.Lock()
 
     def start(self) -> None:
@@ -194,7 +195,8 @@ class DiskWriterThread(DiskWriter):
             self._waits_to_skip = limits.DISK_WAITS_SKIPPED
         finally:
             self._is_waiting = False
-        self._report_outcomes()  # The thread may have added one just now.
+        # While ``_is_waiting`` was set, the thread queued its outcomes without waking the event loop.
+        self._report_outcomes()
 
     def close(self) -> None:
         self._is_closing = True

@@ -235,7 +235,7 @@ class SnapshotManager:
         return SnapshotStored(call)
 
     def store(self, stored: StoreSnapshot) -> None:
-        """Make the snapshot received with a call durable, decode it, and report to the core."""
+        """Sync and decode the snapshot of an InstallSnapshot request, and report the result to the core."""
         if (spool := self._spools.get(stored.call)) is None:
             self._deliver(SnapshotNotStored(stored.call, "its contents were discarded"))
         else:

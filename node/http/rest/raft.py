@@ -1,4 +1,4 @@
-"""``/raft/overview``, the state of the cluster, and ``/raft/status`` and ``/raft/metrics`` of this peer.
+"""``/raft/overview``, the state of the cluster, and ``/raft/status``, the state of this peer.
 
 IPFS Cluster has no such paths.
 """
