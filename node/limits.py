@@ -65,6 +65,10 @@ MAX_LISTED_CIDS: Final = 10
 """CIDs in one request to the pinning service; the standard's limit."""
 MAX_OPERATION_TIMEOUT_S: Final = 600.0
 """The largest ``?timeout=`` of a request."""
+CLUSTER_CALL_S: Final = 60.0
+"""The default ``timeout_s`` of a call of a client or an embedded peer."""
+CLUSTER_WAIT_S: Final = 600.0
+"""The default ``timeout_s`` of such a call if it uploads content or waits for the holders."""
 CLIENT_CONNECT_S: Final = 5.0
 """For a command to connect to the HTTP API."""
 MAX_CLIENT_LINE_BYTES: Final = 64 * KIB

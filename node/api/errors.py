@@ -14,11 +14,13 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from node.errors import ExitCode, NodeError
-from pinstate.pin import Pin
 from raft_over_libp2p import errors as raft_errors
+
+if TYPE_CHECKING:
+    from pinstate.pin import Pin
 
 _INVALID_STATUSES: Final = frozenset({400, 401, 403, 405, 413, 414, 431, 501})
 _NOT_FOUND: Final = 404

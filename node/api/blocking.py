@@ -1,0 +1,69 @@
+"""The methods of a cluster for threads, and for programs without an event loop."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
+from functools import update_wrapper
+from inspect import signature
+from typing import Any, Concatenate, ParamSpec, TypeVar
+
+from node.api.cluster import Cluster
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def _blocking(
+    method: Callable[Concatenate[Any, P], Awaitable[T]],
+) -> Callable[Concatenate[BlockingCluster, P], T]:
+    """Return an async ``method`` of ``Cluster`` as a method of ``BlockingCluster``."""
+
+    def call(self: BlockingCluster, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return self._run(lambda cluster: method(cluster, *args, **kwargs))
+
+    update_wrapper(call, method, assigned=("__name__", "__doc__"))
+    return call
+
+
+def _iterating(
+    method: Callable[Concatenate[Any, P], AsyncGenerator[T, None]],
+) -> Callable[Concatenate[BlockingCluster, P], Generator[T, None, None]]:
+    """Return a ``method`` of ``Cluster`` that yields items as a method of ``BlockingCluster``."""
+
+    def call(
+        self: BlockingCluster, /, *args: P.args, **kwargs: P.kwargs
+    ) -> Generator[T, None, None]:
+        return self._iterate(lambda cluster: method(cluster, *args, **kwargs))
+
+    update_wrapper(call, method, assigned=("__name__", "__doc__"))
+    given = signature(method)
+    result = given.return_annotation.replace("AsyncGenerator", "Generator").replace("]", ", None]")
+    vars(call)["__signature__"] = given.replace(return_annotation=result)
+    return call
+
+
+class BlockingCluster(ABC):
+    """The methods of :class:`Cluster`, with the same arguments, results and errors. They block."""
+
+    pin = _blocking(Cluster.pin)
+    add = _blocking(Cluster.add)
+    unpin = _blocking(Cluster.unpin)
+    get = _blocking(Cluster.get)
+    pins = _iterating(Cluster.pins)
+    status = _blocking(Cluster.status)
+    peers = _blocking(Cluster.peers)
+    add_peer = _blocking(Cluster.add_peer)
+    remove_peer = _blocking(Cluster.remove_peer)
+    transfer_leadership = _blocking(Cluster.transfer_leadership)
+    watch = _iterating(Cluster.watch)
+
+    @abstractmethod
+    def _run(self, call: Callable[[Cluster], Awaitable[T]]) -> T:
+        """Pass the :class:`Cluster` to ``call``, and return its result or raise its error."""
+
+    @abstractmethod
+    def _iterate(
+        self, start: Callable[[Cluster], AsyncGenerator[T, None]]
+    ) -> Generator[T, None, None]:
+        """Pass the :class:`Cluster` to ``start`` and yield its items. Close its generator at the end."""

@@ -1,0 +1,419 @@
+"""The methods of a cluster, which embedded peers and HTTP clients share."""
+
+from __future__ import annotations
+
+import logging
+import os
+from abc import ABC, abstractmethod
+from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
+from contextlib import aclosing, contextmanager
+from pathlib import Path
+from typing import Final, TypeVar
+
+from node import limits
+from node.api.errors import (
+    ClusterError,
+    InvalidRequest,
+    NotDone,
+    NotFound,
+    OutcomeUnknown,
+    Unavailable,
+    WaitFailed,
+)
+from node.api.events import Event
+from node.api.pin_query import (
+    checked_cid,
+    checked_path,
+    checked_peer_id,
+    checked_query,
+    checked_seconds,
+    checked_text,
+)
+from node.api.results import PeerInfo, PinStatus
+from node.api.upload import Upload, part_of_bytes, parts_of_path
+from node.api.waiting import FIRST_POLL_S, LAG_S, PART_TYPES, Waiter
+from pinstate.cid import cid_text, parse_cid
+from pinstate.pin import Pin, PinMode, PinType
+
+_T = TypeVar("_T")
+
+_LINEARIZABLE: Final = {"consistency": "linearizable"}
+
+logger = logging.getLogger(__name__)
+
+
+class Cluster(ABC):
+    """The pins and members of a cluster. CIDs and peer IDs are ``str``.
+
+    A call raises :class:`NotDone` if it changed nothing, :class:`OutcomeUnknown` if the change may
+    have been made, and :class:`WaitFailed` if the change was made but the holders have not followed.
+    A cancelled change may have been made, too.
+
+    ``timeout_s`` covers a whole call, including its wait. It is 60 s by default, and 600 s for
+    ``add`` and with ``wait=True``. A call may take two seconds longer to learn its outcome.
+    """
+
+    _timeout_s: float = limits.CLUSTER_CALL_S
+    """The default of ``timeout_s``. A subclass may set another."""
+
+    async def pin(
+        self,
+        cid: str,
+        *,
+        name: str = "",
+        replication: int | tuple[int, int] | None = None,
+        holders: Sequence[str] = (),
+        metadata: Mapping[str, str] | None = None,
+        expire_in_s: float | None = None,
+        mode: PinMode = PinMode.RECURSIVE,
+        origins: Sequence[str] = (),
+        wait: bool = False,
+        timeout_s: float | None = None,
+    ) -> Pin:
+        """Pin content that IPFS can find, and return the committed pin.
+
+        An earlier pin of the CID is replaced.
+
+        Args:
+            cid: A CID, or a path such as ``/ipfs/CID/a/b`` or ``/ipns/NAME``.
+            name: Kept with the pin.
+            replication: The number of holders, a pair of minimum and maximum, or -1 for all members.
+                The default is the peer's setting.
+            holders: The peer IDs of the members to prefer.
+            metadata: Kept with the pin.
+            expire_in_s: The cluster removes the pin after this time.
+            mode: Whether to pin all linked blocks, or only the root.
+            origins: Multiaddrs of IPFS peers that have the content.
+            wait: Return only when the minimum number of holders store the content, or all for -1.
+            timeout_s: For the whole call.
+
+        Raises:
+            WaitFailed: the pin is committed, but too many holders failed or the time is over.
+
+        """
+        query = checked_query(name, replication, holders, metadata, expire_in_s, origins)
+        if mode not in tuple(PinMode):
+            raise InvalidRequest(f"mode must be a PinMode, not {mode!r:.40}")
+        query["mode"] = PinMode(mode).name.lower()
+        deadline = self._deadline(timeout_s, is_long=wait)
+        pin = await self._pin(checked_path(cid), query, self._call_s(timeout_s))
+        if wait:
+            await self._wait_until_pinned(pin, deadline)
+        return pin
+
+    async def add(
+        self,
+        content: bytes | os.PathLike[str],
+        *,
+        name: str = "",
+        replication: int | tuple[int, int] | None = None,
+        holders: Sequence[str] = (),
+        metadata: Mapping[str, str] | None = None,
+        expire_in_s: float | None = None,
+        cid_version: int = 0,
+        hidden: bool = False,
+        wait: bool = False,
+        timeout_s: float | None = None,
+    ) -> Pin:
+        """Upload bytes, or the file or folder at a ``Path``, and return the committed pin.
+
+        Files are streamed. A folder's files whose names begin with a dot are left out unless ``hidden``
+        is set, as in ``ipfs add``. ``cid_version`` is 0 or 1. The other arguments are those of
+        :meth:`pin`.
+
+        Raises:
+            WaitFailed: the pin is committed, but it could not be read back, or the wait failed.
+
+        """
+        query = checked_query(name, replication, holders, metadata, expire_in_s)
+        if cid_version not in {0, 1}:
+            raise InvalidRequest(f"cid_version must be 0 or 1, not {cid_version!r:.40}")
+        query["cid-version"] = str(int(cid_version))
+        deadline = self._deadline(timeout_s, is_long=True)
+        body = await self._upload_of(content, deadline, has_hidden=hidden)
+        root = await self._add(query, body, self._left_s(deadline))
+        with _after_commit(Pin.of(parse_cid(root), name=name, metadata=metadata), "added"):
+            pin = await self._read_back(root, deadline)
+        if wait:
+            await self._wait_until_pinned(pin, deadline)
+        return pin
+
+    async def unpin(self, cid: str, *, wait: bool = False, timeout_s: float | None = None) -> Pin:
+        """Remove the pin of a CID or IPFS path, and return it.
+
+        With ``wait``, return only when each member reports that it no longer holds the content.
+
+        Raises:
+            NotFound: the CID is not in the pinset.
+            WaitFailed: the pin is removed, but a member keeps the content or cannot tell.
+
+        """
+        path = checked_path(cid)
+        deadline = self._deadline(timeout_s, is_long=wait)
+        waiter = self._waiter(deadline)
+        with _reading():
+            parts = await waiter.sharded_parts([path]) if wait else set()
+        pin = await self._unpin(path, min(self._call_s(timeout_s), self._left_s(deadline)))
+        if wait:
+            cluster_dag = cid_text(pin.reference) if pin.reference else None
+            sharded = {pin.cid_text: cluster_dag} if pin.type == PinType.META else {}
+            with _after_commit(pin, "removed"):
+                await waiter.until_removed([pin.cid_text], sharded, parts, self._left_s(deadline))
+        return pin
+
+    async def get(
+        self, cid: str, *, local: bool = False, timeout_s: float | None = None
+    ) -> Pin | None:
+        """Return the pin of a CID, or None if the pinset has none.
+
+        The answer includes every change that was acknowledged before the call. With ``local``, it is
+        from the peer's own copy, which needs no leader and may be out of date. A Go daemon always
+        answers from its own copy.
+
+        Raises:
+            Unavailable: no leader answers.
+
+        """
+        with _reading():
+            return await self._find(checked_cid(cid), self._call_s(timeout_s), is_local=local)
+
+    async def pins(
+        self, *, local: bool = False, timeout_s: float | None = None
+    ) -> AsyncGenerator[Pin, None]:
+        """Yield all pins. They are as fresh as those of :meth:`get`.
+
+        ``timeout_s`` limits the wait for each pin, so the loop may take any time.
+
+        Raises:
+            Unavailable: no leader answers, or the list broke off.
+
+        """
+        query = {} if local else _LINEARIZABLE
+        with _reading():
+            async with aclosing(self._pins(query, self._call_s(timeout_s))) as pins:
+                async for pin in pins:
+                    yield pin
+
+    async def status(self, cid: str, *, timeout_s: float | None = None) -> PinStatus:
+        """Ask the members what they do about a CID. It is ``unpinned`` if the pinset lacks it."""
+        with _reading():
+            return await self._status(checked_cid(cid), self._call_s(timeout_s))
+
+    async def peers(self, *, timeout_s: float | None = None) -> list[PeerInfo]:
+        """Return all members. A member that does not answer has an ``error``."""
+        with _reading():
+            return await self._peers(self._call_s(timeout_s))
+
+    async def add_peer(self, address: str, *, timeout_s: float | None = None) -> PeerInfo:
+        """Add a running peer that waits for a cluster, and return when it is a voter.
+
+        ``address`` is a multiaddr that ends in the peer ID, or the ID of a peer whose address the
+        cluster knows.
+
+        Raises:
+            Unsupported: ``address`` is a multiaddr, and only Go daemons answer.
+            OutcomeUnknown: the peer has not caught up in time. It may still become a voter.
+
+        """
+        if not checked_text("address", address).startswith("/"):
+            address = checked_peer_id(address)
+        return await self._add_peer(address, self._call_s(timeout_s))
+
+    async def remove_peer(self, peer_id: str, *, timeout_s: float | None = None) -> None:
+        """Remove a member, whether it runs or not. Content that only this member stores may be lost.
+
+        Raises:
+            NotFound: the peer is not a member. A Go daemon reports success instead.
+
+        """
+        await self._remove_peer(checked_peer_id(peer_id), self._call_s(timeout_s))
+
+    async def transfer_leadership(
+        self, peer_id: str | None = None, *, timeout_s: float | None = None
+    ) -> str:
+        """Make a member the leader, by default the voter with the longest log. Return its peer ID.
+
+        Raises:
+            Unsupported: only Go daemons answer.
+
+        """
+        target = None if peer_id is None else checked_peer_id(peer_id)
+        return await self._transfer_leadership(target, self._call_s(timeout_s))
+
+    def watch(self) -> AsyncGenerator[Event, None]:
+        """Yield the changes of pins, of their status, of the members and of the leader.
+
+        The watch begins with the iteration. Its first events are ``LeaderChanged`` and
+        ``MembersChanged``, which tell the current state. ``EventsMissed`` marks each gap.
+
+        Raises:
+            Unsupported: only Go daemons answer.
+            Unavailable: the peer has stopped, or no daemon answers.
+
+        """
+        return self._watch()
+
+    # -- what the methods above share
+
+    def _call_s(self, timeout_s: float | None) -> float:
+        """Return the time for one request. A wait or an upload may take longer."""
+        given_s = self._timeout_s if timeout_s is None else checked_seconds("timeout_s", timeout_s)
+        return min(given_s, limits.MAX_OPERATION_TIMEOUT_S)
+
+    def _deadline(self, timeout_s: float | None, *, is_long: bool) -> float:
+        if timeout_s is None:
+            timeout_s = max(self._timeout_s, limits.CLUSTER_WAIT_S if is_long else 0)
+        return self._now() + checked_seconds("timeout_s", timeout_s)
+
+    def _left_s(self, deadline: float) -> float:
+        return max(deadline - self._now(), FIRST_POLL_S)
+
+    def _poll_s(self, deadline: float) -> float:
+        """Return the time for a poll. The last poll of a wait gets enough to tell the reason."""
+        return self._call_s(max(deadline - self._now(), limits.CLIENT_POLL_S))
+
+    async def _find(self, cid: str, timeout_s: float, *, is_local: bool) -> Pin | None:
+        try:
+            return await self._get(cid, {} if is_local else _LINEARIZABLE, timeout_s)
+        except NotFound:
+            return None
+
+    async def _upload_of(self, content: object, deadline: float, *, has_hidden: bool) -> Upload:
+        def check_time(_: int) -> None:
+            if self._now() > deadline:
+                raise NotDone("the upload took longer than timeout_s; nothing is pinned")
+
+        if isinstance(content, bytes | bytearray | memoryview):
+            parts = [part_of_bytes(bytes(content))]
+        elif isinstance(content, os.PathLike):
+            path = Path(os.fsdecode(content))
+            parts = await self._run_blocking(lambda: parts_of_path(path, has_hidden=has_hidden))
+        else:
+            raise InvalidRequest(
+                f"content must be bytes or a Path, not {type(content).__name__}: pass "
+                "text.encode() to add a text, or Path(name) to add a file or folder"
+            )
+        return Upload(parts, self._run_blocking, check_time)
+
+    async def _read_back(self, cid: str, deadline: float) -> Pin:
+        """Return a pin that was just committed. A Go follower may need a moment to apply it."""
+        deadline = min(deadline, self._now() + LAG_S)
+        pause_s = FIRST_POLL_S
+        while (pin := await self._find(cid, self._poll_s(deadline), is_local=False)) is None:
+            if self._now() >= deadline:
+                raise ClusterError("the peer does not list it; it lags, or the pin was removed")
+            pause_s = await self._waiter(deadline).pause(pause_s, deadline)
+        return pin
+
+    async def _wait_until_pinned(self, pin: Pin, deadline: float) -> None:
+        with _after_commit(pin, "added"):
+            await self._waiter(deadline).until_pinned(
+                pin.cid_text, pin.replication_factor_min, timeout_s=self._left_s(deadline)
+            )
+
+    def _waiter(self, deadline: float) -> Waiter:
+        async def is_sharded(cid: str) -> bool:
+            timeout_s = min(self._timeout_s, self._poll_s(deadline))
+            return (await self._get(cid, {}, timeout_s)).type == PinType.META
+
+        async def parts() -> set[str]:
+            async with aclosing(self._pins({"filter": PART_TYPES}, self._poll_s(deadline))) as pins:
+                return {pin.cid_text async for pin in pins}
+
+        return Waiter(
+            status=lambda cid: self._status(cid, min(self._timeout_s, self._poll_s(deadline))),
+            statuses=lambda wanted: self._statuses(wanted, self._poll_s(deadline)),
+            is_sharded=is_sharded,
+            parts=parts,
+            now=self._now,
+            sleep=self._sleep,
+            warn=logger.warning,
+            explain=logger.info,
+        )
+
+    # -- What a subclass provides. Each primitive does what the named route of the HTTP API does. It
+    # raises only the errors of ``node.api.errors``, and ends after ``timeout_s``. That is above 0, and
+    # at most ``MAX_OPERATION_TIMEOUT_S`` except for ``_add``. CIDs and peer IDs are well-formed. The
+    # options in ``query`` have IPFS Cluster's names, and the primitive must check their values.
+
+    @abstractmethod
+    async def _pin(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
+        """``POST /pins/<path>``. ``path`` is a CID, or an IPFS path with its leading slash."""
+
+    @abstractmethod
+    async def _unpin(self, path: str, timeout_s: float) -> Pin:
+        """``DELETE /pins/<path>``."""
+
+    @abstractmethod
+    async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
+        """``POST /add``; return the root's CID.
+
+        ``body`` is an async iterable of bytes, and has the ``content_type``. Its iteration may raise
+        NotDone, which the primitive passes on.
+        """
+
+    @abstractmethod
+    async def _get(self, cid: str, query: Mapping[str, str], timeout_s: float) -> Pin:
+        """``GET /allocations/<cid>``; raises NotFound. ``query`` may have ``consistency``."""
+
+    @abstractmethod
+    def _pins(self, query: Mapping[str, str], timeout_s: float) -> AsyncGenerator[Pin, None]:
+        """``GET /allocations``. ``query`` may have ``consistency`` and ``filter``."""
+
+    @abstractmethod
+    async def _status(self, cid: str, timeout_s: float) -> PinStatus:
+        """``GET /pins/<cid>``."""
+
+    @abstractmethod
+    def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:
+        """``GET /pins?filter=<wanted>``."""
+
+    @abstractmethod
+    async def _peers(self, timeout_s: float) -> list[PeerInfo]:
+        """``GET /peers``."""
+
+    @abstractmethod
+    async def _add_peer(self, address: str, timeout_s: float) -> PeerInfo:
+        """``POST /peers``. ``address`` is a peer ID, or begins with a slash and is not checked yet."""
+
+    @abstractmethod
+    async def _remove_peer(self, peer_id: str, timeout_s: float) -> None:
+        """``DELETE /peers/<peer_id>``."""
+
+    @abstractmethod
+    async def _transfer_leadership(self, peer_id: str | None, timeout_s: float) -> str:
+        """``POST /raft/leader/transfer``; return the new leader."""
+
+    @abstractmethod
+    def _watch(self) -> AsyncGenerator[Event, None]:
+        """``GET /raft/watch``."""
+
+    @abstractmethod
+    def _now(self) -> float:
+        """Return the seconds of a monotonic clock."""
+
+    @abstractmethod
+    async def _sleep(self, seconds: float) -> None:
+        """Wait for this time on the clock of ``_now``."""
+
+    @abstractmethod
+    async def _run_blocking(self, call: Callable[[], _T]) -> _T:
+        """Return the result of ``call``, which reads files. A read of a pipe may block for ever."""
+
+
+@contextmanager
+def _after_commit(pin: Pin, done: str) -> Iterator[None]:
+    """Report each failure of the block as WaitFailed, because the change is committed."""
+    try:
+        yield
+    except ClusterError as error:
+        raise WaitFailed(f"the pin is {done}, but the wait failed: {error}", pin) from error
+
+
+@contextmanager
+def _reading() -> Iterator[None]:
+    """Report a read that got no answer as Unavailable. A read has no outcome that could be unknown."""
+    try:
+        yield
+    except OutcomeUnknown as error:
+        raise Unavailable(str(error), status=error.status) from error

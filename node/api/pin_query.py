@@ -1,0 +1,142 @@
+"""Checks the arguments of a call, and writes the options of a pin as the query of a request."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, TypeAlias
+
+from node.api.errors import InvalidRequest
+
+PinFields: TypeAlias = dict[str, Any]
+"""A pin in IPFS Cluster's JSON form; fields with their default value may be missing."""
+EXPIRE_IN: Final = "expire_in"
+"""The lifetime of a pin, which is sent in the URL and never in JSON. The peer computes the expiry from
+it, because the cluster detects a wrong clock on a peer, but not on a client."""
+
+_QUERY_NAMES: Final = {
+    "name": "name",
+    "mode": "mode",
+    "replication_factor_min": "replication-min",
+    "replication_factor_max": "replication-max",
+    "expire_at": "expire-at",
+    EXPIRE_IN: "expire-in",
+    "user_allocations": "user-allocations",
+    "origins": "origins",
+}
+
+
+def query_of(fields: PinFields) -> dict[str, str]:
+    """Return ``fields`` as the query of a request for one pin."""
+    query = {
+        _QUERY_NAMES[name]: ",".join(value) if isinstance(value, list) else str(value)
+        for name, value in fields.items()
+        if name in _QUERY_NAMES and value
+    }
+    metadata = fields.get("metadata") or {}
+    return query | {f"meta-{key}": value for key, value in metadata.items()}
+
+
+def checked_query(
+    name: str,
+    replication: int | tuple[int, int] | None,
+    holders: Sequence[str],
+    metadata: Mapping[str, str] | None,
+    expire_in_s: float | None,
+    origins: Sequence[str] = (),
+) -> dict[str, str]:
+    """Return the query for the arguments of ``pin`` or ``add``.
+
+    This refuses what a query would change or drop, and what a Go daemon would ignore. The peer checks
+    the rest.
+    """
+    least, most = _factors(replication)
+    lifetime_s = None if expire_in_s is None else checked_seconds("expire_in_s", expire_in_s)
+    if not isinstance(metadata, Mapping | None) or "" in (metadata or {}):
+        raise InvalidRequest("metadata must be a mapping, and its keys must not be empty")
+    return query_of(
+        {
+            "name": checked_text("name", name),
+            "replication_factor_min": least,
+            "replication_factor_max": most,
+            EXPIRE_IN: lifetime_s and f"{lifetime_s:f}s",
+            "user_allocations": [checked_peer_id(each) for each in _texts("holders", holders)],
+            "origins": _texts("origins", origins),
+            "metadata": {
+                checked_text("a key of metadata", key): checked_text("a value of metadata", value)
+                for key, value in (metadata or {}).items()
+            },
+        }
+    )
+
+
+def _factors(replication: object) -> tuple[int, int]:
+    """Return the minimum and the maximum. 0 stands for the peer's default."""
+    match replication if isinstance(replication, tuple) else (replication, replication):
+        case (None, None):
+            return 0, 0
+        case (int(least), int(most)) if type(least) is type(most) is int and (
+            0 < least <= most or least == most == -1
+        ):
+            return least, most
+    raise InvalidRequest(
+        "replication must be a number of holders, a pair (minimum, maximum), or -1 for all "
+        f"members, not {replication!r:.40}"
+    )
+
+
+def _texts(argument: str, items: object) -> list[str]:
+    if isinstance(items, str) or not isinstance(items, Sequence):
+        raise InvalidRequest(f"{argument} must be a list of str, not {type(items).__name__}")
+    return [checked_text(f"an item of {argument}", item) for item in items]
+
+
+def checked_text(argument: str, value: object) -> str:
+    """Return ``value`` if it is Unicode text."""
+    if not isinstance(value, str):
+        raise InvalidRequest(f"{argument} must be a str, not {type(value).__name__}")
+    try:
+        value.encode()
+    except UnicodeEncodeError as error:
+        raise InvalidRequest(f"{argument} is not Unicode text: {error.reason}") from error
+    return value
+
+
+def checked_seconds(argument: str, value: object) -> float:
+    """Return ``value`` if it is a finite time above zero."""
+    if isinstance(value, bool) or not isinstance(value, int | float) or not 0 < value < math.inf:
+        raise InvalidRequest(f"{argument} must be a finite number above 0, not {value!r:.40}")
+    return value
+
+
+def checked_cid(value: object) -> str:
+    """Return the CID in ``value``, which may begin with ``/ipfs/``."""
+    from pinstate.cid import cid_text, parse_cid
+
+    text = checked_text("cid", value)
+    try:
+        return cid_text(parse_cid(text.removeprefix("/ipfs/")))
+    except ValueError as error:
+        raise InvalidRequest(f"{text!r:.80} is not a CID: {error}") from error
+
+
+def checked_path(value: object) -> str:
+    """Return a CID, or an IPFS path that the peer must resolve."""
+    text = checked_text("cid", value).rstrip("/")
+    match text.split("/"):
+        case [cid] | ["", "ipfs", cid]:
+            return checked_cid(cid)
+        case ["", "ipfs" | "ipns" | "ipld", *names] if names and not {"", ".", ".."} & set(names):
+            return text
+    raise InvalidRequest(f"{text!r:.80} is neither a CID nor a path such as /ipfs/CID/a/b")
+
+
+def checked_peer_id(value: object) -> str:
+    """Return the peer ID in ``value``, in its usual form."""
+    from keys.peer_id import PeerID
+
+    text = checked_text("a peer ID", value)
+    try:
+        return str(PeerID.parse(text))
+    except ValueError as error:
+        raise InvalidRequest(f"{text!r:.80} is not a peer ID: {error}") from error
