@@ -7,7 +7,7 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-all docs check lint format types imports simulate simulate-server simulate-content mutants model crash-images interop interop-cluster chaos fuzz bench bench-embedding lock clean
+.PHONY: run test test-all docs check lint format types imports simulate simulate-server simulate-content mutants model crash-images interop interop-cluster chaos fuzz bench bench-embedding install-check picture lock clean
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
@@ -104,6 +104,14 @@ bench: $(VENV)/.bench
 # A key-value store from trio, asyncio and threads, against PySyncObj. Needs only Python.
 bench-embedding: $(VENV)/.bench
 	@$(BIN)/python -m benchmarks.embedding $(if $(QUICK),--quick) $(ARGS)
+
+# The commands of docs/install.md, from a clone, a wheel and a git URL. Downloads the dependencies.
+install-check: $(VENV)/.dev
+	@$(BIN)/python -m pytest -n 2 --dist worksteal tests/packaging/check_install.py $(ARGS)
+
+# The README's picture, from a cluster that runs for five minutes. Needs ipfs and chromium.
+picture: $(VENV)/.dev
+	@PYTHONPATH=examples/demo $(BIN)/python -m tests.browser.picture docs/images/status-page.png
 
 # The lock files: every package with its version and hashes. Needs uv (https://docs.astral.sh/uv).
 LOCK := uv pip compile --quiet --universal --generate-hashes --no-emit-find-links --no-emit-index-url \

@@ -13,8 +13,10 @@ _DAEMON_MODULES: Final = ("click", "httptools", "rich", "starlette")
 def main() -> NoReturn:
     """Run the command line."""
     if missing := [name for name in _DAEMON_MODULES if find_spec(name) is None]:
+        # No pip command: the project is on no package index, and pip would build fastecdsa.
         sys.exit(
-            f"error: raft-node needs {', '.join(missing)}. Run: pip install 'raft-over-libp2p[daemon]'"
+            f"error: raft-node needs {', '.join(missing)}. Install the project again with its extra, "
+            "as '.[daemon]' in a clone (docs/install.md)"
         )
     from node.cli.main import main as run
 

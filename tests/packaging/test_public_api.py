@@ -186,4 +186,4 @@ def test_command_without_the_extra_daemon_says_how_to_install_it() -> None:
 
     ran = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
 
-    assert ran.stderr.endswith("pip install 'raft-over-libp2p[daemon]'\n")
+    assert ran.stderr.endswith("as '.[daemon]' in a clone (docs/install.md)\n")
