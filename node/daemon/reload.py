@@ -9,7 +9,7 @@ import trio
 from starlette.types import ASGIApp
 
 from node.config import NodeConfig
-from node.config.schema import RELOADED, WITHOUT_EFFECT
+from node.config.schema import EFFECTS, Effect
 from node.config.settings import APIConfig
 from node.errors import ConfigError
 from node.http.server.server import APIServer
@@ -87,18 +87,17 @@ class Reloader:
         return latest.ssl_cert_file is not None or latest != api.config_in(self._current)
 
     def _report(self, config: NodeConfig) -> None:
-        changed = [name for name in self._current.changed(config) if name in RELOADED]
+        changed = _having(Effect.RELOADED, self._current.changed(config))
         self._events.add(
             "info", "config", f"reloaded; changed settings: {', '.join(changed) or 'none'}"
         )
         if warning := config.password_warning():
             self._events.add("warning", "config", warning)
-        waiting = [
-            name
-            for name in self._at_start.changed(config)
-            if name not in RELOADED and name not in WITHOUT_EFFECT
-        ]
-        if waiting:
+        if waiting := _having(Effect.RESTART, self._at_start.changed(config)):
             self._events.add(
                 "warning", "config", f"restart the daemon to change {', '.join(waiting)}"
             )
+
+
+def _having(effect: Effect, names: Sequence[str]) -> list[str]:
+    return [name for name in names if EFFECTS[name] is effect]

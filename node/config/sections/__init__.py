@@ -1,0 +1,1 @@
+"""The settings of each section of service.json. ``node.config.schema`` lists all of them."""

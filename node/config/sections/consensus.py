@@ -1,0 +1,182 @@
+"""The section ``consensus`` of service.json."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.config.sections.setting import (
+    Component,
+    Effect,
+    Kind,
+    Setting,
+    count,
+    duration,
+    flag,
+    optional_text,
+    with_effect,
+)
+
+
+def _raft_duration(key: str, default: str, meaning: str) -> Setting:
+    return duration(key, default, meaning, minimum=0.005)
+
+
+RAFT: Final = Component(
+    ("consensus", "raft"),
+    "CLUSTER_RAFT",
+    "The settings of Raft that Go peers have, too.",
+    (
+        optional_text(
+            "data_folder",
+            "The folder with the log, the vote and the snapshots, relative to the peer's folder. "
+            "If it is empty, the folder is `raft`.",
+        ),
+        Setting(
+            "init_peerset",
+            Kind.PEER_IDS,
+            [],
+            "The peer IDs of the first voters, to which this peer is added. It counts only while "
+            "the peer has no Raft data.",
+        ),
+        duration(
+            "wait_for_leader_timeout",
+            "15s",
+            "The longest time for which an operation waits for a leader.",
+        ),
+        duration(
+            "network_timeout",
+            "10s",
+            "Time limit of a call to another member, such as a forwarded write. A large snapshot "
+            "gets a multiple of it.",
+        ),
+        count(
+            "commit_retries",
+            1,
+            "How often a write is repeated after it did not reach a leader. A write with an "
+            "unknown outcome is never repeated.",
+            minimum=0,
+        ),
+        duration("commit_retry_delay", "200ms", "The shortest pause before such a repetition."),
+        _raft_duration(
+            "heartbeat_timeout",
+            "1s",
+            "A follower starts an election after one to two times this without contact to a "
+            "leader. A leader sends ten heartbeats in this time.",
+        ),
+        _raft_duration(
+            "election_timeout",
+            "1s",
+            "A candidate starts another election after one to two times this. It must not be less "
+            "than `heartbeat_timeout`.",
+        ),
+        _raft_duration(
+            "leader_lease_timeout",
+            "500ms",
+            "A leader steps down after this time without responses from a majority. It must not "
+            "exceed `heartbeat_timeout`.",
+        ),
+        _raft_duration(
+            "commit_timeout",
+            "50ms",
+            "An idle leader sends the commit index again after one to two times this.",
+        ),
+        count("max_append_entries", 64, "The most log entries in one AppendEntries, up to 1024."),
+        count(
+            "trailing_logs",
+            10240,
+            "Entries that stay in the log after a snapshot. A member that lags by more gets the "
+            "snapshot.",
+        ),
+        _raft_duration(
+            "snapshot_interval",
+            "2m0s",
+            "This peer checks whether a snapshot is due after one to two times this.",
+        ),
+        count(
+            "snapshot_threshold",
+            8192,
+            "A snapshot is due when this many entries were applied since the last one.",
+        ),
+        *with_effect(
+            Effect.IGNORED,
+            count("backups_rotate", 6, "How many backups of the data folder are kept."),
+            optional_text("datastore_namespace", "The prefix of the pins in the datastore."),
+        ),
+    ),
+)
+RAFT_NODE: Final = Component(
+    ("consensus", "raft_node"),
+    "CLUSTER_RAFTNODE",
+    "The settings that only this program has. IPFS Cluster keeps and ignores this section.",
+    (
+        Setting(
+            "raft_max_snapshots", Kind.NUMBER, 5, "How many snapshots stay on disk.", minimum=1
+        ),
+        Setting(
+            "max_inflight_appends",
+            Kind.NUMBER,
+            4,
+            "The most AppendEntries in flight to one member, up to 8.",
+            minimum=1,
+        ),
+        flag(
+            "pre_vote_disabled",
+            "If true, this peer starts elections without a pre-vote. It still answers those of "
+            "others.",
+        ),
+        flag(
+            "bootstrap",
+            "Whether a peer without Raft data starts a cluster with `init_peerset`. If false, it "
+            "waits to be added, and `init_peerset` must be empty.",
+            default=True,
+        ),
+        Setting(
+            "join_multiaddresses",
+            Kind.MULTIADDRS,
+            [],
+            "Members that a new peer asks to add it. Each address ends in `/p2p/ID`. `bootstrap` "
+            "must be false.",
+        ),
+        _raft_duration(
+            "join_timeout",
+            "30s",
+            "A leader removes a new member that does not respond for this time before it is a "
+            "voter.",
+        ),
+        Setting(
+            "trusted_peers",
+            Kind.OPTIONAL_PEER_IDS,
+            None,
+            "Peers that this peer accepts as leader although they are not among the members that "
+            "it knows. `null` accepts any peer with the secret, but only while this peer has no "
+            "leader.",
+        ),
+        Setting(
+            "previous_secret",
+            Kind.SECRET,
+            "",
+            "A second secret with which peers can connect, while `cluster.secret` is being "
+            "changed.",
+        ),
+        *with_effect(
+            Effect.RELOADED,
+            duration(
+                "operation_timeout",
+                "20s",
+                "Time limit of a write or a linearisable read over HTTP, unless the request has "
+                "`?timeout=`.",
+            ),
+            Setting(
+                "api_host_names",
+                Kind.TEXTS,
+                [],
+                "Names by which clients may call the HTTP APIs, besides IP addresses and `localhost`.",
+            ),
+            flag(
+                "api_without_password",
+                "Whether other machines may use an HTTP API that has no password.",
+            ),
+            Setting("log_level", Kind.LOG_LEVEL, "info", "`debug`, `info`, `warning` or `error`."),
+        ),
+    ),
+)

@@ -1,0 +1,170 @@
+"""The sections of service.json that say where and how content is stored."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.config.sections.setting import (
+    Component,
+    Effect,
+    Kind,
+    Setting,
+    count,
+    duration,
+    flag,
+    with_effect,
+)
+
+IPFSHTTP: Final = Component(
+    ("ipfs_connector", "ipfshttp"),
+    "CLUSTER_IPFSHTTP",
+    "The IPFS daemon that holds the content of this peer.",
+    (
+        Setting(
+            "node_multiaddress",
+            Kind.OPTIONAL_MULTIADDR,
+            "/ip4/127.0.0.1/tcp/5001",
+            'The HTTP API of the daemon. With `""`, this peer holds no content.',
+        ),
+        duration(
+            "ipfs_request_timeout",
+            "5m0s",
+            "How long this peer waits for the daemon's next answer, unless a setting below "
+            "applies.",
+        ),
+        duration("pin_timeout", "2m0s", "A pin fails after this time without a new block."),
+        duration(
+            "unpin_timeout", "3h0m0s", "How long this peer waits for the daemon to remove a pin."
+        ),
+        duration(
+            "repogc_timeout",
+            "24h0m0s",
+            "How long this peer waits for the next answer of a garbage collection.",
+        ),
+        flag(
+            "unpin_disable",
+            "If true, this peer removes no pin from the daemon. Removed pins become leftovers.",
+            is_optional=True,
+        ),
+        *with_effect(
+            Effect.IGNORED,
+            duration(
+                "connect_swarms_delay",
+                "30s",
+                "The pause before the daemon is connected to those of the other members.",
+                minimum=0,
+            ),
+            count(
+                "informer_trigger_interval",
+                0,
+                "The metrics are published again after this many pins.",
+                minimum=0,
+            ),
+        ),
+    ),
+)
+STATELESS: Final = Component(
+    ("pin_tracker", "stateless"),
+    "CLUSTER_STATELESS",
+    "The queue of the pins that this peer has to store.",
+    (
+        count(
+            "concurrent_pins",
+            10,
+            "How many pins this peer fetches at the same time. Some pins without progress wait "
+            "besides these.",
+        ),
+        Setting(
+            "max_pin_queue_size",
+            Kind.NUMBER,
+            0,
+            "A pin fails if this many are queued. 0 means no limit.",
+            minimum=0,
+            is_optional=True,
+        ),
+        duration(
+            "priority_pin_max_age",
+            "24h0m0s",
+            "Pins that are older than this wait behind the others.",
+            minimum=0,
+        ),
+        count(
+            "priority_pin_max_retries",
+            5,
+            "Pins with more attempts than this wait behind the others.",
+            minimum=0,
+        ),
+    ),
+)
+PUBSUBMON: Final = Component(
+    ("monitor", "pubsubmon"),
+    "CLUSTER_PUBSUBMON",
+    "The metrics that this peer receives from the members.",
+    (duration("check_interval", "15s", "How often expired metrics are turned into alerts."),),
+)
+BALANCED: Final = Component(
+    ("allocator", "balanced"),
+    "CLUSTER_BALANCED",
+    "How this peer chooses the holders of a pin.",
+    (
+        Setting(
+            "allocate_by",
+            Kind.TEXTS,
+            ["tag:group", "freespace"],
+            "The metrics by which members are ranked, the most important first: `tag:NAME`, "
+            "`freespace`, `reposize` or `pinqueue`. A holder must publish all of them. The "
+            "holders are spread over the values of a tag.",
+        ),
+    ),
+)
+_METRIC_TTL: Final = duration(
+    "metric_ttl",
+    "30s",
+    "How long the metric is valid. It is published again after at most half of this time. "
+    "The same metric of another member counts for at least this time.",
+)
+DISK: Final = Component(
+    ("informer", "disk"),
+    "CLUSTER_DISK",
+    "The metric about the space of the IPFS daemon.",
+    (
+        _METRIC_TTL,
+        Setting(
+            "metric_type",
+            Kind.DISK_METRIC,
+            "freespace",
+            "`freespace` prefers the member with the most room below Kubo's `StorageMax`, and "
+            "`reposize` the one with the smallest repository. `allocate_by` must name the same "
+            "metric.",
+        ),
+    ),
+)
+PINQUEUE: Final = Component(
+    ("informer", "pinqueue"),
+    "CLUSTER_PINQUEUE",
+    "The metric `pinqueue`, the number of queued pins.",
+    (
+        _METRIC_TTL,
+        count(
+            "weight_bucket_size",
+            100000,
+            "The number is divided by this and rounded down, so that similar queues rank equally. "
+            "0 means 1.",
+            minimum=0,
+        ),
+    ),
+)
+TAGS: Final = Component(
+    ("informer", "tags"),
+    "CLUSTER_TAGS",
+    "Metrics with fixed values, such as the region of this peer.",
+    (
+        _METRIC_TTL,
+        Setting(
+            "tags",
+            Kind.TAGS,
+            {"group": "default"},
+            "Names and values. Each is published as the metric `tag:NAME`.",
+        ),
+    ),
+)
