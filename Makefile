@@ -7,7 +7,7 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-all docs check lint format types imports simulate simulate-server simulate-content mutants model crash-images interop interop-cluster chaos fuzz bench bench-embedding install-check picture lock clean
+.PHONY: run test test-all docs reference check lint format types imports simulate simulate-server simulate-content mutants model crash-images interop interop-cluster chaos fuzz bench bench-embedding install-check picture lock clean
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
@@ -27,6 +27,10 @@ test-all: $(VENV)/.dev
 docs: $(VENV)/.dev
 	@$(BIN)/sphinx-build --quiet --fail-on-warning -c docs . build/html
 	@echo "Open build/html/docs/index.html"
+
+# The pages of docs/reference, from the settings, the commands and the OpenAPI files.
+reference: $(VENV)/.dev
+	@$(BIN)/python -m docgen
 
 check: lint types imports
 

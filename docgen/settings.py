@@ -1,0 +1,73 @@
+"""The page about the settings, from ``node.config.schema``."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Final
+
+from docgen.markdown import link, page, table
+from node.config.schema import COMPONENTS, Component, Effect, Kind, Setting
+from node.config.values import from_environment
+
+_INTRODUCTION: Final = """\
+A peer reads its settings from `service.json` in its folder. The file has the format of IPFS Cluster, and
+only its owner may read it. An unknown key in a section of this page is an error. Other sections of
+IPFS Cluster, such as `api.ipfsproxy`, are kept and ignored.
+
+An environment variable overrides the file, and a flag of [`raft-node daemon`](commands.md#raft-node-daemon)
+overrides both. In a variable, write a list as `a,b`, and tags or users as `name:value,name:value`.
+A duration is a text such as `"500ms"`, `"15s"` or `"1h30m"`. As in IPFS Cluster, zero means the default for
+most numbers and durations that must be positive."""
+
+_EFFECTS: Final = {
+    Effect.RESTART: "The new value counts from the next start of the daemon.",
+    Effect.RELOADED: "A running daemon takes over the new value after SIGHUP. If any setting is "
+    "malformed, it takes over none. Open connections keep their time limits and their certificate.",
+    Effect.IGNORED: "Only IPFS Cluster uses the setting, and the table gives its meaning there. "
+    "The daemon names it at its start if it differs from the default.",
+    Effect.REFUSED: "The daemon does not start unless the setting has its default.",
+}
+
+
+def settings_page() -> str:
+    """Return the page."""
+    effects = table(["Effect", "Meaning"], [(each.value, _EFFECTS[each]) for each in Effect])
+    sections = [block for component in COMPONENTS for block in _section(component)]
+    return page("Settings", "node/config/sections", [_INTRODUCTION, effects, *sections])
+
+
+def _section(component: Component) -> Iterator[str]:
+    yield f"## {component.name}"
+    yield component.meaning
+    settings = component.settings
+    first = next(each for each in COMPONENTS if _keys(each) == _keys(component))
+    if first is not component:
+        yield (
+            f"This section has all settings of {link(f'`{first.name}`', first.name)}. Its variables "
+            f"begin with `{component.env_prefix}_`. Only these defaults differ:"
+        )
+        settings = tuple(setting for setting in settings if setting not in first.settings)
+    yield table(
+        ["Setting and variable", "Default", "Effect", "Meaning"],
+        [_row(component, setting) for setting in settings],
+    )
+
+
+def _keys(component: Component) -> list[str]:
+    return [setting.key for setting in component.settings]
+
+
+def _row(component: Component, setting: Setting) -> list[str]:
+    variable = f"`{component.env_prefix}_{setting.env_name}`"
+    name = f"`{setting.key}`<br>{variable if _has_variable(setting) else 'no variable'}"
+    default = "an object" if setting.kind is Kind.OBJECT else f"`{json.dumps(setting.default)}`"
+    return [name, default, setting.effect.value, setting.meaning]
+
+
+def _has_variable(setting: Setting) -> bool:
+    try:
+        from_environment(setting, "1")  # This text converts to every kind that has a variable.
+    except ValueError:
+        return False
+    return True
