@@ -22,6 +22,7 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.config.settings import MetricsConfig
+from node.rpc.wire import read_text
 from node.swarm.floodsub import Floodsub
 from pinstate import go_msgpack
 from pinstate.pin import NANOSECONDS_PER_S
@@ -233,16 +234,11 @@ def decode_metric(data: bytes, publisher: PeerID, *, now: int) -> Metric:
     if expires <= 0:
         raise ValueError("it has no expiry")
     return Metric(
-        name=_text(fields[b"n"]),
+        name=read_text(fields[b"n"]),
         peer=publisher,
-        value=_text(fields.get(b"v")),
+        value=read_text(fields.get(b"v")),
         expires=expires,
         weight=go_msgpack.read_int(fields.get(b"w")),
         is_partitionable=fields.get(b"o") is True,
         received=now,
     )
-
-
-def _text(value: object) -> str:
-    # Metrics are shown in JSON, which has no way to show other bytes.
-    return go_msgpack.read_bytes(value).decode("utf-8", "replace")

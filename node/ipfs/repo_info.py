@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-
-import msgpack
 
 from keys.peer_id import PeerID
 from node.ipfs.daemon import RemovedBlock, RepoStat
+from node.rpc.wire import encode_object, read_text, without_empty
 from pinstate import go_msgpack
 from raft_over_libp2p.errors import MalformedMessage
 
@@ -29,10 +28,10 @@ def encode_garbage(garbage: PeerGarbage) -> bytes:
     fields = {
         "p": garbage.peer.multihash,
         "pn": garbage.peername,
-        "k": [_without_empty({"k": block.cid, "e": block.error}) for block in garbage.removed],
+        "k": [without_empty({"k": block.cid, "e": block.error}) for block in garbage.removed],
         "e": garbage.error,
     }
-    return _pack({key: value for key, value in fields.items() if value or key == "k"})
+    return encode_object({key: value for key, value in fields.items() if value or key == "k"})
 
 
 def decode_garbage(data: bytes) -> PeerGarbage:
@@ -49,15 +48,15 @@ def decode_garbage(data: bytes) -> PeerGarbage:
         )
         return PeerGarbage(
             peer=PeerID.from_bytes(go_msgpack.read_bytes(fields.get(b"p"))),
-            peername=_read_text(fields.get(b"pn")),
+            peername=read_text(fields.get(b"pn")),
             removed=tuple(
                 RemovedBlock(
                     cid=go_msgpack.read_bytes(block.get(b"k")),
-                    error=_read_text(block.get(b"e")),
+                    error=read_text(block.get(b"e")),
                 )
                 for block in removed
             ),
-            error=_read_text(fields.get(b"e")),
+            error=read_text(fields.get(b"e")),
         )
     except ValueError as error:
         raise MalformedMessage(f"malformed report of garbage collection: {error}") from error
@@ -65,7 +64,7 @@ def decode_garbage(data: bytes) -> PeerGarbage:
 
 def encode_repo_stat(stat: RepoStat) -> bytes:
     """Encode the reply of ``IPFSConnector.RepoStat``. Only an empty size is omitted, as in Go."""
-    return _pack(_without_empty({"r": stat.size_bytes}) | {"s": stat.max_bytes})
+    return encode_object(without_empty({"r": stat.size_bytes}) | {"s": stat.max_bytes})
 
 
 def decode_repo_stat(data: bytes) -> RepoStat:
@@ -87,20 +86,8 @@ def decode_repo_stat(data: bytes) -> RepoStat:
 
 def encode_block(cid: bytes, data: bytes) -> bytes:
     """Encode an argument of ``IPFSConnector.BlockStream`` (``api.NodeWithMeta``)."""
-    return _pack(_without_empty({"d": data, "c": cid}))
-
-
-def _read_text(value: object) -> str:
-    return go_msgpack.read_bytes(value).decode("utf-8", "replace")
+    return encode_object(without_empty({"d": data, "c": cid}))
 
 
 def _fields(value: object, *names: bytes) -> dict[bytes, object]:
     return dict(go_msgpack.read_struct(value, names, skip_unknown=True))
-
-
-def _without_empty(fields: Mapping[str, object]) -> dict[str, object]:
-    return {key: value for key, value in fields.items() if value}
-
-
-def _pack(fields: Mapping[str, object]) -> bytes:
-    return msgpack.packb(fields, use_bin_type=False)  # type: ignore[no-any-return]

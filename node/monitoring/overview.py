@@ -26,20 +26,19 @@ from node.monitoring.overview_body import (
     PinsView,
     WritesView,
 )
-from node.monitoring.peer_report import (
-    ContentReport,
-    LeaderReport,
-    PeerReport,
-    decode_report,
-    encode_report,
-    longest_round_trip_s,
-    member_reports,
-)
+from node.monitoring.peer_report import longest_round_trip_s, member_reports
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.recent_latency import RecentLatency
 from node.monitoring.timeout_advice import timeout_advice
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import PEER_REPORT
+from node.rpc.peer_report import (
+    ContentReport,
+    LeaderReport,
+    PeerReport,
+    decode_report,
+    encode_report,
+)
 from node.rpc.server import Method
 from node.rpc.wire import EMPTY_STRUCT, ErrorType
 from node.tracker.interface import PinTracker

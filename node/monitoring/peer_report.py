@@ -1,166 +1,16 @@
-"""What only one peer knows and the others ask it for: its disk and, on the leader, all members.
-
-Python peers answer ``PEER_REPORT`` with a JSON object. Go peers have no such method.
-"""
+"""Describes the other members for the leader's report (``node.rpc.peer_report``)."""
 
 from __future__ import annotations
 
-import json
-import math
-from collections.abc import Mapping
-from dataclasses import asdict, dataclass
-from datetime import datetime
 from typing import Final
 
 from node import limits
 from node.monitoring.reachability import is_reachable
-from node.rpc.wire import decode_bytes, encode_bytes
+from node.rpc.peer_report import MemberReport
 from raft_over_libp2p.core.ready import Role
-from raft_over_libp2p.errors import MalformedMessage
 from raft_over_libp2p.raft.status import PeerStatus, RaftStatus
 
 _MIB: Final = 1024 * 1024
-_MALFORMED: Final = "a field is missing or has another type"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MemberReport:
-    """One member as the leader sees it."""
-
-    is_reachable: bool
-    lag_entries: int
-    lag_s: float
-    problem: str
-    """Why it is unreachable or lags; empty if it does neither."""
-    last_failure: str
-    """The latest failure, even if the member works again; empty if there was none."""
-    last_failure_s: float | None
-    """How long ago that was."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LeaderReport:
-    since: str
-    """The time of its election in ISO 8601, with the time zone."""
-    reason: str
-    commit_p99_s: float | None
-    members: Mapping[str, MemberReport]
-    """The other members by their IDs."""
-    round_trip_s: float
-    """To the farthest voter; 0 until it was measured."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ContentReport:
-    why_full: str
-    """Why its IPFS daemon is full; empty if it is not."""
-    leftovers: int | None
-    is_draining: bool
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PeerReport:
-    """The answer of one peer. ``leader`` is None unless the peer leads."""
-
-    has_ipfs: bool
-    is_disk_full: bool
-    leader: LeaderReport | None
-    content: ContentReport | None = None
-    """None from a peer of an earlier release."""
-
-
-def encode_report(report: PeerReport) -> bytes:
-    """Encode the reply of ``PEER_REPORT``."""
-    return encode_bytes(json.dumps(asdict(report)).encode())
-
-
-def decode_report(data: bytes) -> PeerReport:
-    """Decode the reply of ``PEER_REPORT``.
-
-    Raises:
-        MalformedMessage: ``data`` is something else.
-
-    """
-    try:
-        return _report(json.loads(decode_bytes(data)))
-    except (ValueError, OverflowError, RecursionError) as error:
-        raise MalformedMessage(f"malformed report of a peer: {error}") from error
-
-
-def _report(value: object) -> PeerReport:
-    match value:
-        case {"has_ipfs": bool(has_ipfs), "is_disk_full": bool(is_full), "leader": leader, **rest}:
-            return PeerReport(
-                has_ipfs=has_ipfs,
-                is_disk_full=is_full,
-                leader=None if leader is None else _leader(leader),
-                content=_content(rest.get("content")),
-            )
-        case _:
-            raise ValueError(_MALFORMED)
-
-
-def _content(value: object) -> ContentReport | None:
-    match value:
-        case None:
-            return None
-        case {
-            "why_full": str(why_full),
-            "leftovers": None | int() as leftovers,
-            "is_draining": bool(is_draining),
-        }:
-            return ContentReport(why_full=why_full, leftovers=leftovers, is_draining=is_draining)
-        case _:
-            raise ValueError(_MALFORMED)
-
-
-def _leader(value: object) -> LeaderReport:
-    match value:
-        case {
-            "since": str(since),
-            "reason": str(reason),
-            "commit_p99_s": None | float() | int() as commit_p99_s,
-            "members": dict(members),
-            "round_trip_s": float() | int() as round_trip_s,
-        }:
-            datetime.fromisoformat(since)
-            return LeaderReport(
-                since=since,
-                reason=reason,
-                commit_p99_s=None if commit_p99_s is None else _finite(commit_p99_s),
-                members={peer: _member(member) for peer, member in members.items()},
-                round_trip_s=min(_finite(round_trip_s), limits.MAX_OPERATION_TIMEOUT_S),
-            )
-        case _:
-            raise ValueError(_MALFORMED)
-
-
-def _member(value: object) -> MemberReport:
-    match value:
-        case {
-            "is_reachable": bool(is_reachable),
-            "lag_entries": int(lag_entries),
-            "lag_s": float() | int() as lag_s,
-            "problem": str(problem),
-            "last_failure": str(last_failure),
-            "last_failure_s": None | float() | int() as last_failure_s,
-        }:
-            return MemberReport(
-                is_reachable=is_reachable,
-                lag_entries=lag_entries,
-                lag_s=_finite(lag_s),
-                problem=problem,
-                last_failure=last_failure,
-                last_failure_s=None if last_failure_s is None else _finite(last_failure_s),
-            )
-        case _:
-            raise ValueError(_MALFORMED)
-
-
-def _finite(value: float) -> float:
-    if not math.isfinite(value):
-        raise ValueError(_MALFORMED)
-    return value
 
 
 def member_reports(status: RaftStatus) -> dict[str, MemberReport]:

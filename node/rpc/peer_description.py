@@ -6,15 +6,14 @@ rv e ip pn`` without empty fields, with peer IDs and multiaddrs as bytes.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-import msgpack
 from multiaddr import Multiaddr
 from multiaddr.exceptions import Error as MultiaddrError
 
 from keys.peer_id import PeerID
-from node.rpc.wire import decode_object, read_map
+from node.rpc.wire import decode_object, encode_object, read_map, read_text, without_empty
 from node.swarm.addresses import is_loopback
 from pinstate import go_msgpack
 from raft_over_libp2p.errors import MalformedMessage
@@ -53,7 +52,7 @@ class PeerDescription:
 
 def encode_description(peer: PeerDescription) -> bytes:
     """Encode the reply of ``Cluster.ID``."""
-    ipfs = _without_empty(
+    ipfs = without_empty(
         {
             "i": PeerID.parse(peer.ipfs.id).multihash if peer.ipfs.id else b"",
             "a": _multiaddr_bytes(peer.ipfs.addresses),
@@ -72,12 +71,12 @@ def encode_description(peer: PeerDescription) -> bytes:
         "ip": ipfs,
         "pn": peer.peername,
     }
-    return msgpack.packb(_without_empty(fields), use_bin_type=False)  # type: ignore[no-any-return]
+    return encode_object(without_empty(fields))
 
 
 def encode_version(version: str) -> bytes:
     """Encode the reply of ``Cluster.Version``."""
-    return msgpack.packb({"v": version}, use_bin_type=False)  # type: ignore[no-any-return]
+    return encode_object({"v": version})
 
 
 def decode_description(data: bytes) -> PeerDescription:
@@ -95,23 +94,19 @@ def decode_description(data: bytes) -> PeerDescription:
             addresses=_multiaddr_texts(fields.get("a")),
             cluster_peers=tuple(map(_peer_text, _items(fields.get("cp")))),
             cluster_peers_addresses=_multiaddr_texts(fields.get("cpa")),
-            version=_text(fields.get("v")),
-            commit=_text(fields.get("c")),
-            rpc_protocol_version=_text(fields.get("rv")),
-            error=_text(fields.get("e")),
+            version=read_text(fields.get("v")),
+            commit=read_text(fields.get("c")),
+            rpc_protocol_version=read_text(fields.get("rv")),
+            error=read_text(fields.get("e")),
             ipfs=IPFSDescription(
                 id=_peer_text(ipfs["i"]) if ipfs.get("i") else "",
                 addresses=_multiaddr_texts(ipfs.get("a")),
-                error=_text(ipfs.get("e")),
+                error=read_text(ipfs.get("e")),
             ),
-            peername=_text(fields.get("pn")),
+            peername=read_text(fields.get("pn")),
         )
     except (ValueError, MalformedMessage) as error:
         raise MalformedMessage(f"malformed description of a peer: {error}") from error
-
-
-def _without_empty(fields: Mapping[str, object]) -> dict[str, object]:
-    return {key: value for key, value in fields.items() if value}
 
 
 def _multiaddr_bytes(addresses: Sequence[str]) -> list[bytes]:
@@ -122,10 +117,6 @@ def _items(value: object) -> list[object]:
     if value is not None and not isinstance(value, list):
         raise ValueError("a list is expected")
     return value or []
-
-
-def _text(value: object) -> str:
-    return go_msgpack.read_bytes(value).decode("utf-8", "replace")
 
 
 def _peer_text(value: object) -> str:

@@ -7,6 +7,7 @@ call has its own stream. Source: go-libp2p-gorpc v0.6.0, ``client.go`` and ``ser
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
@@ -14,6 +15,7 @@ from typing import Final
 import msgpack
 
 from node.rpc.limits import MAX_RPC_ERROR_BYTES, MAX_RPC_MESSAGE_BYTES, MAX_RPC_NAME_BYTES
+from pinstate import go_msgpack
 from raft_over_libp2p.errors import FrameTooLarge, MalformedMessage
 
 PROTOCOL_ID: Final = "/ipfscluster/1.0/rpc"
@@ -53,13 +55,34 @@ class ResponseHeader:
     error_type: ErrorType = ErrorType.APPLICATION
 
 
-def _raw(text: str | bytes) -> bytes:
-    return msgpack.packb(text, use_bin_type=False)  # type: ignore[no-any-return]
+def encode_object(value: object) -> bytes:
+    """Encode one msgpack object as Go does: texts and bytes both become ``raw`` strings."""
+    return msgpack.packb(value, use_bin_type=False)  # type: ignore[no-any-return]
+
+
+def without_empty(fields: Mapping[str, object]) -> dict[str, object]:
+    """Return the fields that Go's ``omitempty`` keeps."""
+    return {key: value for key, value in fields.items() if value}
+
+
+def read_text(value: object) -> str:
+    """Return a decoded string as text; nil is empty. Bytes that are not UTF-8 are replaced.
+
+    Raises:
+        ValueError: ``value`` is not a string.
+
+    """
+    return go_msgpack.read_bytes(value).decode("utf-8", "replace")
 
 
 def encode_service_id(service_id: ServiceID) -> bytes:
     """Return the header of a request."""
-    return b"\x82\xa4Name" + _raw(service_id.service) + b"\xa6Method" + _raw(service_id.method)
+    return (
+        b"\x82\xa4Name"
+        + encode_object(service_id.service)
+        + b"\xa6Method"
+        + encode_object(service_id.method)
+    )
 
 
 def encode_response_header(header: ResponseHeader) -> bytes:
@@ -67,7 +90,7 @@ def encode_response_header(header: ResponseHeader) -> bytes:
     service = b"\xa7Service" + encode_service_id(header.service_id)
     if not header.error:
         return b"\x81" + service
-    error = b"\xa5Error" + _raw(header.error)
+    error = b"\xa5Error" + encode_object(header.error)
     if header.error_type is ErrorType.APPLICATION:
         return b"\x82" + service + error
     return b"\x83" + service + error + b"\xa7ErrType" + bytes([header.error_type])
@@ -83,7 +106,7 @@ def encode_error_answer(
 
 def encode_bytes(data: bytes) -> bytes:
     """Return ``data``, such as a multiaddr or the multihash of a peer ID, as an argument."""
-    return _raw(data)
+    return encode_object(data)
 
 
 def decode_bytes(data: bytes) -> bytes:

@@ -13,6 +13,7 @@ from typing import Final, TypeVar
 
 from keys.peer_id import PeerID
 from node.rpc.limits import MAX_IPFS_ADDRESSES
+from node.rpc.wire import read_text
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate import go_msgpack
 from pinstate.cid import check_cid_bytes
@@ -80,12 +81,12 @@ def decode_pin_info(data: bytes) -> PinInfo:
             status=TrackerStatus(go_msgpack.read_uint(fields.get(b"st")) & _KNOWN_STATUSES),
             since=go_msgpack.read_time(fields.get(b"ts")) or 0,
             peer=_read_peer(go_msgpack.read_bytes(fields.get(b"p"))),
-            peername=_read_text(fields.get(b"pn")),
+            peername=read_text(fields.get(b"pn")),
             ipfs_id=str(_read_peer(ipfs_id)) if ipfs_id else "",
             ipfs_addresses=_read_addresses(
                 tuple(map(go_msgpack.read_bytes, go_msgpack.read_list(fields.get(b"ia")) or ()))
             ),
-            error=_read_text(fields.get(b"e")),
+            error=read_text(fields.get(b"e")),
             attempts=go_msgpack.read_int(fields.get(b"a")),
             is_priority=fields.get(b"y") is True,
             pin=pin,
@@ -108,10 +109,6 @@ def _pack_metadata(metadata: Mapping[str, str]) -> bytes:
         go_msgpack.pack_text(key) + go_msgpack.pack_text(metadata[key]) for key in sorted(metadata)
     ]
     return go_msgpack.pack_map_header(len(pairs)) + b"".join(pairs)
-
-
-def _read_text(value: object) -> str:
-    return go_msgpack.read_bytes(value).decode("utf-8", "replace")
 
 
 # All replies of a peer name the same IPFS daemon, and parsing its ID and addresses takes longer

@@ -12,9 +12,9 @@ from node.http.rest.app import build_app
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
 from node.monitoring.ipfs_space import DISK_FULL, LIMIT_REACHED, IPFSSpace
-from node.monitoring.peer_report import ContentReport, PeerReport, encode_report
 from node.rpc.client import RemoteError
 from node.rpc.peer_description import PeerDescription
+from node.rpc.peer_report import ContentReport, PeerReport, encode_report
 from node.rpc.wire import ErrorType, encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info

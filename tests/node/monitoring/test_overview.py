@@ -14,13 +14,13 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.monitoring.events import Events
 from node.monitoring.overview import Overview
-from node.monitoring.peer_report import PeerReport, decode_report, encode_report
 from node.monitoring.raft_monitor import RaftMonitor
 from node.peers.policy import policy_of
 from node.peers.services import consensus_methods
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_description import PeerDescription
+from node.rpc.peer_report import PeerReport, decode_report, encode_report
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ErrorType, encode_bytes
 from raft_over_libp2p.core.ready import Role

@@ -1,0 +1,86 @@
+"""What only one peer knows and the others ask it for: its disk and, on the leader, all members.
+
+Python peers answer ``PEER_REPORT`` with a JSON object. Go peers have no such method.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, replace
+from datetime import datetime
+
+import msgspec
+
+from node import limits
+from node.rpc.wire import decode_bytes, encode_bytes
+from raft_over_libp2p.errors import MalformedMessage
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MemberReport:
+    """One member as the leader sees it."""
+
+    is_reachable: bool
+    lag_entries: int
+    lag_s: float
+    problem: str
+    """Why it is unreachable or lags; empty if it does neither."""
+    last_failure: str
+    """The latest failure, even if the member works again; empty if there was none."""
+    last_failure_s: float | None
+    """How long ago that was."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LeaderReport:
+    since: str
+    """The time of its election in ISO 8601, with the time zone."""
+    reason: str
+    commit_p99_s: float | None
+    members: Mapping[str, MemberReport]
+    """The other members by their IDs."""
+    round_trip_s: float
+    """To the farthest voter; 0 until it was measured."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ContentReport:
+    why_full: str
+    """Why its IPFS daemon is full; empty if it is not."""
+    leftovers: int | None
+    is_draining: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PeerReport:
+    """The answer of one peer. ``leader`` is None unless the peer leads."""
+
+    has_ipfs: bool
+    is_disk_full: bool
+    leader: LeaderReport | None
+    content: ContentReport | None = None
+    """None from a peer of an earlier release."""
+
+
+def encode_report(report: PeerReport) -> bytes:
+    """Encode the reply of ``PEER_REPORT``."""
+    return encode_bytes(json.dumps(asdict(report)).encode())
+
+
+def decode_report(data: bytes) -> PeerReport:
+    """Decode the reply of ``PEER_REPORT``. Unknown fields are ignored, and all numbers are finite.
+
+    Raises:
+        MalformedMessage: ``data`` is something else.
+
+    """
+    try:
+        report = msgspec.json.decode(decode_bytes(data), type=PeerReport)
+        if report.leader is None:
+            return report
+        datetime.fromisoformat(report.leader.since)
+    except (ValueError, RecursionError) as error:
+        raise MalformedMessage(f"malformed report of a peer: {error}") from error
+    round_trip_s = min(report.leader.round_trip_s, limits.MAX_OPERATION_TIMEOUT_S)
+    return replace(report, leader=replace(report.leader, round_trip_s=round_trip_s))
