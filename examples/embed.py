@@ -25,7 +25,7 @@ async def main(folder: Path) -> None:
         Consensus.open([], swarm.host, folder / "raft", dial=swarm.dial) as consensus,
     ):
         await consensus.ready(timeout_s=20)
-        await consensus.log_pin(Pin(cid=parse_cid(CID)))
+        await consensus.log_pin(Pin.of(parse_cid(CID)))
         for pin in consensus.state().list():
             print(cid_text(pin.cid), "is in the pinset of a majority of", len(consensus.peers()))
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from functools import partial
-from importlib.metadata import version
-from typing import Final
 
 import trio
 
@@ -12,6 +10,8 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.config import NodeConfig
 from node.consensus import Consensus
+from node.consensus.policy import policy_of
+from node.consensus.services import VERSION, member_methods, member_streams
 from node.content.census import Census
 from node.content.cluster_pins import ClusterPins
 from node.content.duties import Duties
@@ -19,7 +19,6 @@ from node.content.holders import Holders
 from node.content.informer import Informer
 from node.content.intake import Intake
 from node.content.metric_store import TOPIC, MetricStore
-from node.content.pinset_check import PINSET, PinsetCheck
 from node.content.services import ContentServices
 from node.http.backend import Backend
 from node.http.server.http_stream import HTTP_PROTOCOL, HTTPStream
@@ -35,12 +34,8 @@ from node.monitoring.write_history import WriteHistory
 from node.peers.address_sync import AddressSync
 from node.peers.directory import Directory
 from node.peers.discovery import MemberFinder
-from node.peers.join import joining_methods, peer_add_method
-from node.peers.policy import policy_of
-from node.peers.services import cluster_methods, consensus_methods
 from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
-from node.rpc.peer_description import encode_version
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import SwarmAddresses, own_addresses
@@ -52,8 +47,6 @@ from node.tracker.interface import PinTracker
 from node.tracker.tracker import IPFSTracker
 from raft_over_libp2p.host.host import PeerSwarm
 from raft_over_libp2p.transport.streams import RaftStream
-
-_VERSION: Final = version("raft-over-libp2p")
 
 
 class Member:
@@ -87,7 +80,7 @@ class Member:
         self._leadership = LeadershipTransfer(consensus, self.client)
         self._address_sync = AddressSync(consensus, addresses, self.client)
         self._directory = Directory(
-            consensus, addresses, self.client, ipfs, peername=peername, version=_VERSION
+            consensus, addresses, self.client, ipfs, peername=peername, version=VERSION
         )
         self._raft_monitor = RaftMonitor(
             events,
@@ -186,22 +179,18 @@ class Member:
         backend = self.backend
         content = ContentServices(backend.tracker, backend.ipfs, backend.directory)
         methods = (
-            cluster_methods(backend.directory.encoded_self, encode_version(_VERSION))
-            | consensus_methods(backend.consensus)
+            member_methods(
+                backend.consensus, self._swarm, self._addresses, backend.directory.describe_peer
+            )
             | content.methods()
             | self._intake.methods()
-            | self._leadership.methods()
             | self._overview.methods()
             | self._census.methods()
-            | self._address_sync.methods()
-            | joining_methods(self._swarm, backend.consensus)
-            | peer_add_method(backend.consensus, self._addresses, backend.directory)
         )
-        pinset = PinsetCheck(backend.consensus, backend.rpc)
         server = RpcServer(
             methods,
             policy_of(backend.consensus),
-            content.streams() | {str(PINSET): pinset.serve},
+            content.streams() | member_streams(backend.consensus),
         )
         self._streams.serve(PROTOCOL_ID, server.handle)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import AsyncIterator, Sequence
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import ExitStack, aclosing, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -19,13 +19,17 @@ import trio
 
 from keys.peer_id import PeerID
 from node.consensus import conditional
+from node.consensus.bare_member import BareMember
 from node.consensus.forwarding import Forwarder, call_to_commit
 from node.consensus.history import History, history_of
+from node.consensus.member_addresses import keep_learning_addresses
 from node.consensus.membership import ClusterMembership
 from node.consensus.readiness import Readiness
+from node.consensus.unstored_pins import UnstoredPins
 from node.consensus.write_groups import WriteGroups
 from node.consensus_config import ConsensusConfig
 from node.rpc.client import RpcClient
+from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import NoAddresses, Peerstore, SwarmAddresses
 from node.swarm.plain_host import PlainHost
 from node.swarm.stream_host import SwarmStreams
@@ -88,10 +92,15 @@ class Consensus:
         dial: Dial | None = None,
         addresses: SwarmAddresses | None = None,
         member_file: MemberFile | None = None,
+        serves_rpc: bool = True,
     ) -> AsyncIterator[Consensus]:
         """Take part in a cluster with the identity of ``host`` until the block ends.
 
         It does not wait for a leader; :meth:`ready` does. ``host`` stays open.
+
+        Go and Python daemons can add this peer, and write while it leads. They see a member that
+        stores no content. As at a daemon, every peer that can connect to ``host`` may add itself
+        to the cluster, so give ``host`` the cluster's secret.
 
         Args:
             cluster_peers: the first voters of a new cluster, this peer included. Give every first
@@ -104,6 +113,9 @@ class Consensus:
             dial: connects ``host`` to a member, by default with the host's own dialler.
             addresses: stores the peer addresses in the log, by default in ``data_folder/peerstore``.
             member_file: records that this peer was a member; by default ``<data_folder>.member``.
+            serves_rpc: whether to answer the calls of other peers until this one shuts down. The
+                program's own RPC handler on ``host`` takes precedence, whenever it is registered.
+                Pass False if a ``Member`` follows, so that no peer hears that it stores nothing.
 
         Raises:
             StateLost: ``cluster_peers`` would found a cluster, but this peer was a member before.
@@ -112,14 +124,15 @@ class Consensus:
 
         """
         config = config or ConsensusConfig()
+        plain_host = PlainHost(host, dial)
         if addresses is None:
-            plain_host = PlainHost(host, dial)
             peerstore_file = data_folder / "peerstore"
             addresses = SwarmAddresses(plain_host, Peerstore.read(peerstore_file), peerstore_file)
             dial = plain_host.dial
         timing = TransportTiming.of(config.raft, network_timeout_s=config.network_timeout_s)
         timing = replace(timing, dial_timeout_s=config.dial_timeout_s)
-        readiness = Readiness(SwarmStreams(host, dial))
+        streams = SwarmStreams(host, dial)
+        readiness = Readiness(streams)
         async with cls.open_on(
             Libp2pTransport(host, timing, dial=dial, until_ready=readiness.until_ready),
             cluster_peers,
@@ -130,6 +143,9 @@ class Consensus:
             addresses=addresses,
             member_file=member_file,
         ) as consensus:
+            consensus.set_client(RpcClient(streams))
+            if serves_rpc:
+                consensus._serve_rpc(streams, plain_host, addresses)  # noqa: SLF001
             yield consensus
 
     @classmethod
@@ -148,7 +164,10 @@ class Consensus:
         sync_inline: bool = False,
         member_file: MemberFile | None = None,
     ) -> AsyncIterator[Consensus]:
-        """As :meth:`open`, on any transport and file system, for example in tests."""
+        """As :meth:`open`, on any transport and file system, for example in tests.
+
+        This peer serves no RPC, and has no RPC client before :meth:`set_client`.
+        """
         consensus = cls(peer_id, config or ConsensusConfig(), addresses or NoAddresses())
         with single_error():
             async with trio.open_nursery() as nursery:
@@ -181,6 +200,9 @@ class Consensus:
         self._cluster_store = ClusterStore("", ServerID(str(peer_id)))
         self._opened_index = 0
         self._write_groups: WriteGroups
+        self._unstored_pins = UnstoredPins()
+        self._tasks: trio.Nursery
+        self._at_stop = ExitStack()
         self._stop = trio.Event()
         self._stopped = trio.Event()
         self._is_ready = False
@@ -210,26 +232,42 @@ class Consensus:
                 if folder.is_fresh and cluster_peers is not None:
                     first = first_configuration(cluster_peers, self.peer_id)
                     folder.bootstrap(first, GoConfigurationCodec())
-                async with OpLog.open(
-                    folder=folder,
-                    transport=transport,
-                    state=state,
-                    codec=OpCodec(),
-                    config=self._config.raft,
-                    sync_inline=sync_inline,
-                    applied=self._membership.apply,
-                    check=OpCodec().check,
-                ) as self._oplog:
+                async with (
+                    OpLog.open(
+                        folder=folder,
+                        transport=transport,
+                        state=state,
+                        codec=OpCodec(),
+                        config=self._config.raft,
+                        sync_inline=sync_inline,
+                        applied=self._membership.apply,
+                        check=OpCodec().check,
+                    ) as self._oplog,
+                    trio.open_nursery() as nursery,
+                ):
+                    self._tasks = nursery
+                    send = partial(conditional.log_if_unchanged, self._oplog, self._forwarder)
+                    self._write_groups = WriteGroups(nursery, send)
+                    nursery.start_soon(self._membership.log_missing_addresses)
+                    nursery.start_soon(self._keep_ready)
                     task_status.started()
-                    async with trio.open_nursery() as nursery:
-                        send = partial(conditional.log_if_unchanged, self._oplog, self._forwarder)
-                        self._write_groups = WriteGroups(nursery, send)
-                        nursery.start_soon(self._membership.log_missing_addresses)
-                        nursery.start_soon(self._keep_ready)
-                        await self._stop.wait()
-                        nursery.cancel_scope.cancel()
+                    await self._stop.wait()
+                    nursery.cancel_scope.cancel()
         finally:
+            self._at_stop.close()
             self._stopped.set()
+
+    def _serve_rpc(self, streams: SwarmStreams, host: PlainHost, addresses: SwarmAddresses) -> None:
+        """Be a member without content, until this peer shuts down."""
+        client = self._forwarder.client
+        server = BareMember(self, host, addresses, client).server()
+        self._at_stop.enter_context(streams.serving_by_default(PROTOCOL_ID, server.handle))
+        self._tasks.start_soon(keep_learning_addresses, self, addresses, client)
+        if not host.is_private:
+            logger.warning(
+                "every peer that can connect to this host may add itself to the cluster; unless "
+                "the host is in a private network, give it a secret, or pass serves_rpc=False"
+            )
 
     # -- status
 
@@ -270,7 +308,7 @@ class Consensus:
         return self._running_oplog().raft
 
     def set_client(self, rpc_client: RpcClient) -> None:
-        """Set the client with which a follower forwards changes of members, and pins to a Go leader."""
+        """Replace the client with which a follower forwards changes of members, and pins to a Go leader."""
         self._forwarder.client = rpc_client
 
     # -- the pinset
@@ -281,6 +319,10 @@ class Consensus:
         """Add ``pin`` to the pinset; it is durable on a majority on return.
 
         This peer's :meth:`state` contains it then. Under a Go leader, it does so soon after.
+
+        The pin is committed as it is, and nobody chooses holders for it. ``Pin.of(cid)`` is stored on
+        all members that store content. A pin that nobody will store, such as ``Pin(cid=cid)``, is
+        committed too, and causes a warning in the log, at most once a minute.
 
         Args:
             pin: replaces an earlier pin of the same CID.
@@ -293,7 +335,10 @@ class Consensus:
             OutcomeUnknown: the pin may be applied; check :meth:`state`.
 
         """
+        raft = self._running_oplog().raft
         await self._commit(LogOp.pin(pin), timeout_s, forwarded_by)
+        if forwarded_by is None:
+            self._unstored_pins.check(pin, raft.configuration().ids)
 
     async def log_unpin(
         self, pin: Pin, *, timeout_s: float | None = None, forwarded_by: PeerID | None = None

@@ -30,14 +30,13 @@ from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteCall, RemoteE
 from node.rpc.error_codes import decode_error
 from node.rpc.methods import (
     ADD_PEER,
-    CLUSTER_ID,
     CONNECT_TO,
     LOG_ADD_PEER,
     LOG_RM_PEER,
     RM_PEER,
     WAIT_FOR_SYNC,
 )
-from node.rpc.peer_description import PeerDescription, decode_description, encode_description
+from node.rpc.peer_description import PeerDescription, ask_description, encode_description
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, encode_bytes
 from pinstate.log_op import LogOp, LogOpType
 from raft_over_libp2p.errors import (
@@ -48,7 +47,6 @@ from raft_over_libp2p.errors import (
     PeerNotAdded,
     ProposalRefused,
     RaftError,
-    RemoteProtocolError,
 )
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.types import ServerID
@@ -242,13 +240,9 @@ class ClusterMembership:
 
     async def _describe(self, peer: PeerID, timeout_s: float) -> PeerDescription:
         """Ask ``peer`` for its description. If it does not answer, the result has an ``error``."""
-        try:
-            reply = await self._forwarder.client.call(
-                peer, CLUSTER_ID, EMPTY_STRUCT, timeout_s=min(_CALL_S, timeout_s)
-            )
-            return decode_description(reply)
-        except (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError) as error:
-            return PeerDescription(id=str(peer), error=str(error))
+        return await ask_description(
+            self._forwarder.client, peer, timeout_s=min(_CALL_S, timeout_s)
+        )
 
     async def _connect_to_leader(
         self, peer: PeerID, leader: PeerDescription, timeout_s: float

@@ -8,6 +8,9 @@ daemon that answers this call is ready.
 
 A peer of plain go-libp2p-raft has no RPC and is ready at once. Identify tells the two apart: a
 daemon of IPFS Cluster serves pubsub before it serves Raft.
+
+A Python peer is always ready, but may serve pubsub and no RPC, too. Only Python peers accept a stream
+for read indexes. Identify may not show this: py-libp2p's own host does not announce later protocols.
 """
 
 from __future__ import annotations
@@ -50,7 +53,7 @@ class Readiness:
         peer = PeerID.parse(server_id)
         with trio.move_on_after(limits.READY_GIVE_UP_S):
             while not await self._answers(peer):
-                if self._has_no_rpc(peer):
+                if self._has_no_rpc(peer) or await self._host.accepts(peer, READ_INDEX.protocol_id):
                     return
                 await trio.sleep(_RETRY_S)
             if READ_INDEX.protocol_id not in self._host.protocols(peer):  # not a Python peer

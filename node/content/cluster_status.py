@@ -12,6 +12,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus.interface import pinset_of
 from node.content.holders import Holders, Inquiry, is_version_of
 from node.content.member_trackers import (
     FETCHING,
@@ -49,7 +50,6 @@ from pinstate import go_msgpack
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
-from raft_over_libp2p.errors import NoState
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -86,10 +86,7 @@ class ClusterStatus:
         return self._state().get(cid)
 
     def _state(self) -> PinState:
-        try:
-            return self._consensus.state()
-        except NoState:
-            return PinState()
+        return pinset_of(self._consensus)
 
     async def status(self, cid: bytes, *, is_local: bool = False) -> GlobalPinInfo:
         """Return what the members that hold ``cid`` do about it, or only this peer.

@@ -6,8 +6,7 @@ A Python peer sends its whole pins. A Go peer tells other members only some fiel
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
@@ -15,24 +14,21 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus.interface import pinset_of
 from node.rpc.client import RemoteError, RpcClient
+from node.rpc.methods import PIN_TRACKER_STATUS_ALL, PINSET
 from node.rpc.wire import ErrorType, ServiceID
 from node.tracker.pin_info import decode_pin_info
 from pinstate import go_msgpack
 from pinstate.log_op import LogOp
 from pinstate.pin import Pin
-from pinstate.pin_msgpack import decode_pin, encode_pin
+from pinstate.pin_msgpack import decode_pin
 from pinstate.state import PinState
-from raft_over_libp2p.errors import NoState, ProposalRefused
-from raft_over_libp2p.types import Index
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
 
 
-PINSET: Final = ServiceID("Consensus", "Pinset")
-"""Return all pins. Only Python peers serve it."""
-_STATUS_ALL: Final = ServiceID("PinTracker", "StatusAll")
 _FIELDS: Final = tuple(
     name for name in Pin.__struct_fields__ if name not in {"cid", "user_allocations"}
 )
@@ -69,23 +65,11 @@ class Comparison:
 
 
 class PinsetCheck:
-    """Compares pinsets, and serves this peer's to the members that do."""
+    """Compares this peer's pinset with that of another member."""
 
     def __init__(self, consensus: Consensus, client: RpcClient) -> None:
         self._consensus = consensus
         self._client = client
-
-    async def serve(self, _caller: PeerID, arguments: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-        """Yield all pins of this peer (the streaming method ``PINSET``).
-
-        The argument is the log index that the caller has applied. Wait until this peer has, too.
-        """
-        async for argument in arguments:
-            index = Index(go_msgpack.read_int(go_msgpack.unpack_first(argument)))
-            with suppress(ProposalRefused):  # Then the pinset lacks pins, which is a difference.
-                await self._consensus.raft.wait_applied(index, timeout_s=limits.PINSET_LAG_S)
-        for pin in self._state().list():
-            yield encode_pin(pin)
 
     async def compare(self, peer: PeerID) -> Comparison:
         """Compare the pinset of ``peer`` with this peer's.
@@ -104,7 +88,7 @@ class PinsetCheck:
             if error.error_type is not ErrorType.SERVER:
                 raise
         return await self._compare(
-            peer, _STATUS_ALL, (_EVERY_STATUS,), _pin_in_status, _FIELDS_OF_GO
+            peer, PIN_TRACKER_STATUS_ALL, (_EVERY_STATUS,), _pin_in_status, _FIELDS_OF_GO
         )
 
     async def _compare(
@@ -115,7 +99,7 @@ class PinsetCheck:
         decode: Callable[[bytes], Pin],
         compared: Sequence[str],
     ) -> Comparison:
-        own = absent = self._state()
+        own = absent = pinset_of(self._consensus)
         result = Comparison(compared)
         async with self._client.stream(
             peer, service_id, arguments, timeout_s=limits.PINSET_REPLY_S
@@ -134,12 +118,6 @@ class PinsetCheck:
             if count % limits.MAX_STREAM_CHUNK_PINS == 0:
                 await trio.lowlevel.checkpoint()
         return result
-
-    def _state(self) -> PinState:
-        try:
-            return self._consensus.state()
-        except NoState:
-            return PinState()
 
 
 def _pin_in_status(data: bytes) -> Pin:

@@ -204,6 +204,7 @@ async def _run(
                 dial=swarm.dial,
                 addresses=addresses,
                 member_file=member_file_of(config, str(peer.identity.peer_id)),
+                serves_rpc=False,
             ) as consensus,
             IPFSDaemon.open(config.ipfs) as ipfs,
         ):

@@ -15,6 +15,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus.interface import pinset_of
 from node.monitoring.content_overview import ContentSources, content_problems, copies_view
 from node.monitoring.events import Event, Events
 from node.monitoring.overview_body import (
@@ -45,7 +46,7 @@ from node.tracker.interface import PinTracker
 from pinstate.cid import cid_text
 from pinstate.pin import NANOSECONDS_PER_S
 from raft_over_libp2p.core.ready import Role
-from raft_over_libp2p.errors import InconsistentState, NoState, RemoteProtocolError
+from raft_over_libp2p.errors import InconsistentState, RemoteProtocolError
 from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.types import Server, ServerID, Suffrage
 
@@ -304,12 +305,9 @@ class Overview:
         return ("ok" if ipfs.id else None), ""
 
     def _pins(self) -> PinsView:
-        total: int | None = 0
-        with suppress(NoState):
-            try:
-                total = len(self._consensus.state())
-            except InconsistentState:
-                total = None
+        total = None
+        with suppress(InconsistentState):
+            total = len(pinset_of(self._consensus))
         failed, error = self._tracker.failures
         return PinsView(
             total=total,

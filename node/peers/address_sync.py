@@ -1,8 +1,7 @@
 """Keeps the address of this peer in the log up to date, and learns missing addresses of others.
 
 A peer whose address has changed asks the leader to log the new one. It uses an RPC of its own for
-that: ``LogAddPeer`` would add a peer again that was removed and does not know it yet. A peer that
-was restored from a snapshot, which has no addresses, asks the leader for those of the others.
+that: ``LogAddPeer`` would add a peer again that was removed and does not know it yet.
 """
 
 from __future__ import annotations
@@ -15,18 +14,13 @@ from typing import TYPE_CHECKING, Final
 import trio
 from multiaddr import Multiaddr
 
-from keys.peer_id import PeerID
-from node.config.peer_multiaddr import split_peer_address
+from node.consensus.member_addresses import learn_missing_addresses, log_address
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
-from node.rpc.methods import CLUSTER_ID, LOG_PEER_ADDRESS
-from node.rpc.peer_description import decode_description
-from node.rpc.server import Method
-from node.rpc.wire import EMPTY_STRUCT, ErrorType, decode_bytes, encode_bytes
+from node.rpc.methods import LOG_PEER_ADDRESS
+from node.rpc.wire import ErrorType, encode_bytes
 from node.swarm.addresses import is_loopback
-from pinstate.log_op import LogOp, OpCodec
-from raft_over_libp2p.errors import NotAMember, NotLeader, ProposalRefused, RaftError
-from raft_over_libp2p.host.errors import DialFailed
-from raft_over_libp2p.types import ServerID
+from pinstate.log_op import LogOp
+from raft_over_libp2p.errors import ProposalRefused, RaftError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -40,12 +34,10 @@ _SETTLE_S: Final = 2.0
 """A new leader first logs the addresses that it knows. This peer's may be among them."""
 _CHECK_EVERY_S: Final = 30.0
 _CALL_S: Final = 10.0
-_REACH_S: Final = 5.0
-_LOG_S: Final = 4.0
 
 
 class AddressSync:
-    """Announces this peer's address to the leader, and serves announcements of other peers."""
+    """Announces this peer's address to the leader."""
 
     def __init__(self, consensus: Consensus, addresses: SwarmAddresses, client: RpcClient) -> None:
         self._consensus = consensus
@@ -68,7 +60,9 @@ class AddressSync:
             try:
                 await self._consensus.wait_for_sync(timeout_s=math.inf)
                 await trio.sleep(_SETTLE_S)
-                await self._learn_missing()
+                await learn_missing_addresses(
+                    self._consensus, self._addresses, self._client, logging.WARNING
+                )
                 address = address_to_log(
                     self._addresses.logged_own,
                     self._addresses.own,
@@ -92,33 +86,11 @@ class AddressSync:
         known = (self._addresses.known(peer) for peer in self._consensus.peers() if peer != own)
         return any(is_loopback(str(Multiaddr(address))) for address in known if address)
 
-    async def _learn_missing(self) -> None:
-        """Ask the leader, a Go or Python peer, for the missing addresses of members."""
-        own, leader = self._consensus.peer_id, self._consensus.leader()
-        missing = [p for p in self._consensus.peers() if p != own and not self._addresses.known(p)]
-        if not missing or leader == own:
-            return
-        try:
-            reply = await self._client.call(leader, CLUSTER_ID, EMPTY_STRUCT, timeout_s=_CALL_S)
-            description = decode_description(reply)
-        except _CALL_FAILED as error:
-            logger.warning("no known address for %s: %s", ", ".join(map(str, missing)), error)
-            return
-        for line in (*description.addresses, *description.cluster_peers_addresses):
-            try:
-                peer = PeerID.parse(split_peer_address(line)[0])
-                multiaddr = LogOp.add_peer(line).multiaddr
-            except ValueError as error:
-                logger.warning("ignoring a malformed address from %s: %s", leader, error)
-                continue
-            if peer in missing:
-                self._addresses.remember(peer, multiaddr)
-
     async def _announce(self, line: str) -> None:
         op = LogOp.add_peer(line)
         leader = self._consensus.leader()
         if leader == self._consensus.peer_id:
-            await self._log(op)
+            await log_address(self._consensus, op)
             return
         try:
             argument = encode_bytes(op.multiaddr)
@@ -129,33 +101,6 @@ class AddressSync:
                     f"the leader {leader} is a Go peer, which does not log addresses"
                 ) from error
             raise
-
-    async def _log(self, op: LogOp) -> None:
-        await self._consensus.raft.apply(OpCodec().encode(op), timeout_s=_LOG_S)
-
-    def methods(self) -> dict[str, Method]:
-        """Return the RPC method that other peers call."""
-
-        async def log_peer_address(caller: PeerID, argument: bytes) -> bytes:
-            await self._log_for(caller, LogOp.add_peer(decode_bytes(argument)))
-            return EMPTY_STRUCT
-
-        return {str(LOG_PEER_ADDRESS): log_peer_address}
-
-    async def _log_for(self, caller: PeerID, op: LogOp) -> None:
-        """Log the address of ``caller`` if it is a member and answers at that address."""
-        raft = self._consensus.raft
-        if op.peer != caller.multihash:
-            raise ProposalRefused(f"{caller} may announce only its own address")
-        if not raft.is_leader:
-            raise NotLeader(raft.leader())
-        try:
-            await self._addresses.reach(caller, op.multiaddr, timeout_s=_REACH_S)
-        except DialFailed as error:
-            raise ProposalRefused(f"cannot connect to {caller}: {error}") from error
-        if not raft.configuration().has(ServerID(str(caller))):
-            raise NotAMember(f"{caller} is not a member of this cluster")
-        await self._log(op)
 
 
 def address_to_log(

@@ -3,32 +3,30 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus.services import description_of
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
-from node.rpc.methods import CLUSTER_ID
+from node.rpc.client import RpcClient
 from node.rpc.peer_description import (
     IPFSDescription,
     PeerDescription,
-    decode_description,
+    ask_description,
+    describe_all,
     encode_description,
 )
-from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID
-from raft_over_libp2p.errors import RemoteProtocolError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
     from node.swarm.addresses import SwarmAddresses
 
 
-_CALL_S: Final = 5.0
-"""For one peer to answer. All peers are asked at the same time."""
 _FIRST_PAUSE_S: Final = 1.0
 """Members that start at the same time cannot answer at once."""
 _REFRESH_EVERY_S: Final = 15.0
@@ -99,19 +97,8 @@ class Directory:
     async def describe_self(self) -> PeerDescription:
         """Return the description of this peer. Asks its IPFS daemon."""
         ipfs = await self._describe_ipfs()
-        members = [str(peer) for peer in self._consensus.peers()]
-        return PeerDescription(
-            id=str(self._consensus.peer_id),
-            addresses=self._addresses.own_lines(),
-            cluster_peers=tuple(members),
-            cluster_peers_addresses=tuple(
-                line for line in self._addresses.lines() if line.rpartition("/")[2] in members
-            ),
-            version=self._version,
-            rpc_protocol_version=PROTOCOL_ID,
-            ipfs=ipfs,
-            peername=self._peername,
-        )
+        own = description_of(self._consensus, self._addresses, self._version)
+        return replace(own, ipfs=ipfs, peername=self._peername)
 
     async def encoded_self(self) -> bytes:
         """Return the reply of ``Cluster.ID``."""
@@ -131,23 +118,13 @@ class Directory:
         """Ask ``peer`` for its description. If it does not answer, the result has an ``error``."""
         if peer == self._consensus.peer_id:
             return await self.describe_self()
-        try:
-            reply = await self._client.call(peer, CLUSTER_ID, EMPTY_STRUCT, timeout_s=_CALL_S)
-            return decode_description(reply)
-        except (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError) as error:
-            # A member that answered earlier keeps its name.
-            name = self._latest[peer].peername if peer in self._latest else ""
-            return PeerDescription(id=str(peer), error=str(error), peername=name)
+        found = await ask_description(self._client, peer)
+        # A member that answered earlier keeps its name.
+        return replace(found, peername=self.latest(peer).peername) if found.error else found
 
     async def describe_peers(self) -> Sequence[PeerDescription]:
         """Return the descriptions of all members, sorted by ID, as :meth:`describe_peer` does."""
-        found: dict[PeerID, PeerDescription] = {}
-
-        async def describe(peer: PeerID) -> None:
-            found[peer] = await self.describe_peer(peer)
-
-        async with trio.open_nursery() as nursery:
-            for peer in self._consensus.peers():
-                nursery.start_soon(describe, peer)
-        self._latest = found
-        return [found[peer] for peer in sorted(found)]
+        peers = sorted(self._consensus.peers())
+        found = await describe_all(peers, self.describe_peer)
+        self._latest = dict(zip(peers, found, strict=True))
+        return found

@@ -27,23 +27,17 @@ from node.rpc.error_codes import decode_error
 from node.rpc.methods import (
     CLUSTER_ID,
     CLUSTER_PEER_ADD,
-    CONNECT_TO,
     LOG_ADD_PEER,
-    WAIT_FOR_SYNC,
 )
-from node.rpc.peer_description import PeerDescription, decode_description, encode_description
-from node.rpc.server import Method
-from node.rpc.wire import EMPTY_STRUCT, ErrorType, decode_bytes, encode_bytes
+from node.rpc.peer_description import PeerDescription, decode_description
+from node.rpc.wire import EMPTY_STRUCT, ErrorType, encode_bytes
 from node.swarm.addresses import best_address
 from raft_over_libp2p.core.status import CoreStatus
-from raft_over_libp2p.errors import ChangeConflict, MalformedMessage, ProposalRefused
+from raft_over_libp2p.errors import MalformedMessage
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.raft.status import RaftStatus
 
 if TYPE_CHECKING:
-    from node.consensus import Consensus
-    from node.peers.directory import Directory
-    from node.swarm.addresses import SwarmAddresses
     from raft_over_libp2p.host.host import PeerSwarm
 
 
@@ -52,10 +46,6 @@ logger = logging.getLogger(__name__)
 _CALL_S: Final = 15.0
 """For one call. A Python member answers within 10 s, even if the new peer still catches up."""
 _DIAL_S: Final = 5.0
-_SYNC_S: Final = 5.0
-"""For a new peer to get a leader's first heartbeat, which comes every 0.1 s by default."""
-_PEER_ADD_S: Final = 20.0
-"""To add a Go peer. It gives up 30 s after its start."""
 _FIRST_PAUSE_S: Final = 1.0
 _LONGEST_PAUSE_S: Final = 15.0
 _REPORT_EVERY_S: Final = 2.0
@@ -266,63 +256,6 @@ class Joiner:
             if core.leader is not None and core.configuration.is_voter(core.server_id):
                 return
             await trio.sleep(0.05)
-
-
-def joining_methods(swarm: PeerSwarm, consensus: Consensus) -> dict[str, Method]:
-    """Return the methods that a member calls on a new peer while a Go peer leads."""
-
-    async def connect_to(_caller: PeerID, argument: bytes) -> bytes:
-        description = decode_description(argument)
-        addresses = [Multiaddr(address) for address in description.addresses]
-        try:
-            await swarm.connect(
-                PeerID.parse(description.id), addresses, timeout_s=_DIAL_S, is_remembered=False
-            )
-        except DialFailed as error:
-            raise ProposalRefused(
-                f"the new peer cannot connect to {description.id}: {error}"
-            ) from error
-        if description.cluster_peers and str(consensus.peer_id) not in description.cluster_peers:
-            await consensus.raft.confirm_removal(description.cluster_peers)
-        return EMPTY_STRUCT
-
-    async def wait_for_sync(_caller: PeerID, _argument: bytes) -> bytes:
-        await consensus.wait_for_sync(timeout_s=_SYNC_S)
-        return EMPTY_STRUCT
-
-    return {str(CONNECT_TO): connect_to, str(WAIT_FOR_SYNC): wait_for_sync}
-
-
-def peer_add_method(
-    consensus: Consensus, addresses: SwarmAddresses, directory: Directory
-) -> dict[str, Method]:
-    """Return ``Cluster.PeerAdd``. A Go daemon that starts with ``--bootstrap`` calls it on a member."""
-
-    async def peer_add(_caller: PeerID, argument: bytes) -> bytes:
-        peer = PeerID.from_bytes(decode_bytes(argument))
-        described = await directory.describe_peer(peer)
-        lines = described.addresses[: limits.MAX_ADDRESSES_OF_NEW_PEER]
-        named = [split_peer_address(line)[1] for line in lines]
-        address = await addresses.first_reachable(peer, named)
-        # Without an address, the leader needs an open connection to the peer.
-        await _add(consensus, f"/p2p/{peer}" if address is None else str(Multiaddr(address)))
-        return encode_description(await directory.describe_peer(peer))
-
-    return {str(CLUSTER_PEER_ADD): peer_add}
-
-
-async def _add(consensus: Consensus, multiaddr: str) -> None:
-    """Add a peer that will not ask again, also while other peers are being added."""
-    deadline = trio.current_time() + _PEER_ADD_S
-    while True:
-        try:
-            await consensus.log_add_peer(multiaddr, timeout_s=deadline - trio.current_time())
-        except ChangeConflict:
-            if trio.current_time() + _FIRST_PAUSE_S >= deadline:
-                raise
-            await trio.sleep(_FIRST_PAUSE_S)
-        else:
-            return
 
 
 def _progress(core: CoreStatus) -> str:

@@ -12,9 +12,7 @@ from keys.errors import InvalidPeerID
 from keys.peer_id import PeerID
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.error_codes import decode_error
-from node.rpc.limits import SERVED_S
 from node.rpc.methods import TRANSFER_LEADERSHIP
-from node.rpc.server import Method
 from node.rpc.wire import ErrorType, decode_bytes, encode_bytes
 from raft_over_libp2p.errors import (
     ChangeConflict,
@@ -68,14 +66,3 @@ class LeadershipTransfer:
                     f"leadership stays with {leader}: a Go peer transfers it only when it is stopped"
                 ) from error
             raise decode_error(str(error)) from error
-
-    def methods(self) -> dict[str, Method]:
-        """Return the RPC method that other peers call."""
-
-        async def transfer_leadership(_caller: PeerID, argument: bytes) -> bytes:
-            wanted = decode_bytes(argument)
-            target = PeerID.from_bytes(wanted) if wanted else None
-            leader = await self._consensus.transfer_leadership(target, timeout_s=SERVED_S)
-            return encode_bytes(leader.multihash)
-
-        return {str(TRANSFER_LEADERSHIP): transfer_leadership}

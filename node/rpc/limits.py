@@ -27,6 +27,8 @@ REQUEST_ARRIVES_S: Final = 10.0
 """From the opening of a stream until its request is complete. Then the stream is reset."""
 SERVED_S: Final = 10.0
 """For one served call. Go callers have no timeout; this is IPFS Cluster's network timeout."""
+DESCRIBE_S: Final = 5.0
+"""For a peer to describe itself."""
 MAX_IPFS_ADDRESSES: Final = 256
 """Of the IPFS daemon in one status. A real daemon has a few dozen; each takes 0.1 ms to decode."""
 MAX_CONCURRENT_STREAMS_SERVED: Final = 32

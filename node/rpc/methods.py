@@ -42,6 +42,8 @@ CONNECT_TO: Final = ServiceID("Cluster", "ConnectTo")
 """Connect to the peer that a reply of ``Cluster.ID`` describes."""
 WAIT_FOR_SYNC: Final = ServiceID("Consensus", "WaitForSync")
 """Return when the called peer has a leader, is no learner, and has caught up."""
+PINSET: Final = ServiceID("Consensus", "Pinset")
+"""Stream all pins, once the called peer has applied the log index in the argument."""
 PEER_REPORT: Final = ServiceID("Cluster", "Report")
 """Return what only the called peer knows: its disk and, on the leader, the election and the members."""
 

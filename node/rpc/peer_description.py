@@ -6,17 +6,29 @@ rv e ip pn`` without empty fields, with peer IDs and multiaddrs as bytes.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
+from typing import TypeAlias
 
+import trio
 from multiaddr import Multiaddr
 from multiaddr.exceptions import Error as MultiaddrError
 
 from keys.peer_id import PeerID
-from node.rpc.wire import decode_object, encode_object, read_map, read_text, without_empty
+from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.limits import DESCRIBE_S
+from node.rpc.methods import CLUSTER_ID
+from node.rpc.wire import (
+    EMPTY_STRUCT,
+    decode_object,
+    encode_object,
+    read_map,
+    read_text,
+    without_empty,
+)
 from node.swarm.addresses import is_loopback
 from pinstate import go_msgpack
-from raft_over_libp2p.errors import MalformedMessage
+from raft_over_libp2p.errors import MalformedMessage, RemoteProtocolError
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +60,10 @@ class PeerDescription:
     """Why the peer could not be asked. The other fields are then empty."""
     ipfs: IPFSDescription = field(default_factory=IPFSDescription)
     peername: str = ""
+
+
+Describe: TypeAlias = Callable[[PeerID], Awaitable[PeerDescription]]
+"""Returns the description of any peer, this one included."""
 
 
 def encode_description(peer: PeerDescription) -> bytes:
@@ -107,6 +123,30 @@ def decode_description(data: bytes) -> PeerDescription:
         )
     except (ValueError, MalformedMessage) as error:
         raise MalformedMessage(f"malformed description of a peer: {error}") from error
+
+
+async def ask_description(
+    client: RpcClient, peer: PeerID, *, timeout_s: float = DESCRIBE_S
+) -> PeerDescription:
+    """Ask ``peer`` for its description. If it does not answer, the result has an ``error``."""
+    try:
+        reply = await client.call(peer, CLUSTER_ID, EMPTY_STRUCT, timeout_s=timeout_s)
+        return decode_description(reply)
+    except (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError) as error:
+        return PeerDescription(id=str(peer), error=str(error))
+
+
+async def describe_all(peers: Sequence[PeerID], describe: Describe) -> list[PeerDescription]:
+    """Describe all ``peers`` at the same time, and return the descriptions in the same order."""
+    found: dict[PeerID, PeerDescription] = {}
+
+    async def add(peer: PeerID) -> None:
+        found[peer] = await describe(peer)
+
+    async with trio.open_nursery() as nursery:
+        for peer in peers:
+            nursery.start_soon(add, peer)
+    return [found[peer] for peer in peers]
 
 
 def _multiaddr_bytes(addresses: Sequence[str]) -> list[bytes]:

@@ -2,4 +2,4 @@
 
 from raft_over_libp2p.deprecation import moved_names
 
-__getattr__ = moved_names(__name__, {"node.peers.services": "consensus_methods"})
+__getattr__ = moved_names(__name__, {"node.consensus.services": "consensus_methods"})

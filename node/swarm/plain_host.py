@@ -17,14 +17,25 @@ from raft_over_libp2p.types import ServerID
 
 
 class PlainHost:
-    """The part of ``PeerSwarm`` that ``node.swarm.addresses`` uses, for any py-libp2p host."""
+    """The part of ``PeerSwarm`` that ``Consensus`` uses, for any py-libp2p host."""
 
     def __init__(self, host: IHost, dial: Dial | None = None) -> None:
         """Connect ``host`` with ``dial``, by default with the host's own dialler."""
         self.peer_id = PeerID.from_bytes(host.get_id().to_bytes())
         self.book = AddressBook()
+        self._host = host
         self._peerstore = host.get_peerstore()
         self._adapter = HostAdapter(host, dial)
+
+    @property
+    def is_private(self) -> bool:
+        """Whether the host is known to accept only peers that have the cluster's secret."""
+        return self._adapter.is_private
+
+    def announced(self) -> list[str]:
+        """Return the addresses that the host announces, without its ID."""
+        own = f"/p2p/{self.peer_id}"
+        return [str(address).removesuffix(own) for address in self._host.get_addrs()]
 
     async def dial(self, peer: ServerID, timeout_s: float) -> None:
         """Connect to ``peer`` for the Raft transport, also at the addresses in ``book``."""
@@ -34,17 +45,32 @@ class PlainHost:
             self._peerstore.add_addrs(peer_id, addresses, PERMANENT_ADDR_TTL)
         await self._adapter.connect(peer, timeout_s)
 
-    async def connect(self, peer: PeerID, *, timeout_s: float) -> None:
-        """Connect to ``peer`` unless it is connected.
+    async def connect(
+        self,
+        peer: PeerID,
+        addresses: Sequence[Multiaddr] = (),
+        *,
+        timeout_s: float,
+        is_remembered: bool = True,
+    ) -> None:
+        """Connect to ``peer`` unless it is connected, at ``addresses`` or at a known address.
 
         Raises:
             DialFailed: no address answered within ``timeout_s``.
 
         """
+        peer_id = ID.from_base58(str(peer))
+        known = self._learnt_addresses(peer_id)
+        if addresses:
+            self._peerstore.add_addrs(peer_id, addresses, PERMANENT_ADDR_TTL)
         try:
             await self.dial(ServerID(str(peer)), timeout_s)
         except PeerUnreachable as error:
             raise DialFailed(str(error)) from error
+        finally:
+            if not is_remembered:
+                self._peerstore.clear_addrs(peer_id)
+                self._peerstore.add_addrs(peer_id, known, PERMANENT_ADDR_TTL)
 
     async def check_address(self, peer: PeerID, address: Multiaddr, *, timeout_s: float) -> None:
         """Connect to ``peer`` at ``address`` or at a known address.
@@ -55,14 +81,7 @@ class PlainHost:
             DialFailed: no address answered within ``timeout_s``.
 
         """
-        peer_id = ID.from_base58(str(peer))
-        known = self._learnt_addresses(peer_id)
-        self._peerstore.add_addrs(peer_id, [address], PERMANENT_ADDR_TTL)
-        try:
-            await self.connect(peer, timeout_s=timeout_s)
-        finally:
-            self._peerstore.clear_addrs(peer_id)
-            self._peerstore.add_addrs(peer_id, known, PERMANENT_ADDR_TTL)
+        await self.connect(peer, [address], timeout_s=timeout_s, is_remembered=False)
 
     def _learnt_addresses(self, peer_id: ID) -> list[Multiaddr]:
         try:

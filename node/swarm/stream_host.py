@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from contextlib import contextmanager
 
 from libp2p.abc import IHost
 
 from keys.peer_id import PeerID
 from node.swarm import limits
-from raft_over_libp2p.transport.streams import Dial, HostAdapter, RaftStream
+from raft_over_libp2p.transport.streams import Dial, HostAdapter, PeerUnreachable, RaftStream
 from raft_over_libp2p.types import ServerID
 
 
@@ -29,6 +30,17 @@ class SwarmStreams:
         server_id = ServerID(str(peer))
         return await self._adapter.open_stream(server_id, limits.OPEN_STREAM_S, protocol_id)
 
+    async def accepts(self, peer: PeerID, protocol_id: str) -> bool:
+        """Tell whether ``peer`` accepts a stream of ``protocol_id`` now, whatever it announced."""
+        try:
+            stream = await self._adapter.open_stream(
+                ServerID(str(peer)), limits.OPEN_STREAM_S, protocol_id, is_lazy=False
+            )
+        except PeerUnreachable:
+            return False
+        await stream.close()
+        return True
+
     def is_connected(self, peer: PeerID) -> bool:
         """Tell whether the host has a connection to ``peer``."""
         return self._adapter.is_connected(ServerID(str(peer)))
@@ -46,3 +58,18 @@ class SwarmStreams:
             await handler(stream, PeerID.parse(stream.peer))
 
         self._adapter.serve(serve_stream, protocol_id)
+
+    @contextmanager
+    def serving_by_default(
+        self, protocol_id: str, handler: Callable[[RaftStream, PeerID], Awaitable[None]]
+    ) -> Iterator[None]:
+        """Serve ``protocol_id`` until the block ends, unless the host has or gets another handler."""
+        own = None
+        if self._adapter.handler_of(protocol_id) is None:
+            self.serve(protocol_id, handler)
+            own = self._adapter.handler_of(protocol_id)
+        try:
+            yield
+        finally:
+            if own is not None and self._adapter.handler_of(protocol_id) is own:
+                self._adapter.stop_serving(protocol_id)

@@ -6,13 +6,13 @@ describe the pin, and the others what the peer does about it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from functools import lru_cache
 from itertools import chain
-from typing import Final, TypeVar
+from typing import Final
 
 from keys.peer_id import PeerID
 from node.rpc.limits import MAX_IPFS_ADDRESSES
+from node.rpc.pin_status import encode_field, encode_status, pack_strings
 from node.rpc.wire import read_text
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate import go_msgpack
@@ -20,8 +20,6 @@ from pinstate.cid import check_cid_bytes
 from pinstate.multiaddr_check import check_multiaddr, parse_multiaddr
 from pinstate.pin_msgpack import pin_of_unpacked
 from raft_over_libp2p.errors import MalformedMessage
-
-_T = TypeVar("_T")
 
 _KEYS: Final = tuple(b"c m p o g t md pn i ia st ts e a y".split())
 _KEYS_OF_PIN: Final = {b"m": b"n", b"o": b"a", b"g": b"g", b"t": b"i", b"md": b"m"}
@@ -34,26 +32,17 @@ def encode_pin_info(info: PinInfo) -> bytes:
 
     Metadata is in the order of its keys. Go's order is random.
     """
-    pin = info.pin
     fields = (
-        b"\xa1c" + go_msgpack.pack_bytes(info.cid),
-        _field(b"\xa1m", go_msgpack.pack_text, pin.name or None),
-        b"\xa1p" + go_msgpack.pack_bytes(info.peer.multihash),
-        _field(b"\xa1o", _pack_strings, pin.allocations),
-        _field(b"\xa1g", _pack_strings, pin.origins),
-        _field(b"\xa1t", go_msgpack.pack_time, pin.timestamp),
-        _field(b"\xa2md", _pack_metadata, pin.metadata),
-        _field(b"\xa2pn", go_msgpack.pack_text, info.peername or None),
-        _field(b"\xa1i", _pack_peer, info.ipfs_id or None),
-        _field(b"\xa2ia", _pack_addresses, info.ipfs_addresses or None),
-        _field(b"\xa2st", go_msgpack.pack_int, info.status or None),
+        encode_field(b"\xa2pn", go_msgpack.pack_text, info.peername or None),
+        encode_field(b"\xa1i", _pack_peer, info.ipfs_id or None),
+        encode_field(b"\xa2ia", _pack_addresses, info.ipfs_addresses or None),
+        encode_field(b"\xa2st", go_msgpack.pack_int, info.status or None),
         b"\xa2ts" + go_msgpack.pack_time(info.since),
-        _field(b"\xa1e", go_msgpack.pack_text, info.error or None),
-        _field(b"\xa1a", go_msgpack.pack_int, info.attempts or None),
+        encode_field(b"\xa1e", go_msgpack.pack_text, info.error or None),
+        encode_field(b"\xa1a", go_msgpack.pack_int, info.attempts or None),
         b"\xa1y\xc3" if info.is_priority else b"",
     )
-    present = [field for field in fields if field]
-    return go_msgpack.pack_map_header(len(present)) + b"".join(present)
+    return encode_status(info.cid, info.pin, info.peer, fields)
 
 
 def decode_pin_info(data: bytes) -> PinInfo:
@@ -95,22 +84,6 @@ def decode_pin_info(data: bytes) -> PinInfo:
         raise MalformedMessage(f"malformed status of a CID: {error}") from error
 
 
-def _field(key: bytes, pack: Callable[[_T], bytes], value: _T | None) -> bytes:
-    """Return the encoded field, or nothing for None."""
-    return b"" if value is None else key + pack(value)
-
-
-def _pack_strings(items: tuple[bytes, ...]) -> bytes:
-    return go_msgpack.pack_array([go_msgpack.pack_bytes(item) for item in items])
-
-
-def _pack_metadata(metadata: Mapping[str, str]) -> bytes:
-    pairs = [
-        go_msgpack.pack_text(key) + go_msgpack.pack_text(metadata[key]) for key in sorted(metadata)
-    ]
-    return go_msgpack.pack_map_header(len(pairs)) + b"".join(pairs)
-
-
 # All replies of a peer name the same IPFS daemon, and parsing its ID and addresses takes longer
 # than the rest.
 
@@ -122,7 +95,7 @@ def _pack_peer(text: str) -> bytes:
 
 @lru_cache
 def _pack_addresses(addresses: tuple[str, ...]) -> bytes:
-    return _pack_strings(tuple(parse_multiaddr(address).to_bytes() for address in addresses))
+    return pack_strings(tuple(parse_multiaddr(address).to_bytes() for address in addresses))
 
 
 @lru_cache

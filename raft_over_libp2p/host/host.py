@@ -89,6 +89,7 @@ class AnnouncingHost(BasicHost):
 
     def set_stream_handler(self, protocol_id: TProtocol, stream_handler: StreamHandlerFn) -> None:
         is_new = protocol_id not in self.multiselect.handlers
+        self._bare.remove(protocol_id)
         super().set_stream_handler(protocol_id, stream_handler)
         if is_new:
             self._is_announced = False
@@ -101,10 +102,10 @@ class AnnouncingHost(BasicHost):
 
     def set_bare_stream_handler(self, protocol_id: TProtocol, stream_handler: BareHandler) -> None:
         """Serve ``protocol_id`` with ``stream_handler``, without py-libp2p's stream wrapper."""
-        self._bare.set(protocol_id, stream_handler)
         # Identify lists this handler, and streams whose proposal comes late use it. The handler
         # uses only methods that both kinds of stream have.
         self.set_stream_handler(protocol_id, cast("StreamHandlerFn", stream_handler))
+        self._bare.set(protocol_id, stream_handler)
 
     def remove_stream_handler(self, protocol_id: TProtocol) -> None:
         self._bare.remove(protocol_id)

@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol, TypeAlias, cast
 
 import trio
 from libp2p.abc import IHost, IMuxedStream, INetConn, INetStream, INetwork, INotifee
-from libp2p.custom_types import TProtocol
+from libp2p.custom_types import StreamHandlerFn, TProtocol
 from libp2p.exceptions import BaseLibp2pError
 from libp2p.network.exceptions import SwarmException
 from libp2p.network.swarm import Swarm
@@ -202,6 +202,20 @@ class RaftStream:
         await _close(self._stream.close, self.peer, shield=True)
 
 
+class _Handlers(dict[TProtocol | None, StreamHandlerFn | None]):
+    """A host's stream handlers, from which one can be removed at any time.
+
+    py-libp2p first accepts a protocol, and then looks up its handler. If the handler was removed in
+    between, the ``KeyError`` of a plain dictionary would stop the whole host.
+    """
+
+    def __missing__(self, protocol: TProtocol | None) -> StreamHandlerFn:
+        async def reset(stream: INetStream) -> None:
+            await _close(stream.reset, _server_id(stream.muxed_conn.peer_id))
+
+        return reset
+
+
 class HostAdapter:
     """Adapts a py-libp2p host to the transport. Peers are identified by server ID."""
 
@@ -231,7 +245,7 @@ class HostAdapter:
             PeerUnreachable: the connection failed within ``timeout_s``.
 
         """
-        # The host in node.swarm has a faster dialler.
+        # The host in raft_over_libp2p.host has a faster dialler.
         await getattr(self._host, "dial", self._dial_by_host)(peer, timeout_s, addresses)
 
     def open_to(self, nursery: trio.Nursery, changed: Changed) -> None:
@@ -262,7 +276,7 @@ class HostAdapter:
         handler: Callable[[RaftStream], Awaitable[None]],
         protocol: str = RAFT_PROTOCOL,
     ) -> None:
-        """Call ``handler`` for each inbound stream of ``protocol``."""
+        """Call ``handler`` for each inbound stream of ``protocol``, in place of an earlier handler."""
 
         async def serve_stream(net_stream: INetStream) -> None:
             stream = RaftStream(net_stream, self)
@@ -273,10 +287,14 @@ class HostAdapter:
                 _log.exception("the handler of a stream from %s failed", stream.peer)
                 await stream.reset()
 
-        # The host in node.swarm can pass muxed streams without py-libp2p's wrapper, which takes
+        # The host in raft_over_libp2p.host can pass muxed streams without py-libp2p's wrapper, which takes
         # several times as long as a call.
         register = getattr(self._host, "set_bare_stream_handler", self._host.set_stream_handler)
         register(TProtocol(protocol), serve_stream)
+
+    def handler_of(self, protocol: str) -> object:
+        """Return the host's handler of ``protocol``, or None. Use it only to compare handlers."""
+        return self._host.get_mux().handlers.get(TProtocol(protocol))
 
     def set_members(self, members: Collection[ServerID]) -> None:
         """Pass the members to the host, if it limits the streams of other peers."""
@@ -286,6 +304,8 @@ class HostAdapter:
 
     def stop_serving(self, protocol: str = RAFT_PROTOCOL) -> None:
         """Reject new inbound streams of ``protocol``."""
+        mux = self._host.get_mux()
+        mux.handlers = _Handlers(mux.handlers)
         self._host.remove_stream_handler(TProtocol(protocol))
 
     def protocols(self, peer: ServerID) -> Collection[str]:
@@ -314,12 +334,17 @@ class HostAdapter:
             await self._dial(peer, timeout_s)
 
     async def open_stream(
-        self, peer: ServerID, timeout_s: float, protocol: str = RAFT_PROTOCOL
+        self,
+        peer: ServerID,
+        timeout_s: float,
+        protocol: str = RAFT_PROTOCOL,
+        *,
+        is_lazy: bool = True,
     ) -> RaftStream:
         """Open a stream of ``protocol`` to ``peer``, and connect if necessary.
 
-        With the muxer in node.swarm, this does not wait if the peer is known to support the
-        protocol (see ``transport.negotiation``).
+        With ``is_lazy`` and the muxer in ``raft_over_libp2p.host``, this does not wait if the peer is
+        known to support the protocol (see ``transport.negotiation``).
 
         Raises:
             NotServed: the peer does not support ``protocol``.
@@ -327,7 +352,7 @@ class HostAdapter:
 
         """
         what = "Raft stream" if protocol == RAFT_PROTOCOL else f"stream of {protocol}"
-        stream = await self._open_lazily(peer, protocol)
+        stream = await self._open_lazily(peer, protocol) if is_lazy else None
         if stream is not None:
             return stream
         deadline = trio.current_time() + timeout_s
@@ -336,7 +361,7 @@ class HostAdapter:
             await self.connect(peer, left_s)
             with trio.move_on_at(deadline) as scope:
                 try:
-                    stream = await self._open_lazily(peer, protocol)
+                    stream = await self._open_lazily(peer, protocol) if is_lazy else None
                     if stream is not None:
                         return stream
                     negotiated = await self._host.new_stream(_peer_id(peer), [TProtocol(protocol)])

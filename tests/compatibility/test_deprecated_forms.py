@@ -67,7 +67,7 @@ def replaced_by(replacement: str) -> Iterator[None]:
         ("raft_over_libp2p.raft", "StateMachine", "raft_over_libp2p"),
         ("raft_over_libp2p.raft.server", "Raft", "raft_over_libp2p"),
         ("raft_over_libp2p.wire", "encode_entry", "raft_over_libp2p.wire.log_entry"),
-        ("node.rpc.services", "consensus_methods", "node.peers.services"),
+        ("node.rpc.services", "consensus_methods", "node.consensus.services"),
     ],
 )
 def test_old_import_path_gives_the_same_object(module: str, name: str, home: str) -> None:

@@ -25,6 +25,7 @@ from keys.peer_id import PeerID
 from node.config import Folder, ServiceJSON, load_config
 from node.config.durations import parse_duration
 from node.config.peer_multiaddr import split_peer_address
+from node.consensus.services import cluster_methods, consensus_methods
 from node.content.metric_store import TOPIC, decode_metric, encode_metric
 from node.errors import ConfigError
 from node.http.errors import APIError
@@ -33,7 +34,6 @@ from node.http.rest.app import build_app
 from node.http.server.request import IncomingRequest
 from node.ipfs.repo_info import decode_garbage, decode_repo_stat, encode_garbage, encode_repo_stat
 from node.peers.discovery import MemberFinder, _Announcements
-from node.peers.services import cluster_methods, consensus_methods
 from node.rpc import wire
 from node.rpc.peer_description import decode_description, encode_description
 from node.rpc.server import RpcServer

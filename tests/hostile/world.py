@@ -19,8 +19,8 @@ from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.consensus import Consensus
+from node.consensus.services import cluster_methods, consensus_methods
 from node.consensus_config import ConsensusConfig
-from node.peers.services import cluster_methods, consensus_methods
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID

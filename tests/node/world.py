@@ -12,9 +12,9 @@ import trio
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.consensus import Consensus
+from node.consensus.policy import policy_of
+from node.consensus.services import consensus_methods
 from node.consensus_config import ConsensusConfig
-from node.peers.policy import policy_of
-from node.peers.services import consensus_methods
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID

@@ -13,6 +13,7 @@ import trio.testing
 from libp2p import new_host
 from libp2p.abc import IHost
 from libp2p.crypto.ed25519 import create_new_key_pair
+from libp2p.protocol_muxer.multiselect_communicator import MultiselectCommunicator
 from multiaddr import Multiaddr
 
 from raft_over_libp2p.transport.streams import (
@@ -85,6 +86,30 @@ async def test_a_handler_that_raises_does_not_end_the_host() -> None:
 
         assert await stream.read() == b"echo"
         assert await stream.read() == b""
+
+
+async def test_handler_that_is_removed_during_a_negotiation_does_not_end_the_host(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    write, removals = MultiselectCommunicator.write, []
+
+    async def remove_when_accepted(self: MultiselectCommunicator, text: str) -> None:
+        await write(self, text)
+        # The first write of the name proposes the protocol, and the second one accepts it.
+        if text == RAFT_PROTOCOL and len(removals) < 2:
+            removals.append(text)
+            if len(removals) == 2:
+                far.stop_serving()
+
+    async with adapter_pair() as (near, far, _, two):
+        far.serve(RaftStream.close)
+        monkeypatch.setattr(MultiselectCommunicator, "write", remove_when_accepted)
+        with contextlib.suppress(StreamBroken, PeerUnreachable):
+            await (await near.open_stream(id_of(two), 5)).read()
+        far.serve(RaftStream.close, "/other")
+
+        assert 2 == len(removals)
+        assert b"" == await (await near.open_stream(id_of(two), 5, "/other")).read()
 
 
 async def test_protocols_of_a_peer_are_forgotten_when_it_disconnects() -> None:

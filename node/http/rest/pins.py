@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import AsyncGenerator
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -21,6 +22,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from node.consensus.interface import pinset_of
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import StreamResponse, in_batches, json_response
@@ -134,15 +136,12 @@ class PinHandlers:
         consistency = query.get("consistency", "local")
         if consistency not in _CONSISTENCIES:
             raise APIError(400, f"consistency is local or linearizable, not {consistency[:40]!r}")
-        try:
-            if consistency == "linearizable":
-                timeout_s = timeout_of(query, self._timeout_s)
-                state = await self._consensus.linearizable_state(timeout_s=timeout_s)
-            else:
-                state = self._consensus.state()
-        except NoState:
-            state = PinState()
-        return state, freshness_headers(self._consensus.status().core) | {
+        if consistency == "linearizable":
+            with suppress(NoState):
+                await self._consensus.linearizable_state(
+                    timeout_s=timeout_of(query, self._timeout_s)
+                )
+        return pinset_of(self._consensus), freshness_headers(self._consensus.status().core) | {
             "X-Raft-Consistency": consistency
         }
 

@@ -10,10 +10,11 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
+from node.consensus.interface import pinset_of
 from node.http.backend import Backend
 from node.http.rest.pins import freshness_headers
 from node.monitoring.status_body import status_body
-from raft_over_libp2p.errors import InconsistentState, NoState
+from raft_over_libp2p.errors import InconsistentState
 
 
 class RaftHandlers:
@@ -39,13 +40,11 @@ class RaftHandlers:
         pins, digest, problem = None, None, ""
         own = await self._directory.describe_self()
         try:
-            state = self._consensus.state()
+            state = pinset_of(self._consensus)
             pins = len(state)
             # The digest reads every pin, which would delay heartbeats on this thread.
             if request.query_params.get("digest") == "true":
                 digest = await trio.to_thread.run_sync(state.digest)
-        except NoState:
-            pins = 0
         except InconsistentState as error:
             problem = str(error)
         body = status_body(

@@ -12,12 +12,11 @@ from libp2p.peer.id import ID
 
 from keys.peer_id import PeerID
 from node.consensus import Consensus
+from node.consensus.joining import joining_methods
+from node.consensus.policy import policy_of
+from node.consensus.services import consensus_methods
 from node.consensus_config import ConsensusConfig
 from node.daemon.interpreter import tune_interpreter
-from node.peers.join import joining_methods
-from node.peers.policy import policy_of
-from node.peers.services import consensus_methods
-from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import Peerstore, SwarmAddresses
@@ -124,11 +123,11 @@ async def _open_component(options: Options, swarm: PeerSwarm, gate: Gate) -> Asy
         config=config,
         dial=gate.dial,
         addresses=_addresses(options, swarm),
+        serves_rpc=False,
     ) as consensus:
         streams = SwarmStreams(swarm.host, gate.dial)
         methods = consensus_methods(consensus) | joining_methods(swarm, consensus)
         streams.serve(PROTOCOL_ID, RpcServer(methods, policy_of(consensus)).handle)
-        consensus.set_client(RpcClient(streams))
         oplog = consensus._oplog
         invariant(oplog is not None, "an open component has a log")
         if oplog is not None:

@@ -12,7 +12,7 @@ import trio
 from msgpack import packb
 
 from node.consensus import Consensus
-from node.peers.services import consensus_methods
+from node.consensus.services import consensus_methods
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import LOG_IF_UNCHANGED, LOG_PIN
 from node.rpc.server import RpcServer

@@ -12,8 +12,8 @@ from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
 from node.consensus import Consensus
-from node.peers.join import joining_methods
-from node.peers.policy import policy_of
+from node.consensus.joining import joining_methods
+from node.consensus.policy import policy_of
 from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.server import Method, RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, decode_bytes

@@ -31,6 +31,11 @@ OURS = "/raft-over-libp2p/1.0.0/read-index"
 
 class Host(MemoryStreamHost):
     served: Collection[str] = ()
+    """What the peer announced."""
+    accepted: Collection[str] = ()
+
+    async def accepts(self, peer: PeerID, protocol_id: str) -> bool:
+        return protocol_id in self.accepted
 
     def protocols(self, peer: PeerID) -> Collection[str]:
         return self.served
@@ -107,6 +112,23 @@ async def test_a_python_peer_is_ready_at_once(
     swarm.host(PEER).serve(PROTOCOL_ID, RpcServer({}).handle)
 
     assert 0 == await seconds_until_ready(host)
+
+
+@pytest.mark.parametrize("announced", [[PUBSUB, RAFT, OURS], [PUBSUB], []])
+async def test_python_peer_without_rpc_is_ready_at_once_whatever_it_announced(
+    autojump_clock, host: Host, announced: list[str]
+) -> None:
+    host.served, host.accepted = announced, [PUBSUB, RAFT, OURS]
+
+    assert 0 == await seconds_until_ready(host)
+
+
+async def test_go_daemon_is_not_taken_for_the_python_peer_that_had_its_id(
+    autojump_clock, host: Host
+) -> None:
+    host.served, host.accepted = [PUBSUB, RAFT, OURS], [PUBSUB, RAFT]
+
+    assert 60 == pytest.approx(await seconds_until_ready(host))
 
 
 async def test_peer_is_not_ready_before_its_first_identify(

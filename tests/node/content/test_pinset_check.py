@@ -9,7 +9,8 @@ import pytest
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.pinset_check import PINSET, Comparison, PinsetCheck
+from node.consensus.services import member_streams
+from node.content.pinset_check import Comparison, PinsetCheck
 from node.rpc.client import RemoteError
 from node.rpc.wire import ErrorType, ServiceID
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -55,7 +56,7 @@ class FakeClient:
 
 async def test_member_first_applies_what_the_comparing_peer_has_applied() -> None:
     other = FakeConsensus()
-    client = FakeClient({str(PINSET): PinsetCheck(other, FakeClient({})).serve})
+    client = FakeClient(member_streams(other))
 
     await PinsetCheck(FakeConsensus(applied=41), client).compare(PEER)
 
@@ -63,8 +64,7 @@ async def test_member_first_applies_what_the_comparing_peer_has_applied() -> Non
 
 
 async def compare_with_python_peer(here: Sequence[Pin], there: Sequence[Pin]) -> Comparison:
-    other = PinsetCheck(FakeConsensus(PinState(there)), FakeClient({}))
-    client = FakeClient({str(PINSET): other.serve})
+    client = FakeClient(member_streams(FakeConsensus(PinState(there))))
     return await PinsetCheck(FakeConsensus(PinState(here)), client).compare(PEER)
 
 

@@ -12,11 +12,11 @@ import trio.testing
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
+from node.consensus.policy import policy_of
+from node.consensus.services import consensus_methods
 from node.monitoring.events import Events
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
-from node.peers.policy import policy_of
-from node.peers.services import consensus_methods
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_description import PeerDescription

@@ -11,13 +11,14 @@ import trio
 from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
+from node.consensus.member_addresses import address_method
+from node.consensus.policy import policy_of
+from node.consensus.services import consensus_methods
 from node.errors import NodeError
 from node.monitoring.events import Events
 from node.monitoring.raft_monitor import RaftMonitor
 from node.peers.address_sync import AddressSync
 from node.peers.join import Joiner
-from node.peers.policy import policy_of
-from node.peers.services import consensus_methods
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.server import Method, RpcServer
@@ -216,12 +217,7 @@ async def an_announcer(world: World, peer: PeerID, own: str) -> AsyncIterator[li
 
 
 def take_announcements(world: World, peer: PeerID) -> None:
-    announcer = AddressSync(
-        world.peers[peer],
-        world.addresses[peer],  # type: ignore[arg-type]
-        RpcClient(world.swarm.host(peer)),
-    )
-    serve(world, peer, announcer.methods())
+    serve(world, peer, address_method(world.peers[peer], world.addresses[peer]))
 
 
 async def test_peer_with_a_new_address_has_it_logged(autojump_clock) -> None:

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from keys.identity import Identity
-from node.peers.services import consensus_methods
+from node.consensus.services import consensus_methods, transfer_method
 from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
@@ -23,7 +23,7 @@ def _served(world: World, *, is_go: bool = False) -> dict[object, LeadershipTran
     for peer, consensus in world.peers.items():
         host = world.swarm.host(peer)
         made[peer] = LeadershipTransfer(consensus, RpcClient(host))
-        methods = consensus_methods(consensus) | ({} if is_go else made[peer].methods())
+        methods = consensus_methods(consensus) | ({} if is_go else transfer_method(consensus))
         host.serve(PROTOCOL_ID, RpcServer(methods).handle)
     return made
 

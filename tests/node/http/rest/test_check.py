@@ -8,9 +8,10 @@ from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 
 from keys.peer_id import PeerID
-from node.content.pinset_check import PINSET, PinsetCheck
+from node.consensus.services import member_streams
 from node.http.rest.app import build_app
 from node.rpc.client import CallNotSent
+from node.rpc.methods import PINSET
 from node.rpc.wire import ServiceID
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin
@@ -33,7 +34,7 @@ class OneReachablePeer:
     """An RPC client that reaches only B, which has ``pins``."""
 
     def __init__(self, pins: Sequence[Pin]) -> None:
-        self._check = PinsetCheck(FakeConsensus(PinState(pins)), self)
+        self._serve = member_streams(FakeConsensus(PinState(pins)))[str(PINSET)]
 
     @asynccontextmanager
     async def stream(
@@ -42,7 +43,7 @@ class OneReachablePeer:
         assert (PINSET, (b"\x07",)) == (service_id, arguments)
         if str(peer) != B:
             raise CallNotSent("connection refused")
-        async with aclosing(self._check.serve(peer, _nothing())) as replies:
+        async with aclosing(self._serve(peer, _nothing())) as replies:
             yield replies
 
 

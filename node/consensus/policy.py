@@ -7,9 +7,10 @@ A peer that wants to join may ask to be added itself.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from keys.peer_id import PeerID
+from node.consensus.interface import ServedConsensus
 from node.rpc.methods import (
     ADD_PEER,
     CLUSTER_ID,
@@ -25,15 +26,11 @@ from node.rpc.wire import ServiceID, decode_bytes
 from pinstate.log_op import LogOp
 from raft_over_libp2p.errors import MalformedMessage
 
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-
-
 _OPEN: Final = frozenset({CLUSTER_ID, CLUSTER_ID_STREAM, CLUSTER_VERSION, WAIT_FOR_SYNC})
 """Every peer may call these; the other methods need a trusted peer."""
 
 
-def policy_of(consensus: Consensus) -> Authorise:
+def policy_of(consensus: ServedConsensus) -> Authorise:
     """Return the function that authorises calls to the peer of ``consensus``."""
 
     def authorise(caller: PeerID, service_id: ServiceID, argument: bytes) -> bool:

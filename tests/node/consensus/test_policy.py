@@ -12,7 +12,7 @@ from multiaddr import Multiaddr
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.peers.policy import policy_of
+from node.consensus.policy import policy_of
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import CLUSTER_PEER_ADD
 from node.rpc.server import RpcServer

@@ -10,9 +10,9 @@ import trio
 from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
+from node.consensus.joining import peer_add_method
+from node.consensus.policy import policy_of
 from node.peers.directory import Directory
-from node.peers.join import peer_add_method
-from node.peers.policy import policy_of
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import CLUSTER_PEER_ADD
 from node.rpc.peer_description import (
@@ -73,7 +73,7 @@ async def world() -> AsyncIterator[World]:
             peername="",
             version="",
         )
-        methods = peer_add_method(member, addresses, directory)  # type: ignore[arg-type]
+        methods = peer_add_method(member, addresses, directory.describe_peer)  # type: ignore[arg-type]
         server = RpcServer(methods, policy_of(member))
         world.swarm.host(MEMBER).serve(PROTOCOL_ID, server.handle)
         await member.ready(timeout_s=30)

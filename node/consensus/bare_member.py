@@ -1,0 +1,168 @@
+"""Answers the calls of other members to a peer that runs only ``Consensus``.
+
+Such a peer stores no content, so it answers as a daemon without an IPFS daemon does. Every pin has the
+status ``remote`` here, and clients that wait for a pin do not wait for this peer. It publishes no
+metrics, so no member allocates content to it.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from typing import Final
+
+import trio
+
+from keys.peer_id import PeerID
+from node import limits
+from node.consensus.interface import ServedConsensus, pinset_of
+from node.consensus.policy import policy_of
+from node.consensus.services import VERSION, description_of, member_methods, member_streams
+from node.errors import IPFSUnavailable
+from node.rpc import methods
+from node.rpc.client import RpcClient
+from node.rpc.peer_description import (
+    IPFSDescription,
+    PeerDescription,
+    ask_description,
+    describe_all,
+    encode_description,
+)
+from node.rpc.peer_report import ContentReport, PeerReport, encode_report
+from node.rpc.pin_status import encode_status
+from node.rpc.server import RpcServer
+from node.rpc.wire import decode_bytes
+from node.swarm.addresses import SwarmAddresses, own_addresses
+from node.swarm.plain_host import PlainHost
+from pinstate import go_msgpack
+from pinstate.cid import check_cid_bytes
+from pinstate.pin import Pin, PinType
+
+_NO_IPFS: Final = "this peer has no IPFS daemon (it only takes part in the consensus)"
+# The numbers of ``node.tracker.interface.TrackerStatus``.
+_UNPINNED: Final = 128
+_REMOTE: Final = 256
+_SHARDED: Final = 2048
+
+
+class BareMember:
+    """The RPC methods of a member without content."""
+
+    def __init__(
+        self,
+        consensus: ServedConsensus,
+        host: PlainHost,
+        addresses: SwarmAddresses,
+        client: RpcClient,
+    ) -> None:
+        self._consensus = consensus
+        self._host = host
+        self._addresses = addresses
+        self._client = client
+
+    def server(self) -> RpcServer:
+        """Return a server with all methods, and with the policy of a daemon."""
+        consensus = self._consensus
+        calls = {
+            methods.PEER_REPORT: self._report,
+            methods.PIN_TRACKER_STATUS: self._status,
+            methods.PIN_TRACKER_RECOVER: self._status,
+            methods.RECOVER_LOCAL: self._status,
+            methods.SWARM_PEERS: _call_without_ipfs,
+            methods.REPO_STAT: _call_without_ipfs,
+            methods.REPO_GC_LOCAL: _call_without_ipfs,
+        }
+        streams = {
+            methods.CLUSTER_ID_STREAM: self._id_stream,
+            methods.CLUSTER_PEERS: self._peers,
+            methods.PIN_TRACKER_STATUS_ALL: self._status_all,
+            methods.RECOVER_ALL_LOCAL: _recover_nothing,
+            methods.BLOCK_STREAM: _refuse_blocks,
+        }
+        return RpcServer(
+            member_methods(consensus, self._host, self._addresses, self._describe)
+            | {str(name): method for name, method in calls.items()},
+            policy_of(consensus),
+            member_streams(consensus) | {str(name): method for name, method in streams.items()},
+        )
+
+    async def _describe(self, peer: PeerID) -> PeerDescription:
+        if peer != self._consensus.peer_id:
+            return await ask_description(self._client, peer)
+        own = description_of(self._consensus, self._addresses, VERSION)
+        return replace(
+            own,
+            addresses=own.addresses
+            or tuple(
+                f"{address}/p2p/{own.id}" for address in own_addresses((), self._host.announced())
+            ),
+            ipfs=IPFSDescription(error=_NO_IPFS),
+        )
+
+    async def _id_stream(
+        self, _caller: PeerID, _arguments: AsyncIterator[bytes]
+    ) -> AsyncIterator[bytes]:
+        yield encode_description(await self._describe(self._consensus.peer_id))
+
+    async def _peers(
+        self, _caller: PeerID, _arguments: AsyncIterator[bytes]
+    ) -> AsyncIterator[bytes]:
+        for peer in await describe_all(self._consensus.peers(), self._describe):
+            yield encode_description(peer)
+
+    async def _report(self, _caller: PeerID, _argument: bytes) -> bytes:
+        return encode_report(
+            PeerReport(
+                has_ipfs=False,
+                is_disk_full=self._consensus.raft.is_disk_full,
+                leader=None,
+                content=ContentReport(why_full="", leftovers=None, is_draining=False),
+            )
+        )
+
+    async def _status(self, _caller: PeerID, argument: bytes) -> bytes:
+        cid = decode_bytes(argument)
+        check_cid_bytes(cid)
+        pin = pinset_of(self._consensus).get(cid)
+        if pin is None:
+            return self._encode(Pin(cid=cid), _UNPINNED)
+        return self._encode(pin, _status_of(pin))
+
+    async def _status_all(
+        self, _caller: PeerID, arguments: AsyncIterator[bytes]
+    ) -> AsyncIterator[bytes]:
+        argument = await anext(arguments, go_msgpack.NIL)
+        wanted = go_msgpack.read_int(go_msgpack.unpack_first(argument)) or _REMOTE | _SHARDED
+        if wanted & (_REMOTE | _SHARDED):
+            for count, pin in enumerate(pinset_of(self._consensus).unordered(), 1):
+                if status := _status_of(pin) & wanted:
+                    yield self._encode(pin, status)
+                if count % limits.TRACKER_CHUNK_PINS == 0:
+                    await trio.lowlevel.checkpoint()
+
+    def _encode(self, pin: Pin, status: int) -> bytes:
+        # Members read this peer's clock from the status of a CID that is not pinned.
+        since = pin.timestamp or time.time_ns()
+        fields = b"\xa2st" + go_msgpack.pack_int(status), b"\xa2ts" + go_msgpack.pack_time(since)
+        return encode_status(pin.cid, pin, self._consensus.peer_id, fields)
+
+
+def _status_of(pin: Pin) -> int:
+    return _SHARDED if pin.type == PinType.META else _REMOTE
+
+
+async def _call_without_ipfs(_caller: PeerID, _argument: bytes) -> bytes:
+    raise IPFSUnavailable(_NO_IPFS)
+
+
+async def _refuse_blocks(_caller: PeerID, _blocks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    raise IPFSUnavailable(_NO_IPFS)
+    yield  # A streaming method has to be an async generator.
+
+
+async def _recover_nothing(
+    _caller: PeerID, _arguments: AsyncIterator[bytes]
+) -> AsyncIterator[bytes]:
+    return
+    yield  # A streaming method has to be an async generator.

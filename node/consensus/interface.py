@@ -1,0 +1,63 @@
+"""The part of ``Consensus`` that its RPC methods use. ``Consensus`` imports them, and not the reverse."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from typing import Protocol, TypeVar
+
+from keys.peer_id import PeerID
+from pinstate.pin import Pin
+from pinstate.state import PinState
+from raft_over_libp2p.errors import NoState
+from raft_over_libp2p.raft.raft import Raft
+
+T_contra = TypeVar("T_contra", contravariant=True)
+
+
+class Operation(Protocol[T_contra]):
+    """A change that a follower forwards to the leader."""
+
+    def __call__(
+        self, argument: T_contra, /, *, timeout_s: float | None, forwarded_by: PeerID | None
+    ) -> Awaitable[None]: ...
+
+
+class ServedConsensus(Protocol):
+    """``node.consensus.Consensus`` describes these methods."""
+
+    peer_id: PeerID
+
+    @property
+    def raft(self) -> Raft[bytes, PinState]: ...
+    @property
+    def log_pin(self) -> Operation[Pin]: ...
+    @property
+    def log_unpin(self) -> Operation[Pin]: ...
+    @property
+    def log_add_peer(self) -> Operation[str]: ...
+    @property
+    def log_rm_peer(self) -> Operation[PeerID]: ...
+    @property
+    def add_peer(self) -> Operation[PeerID]: ...
+    @property
+    def rm_peer(self) -> Operation[PeerID]: ...
+    def leader(self) -> PeerID: ...
+    def peers(self) -> list[PeerID]: ...
+    def is_trusted(self, peer: PeerID) -> bool: ...
+    def state(self) -> PinState: ...
+    async def serve_log_if_unchanged(self, argument: bytes, *, timeout_s: float) -> bytes: ...
+    async def transfer_leadership(self, target: PeerID | None, *, timeout_s: float) -> PeerID: ...
+    async def wait_for_sync(self, *, timeout_s: float) -> None: ...
+
+
+def pinset_of(consensus: ServedConsensus) -> PinState:
+    """Return this peer's pinset, which is empty before the first commit.
+
+    Raises:
+        InconsistentState: a committed entry could not be applied.
+
+    """
+    try:
+        return consensus.state()
+    except NoState:
+        return PinState()

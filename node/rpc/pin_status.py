@@ -1,0 +1,48 @@
+"""Encodes the part of a status (``api.PinInfo`` in IPFS Cluster) that describes the pin.
+
+``node.tracker.pin_info`` has the whole message.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import TypeVar
+
+from keys.peer_id import PeerID
+from pinstate import go_msgpack
+from pinstate.pin import Pin
+
+_T = TypeVar("_T")
+
+
+def encode_status(cid: bytes, pin: Pin, peer: PeerID, fields_of_peer: Iterable[bytes]) -> bytes:
+    """Encode a status. ``fields_of_peer`` are the encoded fields that tell what ``peer`` does."""
+    fields = (
+        b"\xa1c" + go_msgpack.pack_bytes(cid),
+        encode_field(b"\xa1m", go_msgpack.pack_text, pin.name or None),
+        b"\xa1p" + go_msgpack.pack_bytes(peer.multihash),
+        encode_field(b"\xa1o", pack_strings, pin.allocations),
+        encode_field(b"\xa1g", pack_strings, pin.origins),
+        encode_field(b"\xa1t", go_msgpack.pack_time, pin.timestamp),
+        encode_field(b"\xa2md", _pack_metadata, pin.metadata),
+        *fields_of_peer,
+    )
+    present = [field for field in fields if field]
+    return go_msgpack.pack_map_header(len(present)) + b"".join(present)
+
+
+def encode_field(key: bytes, pack: Callable[[_T], bytes], value: _T | None) -> bytes:
+    """Return the encoded field, or nothing for None."""
+    return b"" if value is None else key + pack(value)
+
+
+def pack_strings(items: tuple[bytes, ...]) -> bytes:
+    """Encode an array of byte strings."""
+    return go_msgpack.pack_array([go_msgpack.pack_bytes(item) for item in items])
+
+
+def _pack_metadata(metadata: Mapping[str, str]) -> bytes:
+    pairs = [
+        go_msgpack.pack_text(key) + go_msgpack.pack_text(metadata[key]) for key in sorted(metadata)
+    ]
+    return go_msgpack.pack_map_header(len(pairs)) + b"".join(pairs)
