@@ -30,7 +30,6 @@ _RAW_IDENTITY_PREFIX: Final = b"\x01\x55\x00"
 _USUAL_V1: Final = re.compile(rb"\x01[\0-\x7f]\x12\x20.{32}", re.DOTALL)
 """A codec of one byte, and sha2-256."""
 _MAX_VARINT_BYTES: Final = 9
-_DATASTORE_NAMESPACE: Final = "/r/"
 
 
 class InvalidCid(ValueError):
@@ -113,11 +112,6 @@ def check_multihash(multihash: bytes) -> None:
         _check_multihash(multihash, 0)
     except ValueError as error:
         raise ValueError(f"{_shown_bytes(multihash)} is not a multihash: {error}") from None
-
-
-def datastore_key(cid: bytes) -> str:
-    """Return the key of this pin in Go's datastore: ``/r/`` and upper-case base32."""
-    return _DATASTORE_NAMESPACE + _base32_of(cid)
 
 
 def cid_of_datastore_key(key: str | bytes) -> bytes:

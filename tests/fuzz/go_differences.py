@@ -16,12 +16,13 @@ from msgpack.fallback import Unpacker  # type: ignore[import-untyped]
 from multiaddr import Multiaddr
 from multiaddr.exceptions import Error
 
-from pinstate.cid import datastore_key, raw_sha256_cid
+from pinstate.cid import raw_sha256_cid
 from raft_over_libp2p import limits
 from raft_over_libp2p.errors import RaftError
 from raft_over_libp2p.wire.configuration import decode_configuration, decode_peers
 from tests.fuzz.go_program import GoDecoders
 from tests.fuzz.go_targets import GoTarget
+from tests.pinstate.cluster_vectors import datastore_key
 
 _NAMES: Final = ("ID", "Addr", "Leader", "Candidate", "Address")
 _PAYLOADS: Final = ("Data", "Extensions", "Configuration", "Peers")

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from hypothesis import strategies as st
 
-from pinstate import LogOp, Pin, PinMode, PinType, go_msgpack
+from pinstate import LogOp, Pin, PinMode, PinType, base32, go_msgpack
 from pinstate.pin_msgpack import decode_pin, encode_pin
 
 _FOLDER = Path(__file__).parents[1] / "vectors"
@@ -67,3 +67,8 @@ pins = st.builds(
     origins=st.none() | st.just((bytes.fromhex("047f000001060fa1"),)) | st.just(()),
 )
 ops = st.builds(LogOp, st.integers(0, 5), pins)
+
+
+def datastore_key(cid: bytes) -> str:
+    """Return the key of a pin in Go's datastore: ``/r/`` and upper-case base32."""
+    return "/r/" + base32.encode(cid).decode()

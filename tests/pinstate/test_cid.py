@@ -17,13 +17,12 @@ from pinstate.cid import (
     check_multihash,
     cid_of_datastore_key,
     cid_text,
-    datastore_key,
     identity_multiaddr_cid,
     multiaddr_of_identity_cid,
     parse_cid,
     raw_sha256_cid,
 )
-from tests.pinstate.cluster_vectors import PINS, STORED_PINS, cases, cids
+from tests.pinstate.cluster_vectors import PINS, STORED_PINS, cases, cids, datastore_key
 
 V0 = "QmXZrtE5jQwXNqCJMfHUTQkvhQ4ZAnqMnmzFMJfLewur2n"
 V1 = "bafybeigdyrzt5sfp7udm7hu76uh7y26nf3efuylqabf3oclgtqy55fbzdi"
