@@ -6,7 +6,7 @@ import argparse
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable, Mapping
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from time import perf_counter
 from typing import Any
@@ -62,18 +62,17 @@ class ThreadsDict(TrioDict):
 
 
 class AsyncioDict(TrioDict):
-    """Its clients run in ``loop``, and call ``propose``."""
+    """Its clients run in ``loop``."""
 
     loop: asyncio.AbstractEventLoop
-    propose: Callable[[tuple[str, bytes]], Awaitable[None]]
 
     async def put(self, key: str, value: bytes) -> None:
-        await self._in_asyncio(partial(self.propose, (key, value)))
+        await self._in_asyncio(partial(self.raft.propose, (key, value)))
 
     async def load(self, value: bytes, in_flight: int, meter: LoadMeter) -> Figures:
         async def client() -> None:
             while (began := perf_counter()) < meter.end:
-                await self.propose((next(KEYS), value))
+                await self.raft.propose((next(KEYS), value))
                 meter.record(began, perf_counter())
 
         await self._in_asyncio(lambda: asyncio.gather(*(client() for _ in range(in_flight))))
@@ -108,33 +107,8 @@ class Peer:
     async def in_asyncio(self) -> None:
         async with self._serve(AsyncioRaft) as raft:
             peer = AsyncioDict(raft, self._store)
-            peer.loop, peer.propose = asyncio.get_running_loop(), raft.propose
+            peer.loop = asyncio.get_running_loop()
             await asyncio.to_thread(trio.run, serve, peer, self._flags)
-
-    async def in_guest_mode(self) -> None:
-        """The alternative to ``AsyncioRaft``, without its error handling: trio on asyncio's thread."""
-        loop, ended = asyncio.get_running_loop(), Future()
-
-        async def main() -> None:
-            async def call(op: tuple[str, bytes], result: asyncio.Future[None]) -> None:
-                result.set_result(await raft.propose(op))
-
-            def propose(op: tuple[str, bytes]) -> asyncio.Future[None]:
-                nursery.start_soon(call, op, result := loop.create_future())
-                return result
-
-            async with self._serve(Raft) as raft, trio.open_nursery() as nursery:
-                peer = AsyncioDict(raft, self._store)
-                peer.loop, peer.propose = loop, propose
-                await serve(peer, self._flags)
-
-        trio.lowlevel.start_guest_run(
-            main,
-            run_sync_soon_threadsafe=loop.call_soon_threadsafe,
-            run_sync_soon_not_threadsafe=loop.call_soon,
-            done_callback=ended.set_result,
-        )
-        (await asyncio.wrap_future(ended)).unwrap()
 
 
 if __name__ == "__main__":
@@ -145,7 +119,5 @@ if __name__ == "__main__":
             Peer().in_threads()
         case "asyncio":
             asyncio.run(Peer().in_asyncio())
-        case "guest":
-            asyncio.run(Peer().in_guest_mode())
         case _:
             trio.run(Peer().in_trio)

@@ -15,7 +15,7 @@ from benchmarks.runner import run
 
 _OURS: Final = [
     library(f"Python {api}", "benchmarks.embedded_peer", f"--api={api}")
-    for api in ("trio", "asyncio", "guest", "threads")
+    for api in ("trio", "asyncio", "threads")
 ]
 _THEIRS: Final = [PYSYNCOBJ, PYSYNCOBJ_DEFAULT]
 

@@ -66,6 +66,11 @@ class Results:
         """Record the value of one round."""
         self._values.setdefault(metric, {}).setdefault(series, []).append(value)
 
+    def rounds(self) -> str:
+        """Return how many rounds were recorded, such as ``5``, or ``3 or 5`` if the rows differ."""
+        counts = {len(values) for series in self._values.values() for values in series.values()}
+        return " or ".join(map(str, sorted(counts)))
+
     def summary(self) -> dict[Metric, list[Row]]:
         """Return the rows of each metric. The subject's row is the first."""
         return {metric: list(_rows(metric, values)) for metric, values in self._values.items()}

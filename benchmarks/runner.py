@@ -8,7 +8,7 @@ import shutil
 import textwrap
 import time
 import traceback
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, field
 from importlib.util import find_spec
 from pathlib import Path
@@ -39,11 +39,14 @@ def run(
     with scratch_folder() as folder:
         machine = describe_machine(folder)
     commit, date = describe_commit(), time.strftime("%Y-%m-%d")
-    conditions = (
-        f"Commit {commit}, {date}. Rounds: {plan.rounds}, with {plan.seconds:g} s per load.\n"
-        f"{machine}."
-    )
-    print(conditions)
+
+    def conditions(rounds: str) -> str:
+        return (
+            f"Commit {commit}, {date}. Rounds: {rounds}, with {plan.seconds:g} s per load.\n"
+            f"{machine}."
+        )
+
+    print(conditions(f"{plan.rounds} unless a part states others"))
     if plan.rounds < Plan().rounds or plan.pins < Plan().pins:
         print("This run has fewer rounds or smaller sizes than the goals assume.")
     print("A ratio is the first median of a measurement, divided by the median in the ratio's row.")
@@ -92,7 +95,10 @@ def _measure(part: Part, plan: Plan, outcomes: _Outcomes) -> None:
     else:
         if results.summary():
             outcomes.measured[part] = results
-            print(f"{text_table(results)}\n({time.monotonic() - began:.0f} s)", flush=True)
+            took_s = time.monotonic() - began
+            print(
+                f"{text_table(results)}\n(rounds: {results.rounds()}; {took_s:.0f} s)", flush=True
+            )
         else:
             print("This part was left out: --only selects none of its contenders.")
 
@@ -114,14 +120,16 @@ def _draw_charts(outcomes: _Outcomes, plan: Plan, output: Path) -> bool:
     return True
 
 
-def _update_docs(outcomes: _Outcomes, conditions: str, output: Path, docs: Path) -> None:
+def _update_docs(
+    outcomes: _Outcomes, conditions: Callable[[str], str], output: Path, docs: Path
+) -> None:
     path = docs / "performance.md"
     document = path.read_text()
     for part, results in outcomes.measured.items():
         chart = f"bench-{part.name}.svg"
         shutil.copyfile(output / chart, docs / "images" / chart)
         image = f"![Bar charts of the following table](images/{chart})"
-        text = f"{image}\n\n{markdown_table(results)}\n\n{conditions}"
+        text = f"{image}\n\n{markdown_table(results)}\n\n{conditions(results.rounds())}"
         document = replace_section(document, part.name, text)
     path.write_text(document)
     print(f"Updated {os.path.relpath(path)}.")

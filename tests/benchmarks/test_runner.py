@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 
 import pytest
 
 from benchmarks import plan, runner
+from benchmarks.parts import failover
 from benchmarks.plan import LeftOut, Part
 from benchmarks.results import Metric
 from benchmarks.validity import InvalidRun
@@ -53,6 +55,18 @@ def test_full_benchmark_run_updates_all_tables_and_charts(folder) -> None:
     assert 2 == len(list((folder / "images").iterdir()))
     record = json.loads((folder / "results.json").read_text())
     assert (True, "abc1234", "2 cores") == (record["counts"], record["commit"], record["machine"])
+
+
+def test_each_table_states_the_rounds_that_were_run(folder, monkeypatch) -> None:
+    async def run_round(contender, subject, _plan, results) -> None:
+        results.add(Metric("failover", "s", (), subject), contender.name, 1)
+
+    monkeypatch.setattr(failover, "_run_round", run_round)
+    parts = [Part("a", "title", failover.PART.measure), part("b")]
+
+    runner.run(parts, [f"--output={folder}"], docs=folder)
+
+    assert ["5", "1"] == re.findall(r"Rounds: (.*?),", (folder / "performance.md").read_text())
 
 
 @pytest.mark.parametrize("flags", ["--quick", "a", "--only python", "--rounds 1", "--pins 9"])
