@@ -57,7 +57,8 @@ class PeerID:
         """Return the peer ID from its text.
 
         Accepts base58 (``12D3Koo...``, ``Qm...``), and the CIDv1 of a libp2p-key in base32
-        (``bafz...``), base36 (``k51...``), base58 (``z...``) and base16 (``f...``).
+        (``bafz...``), base36 (``k51...``), base58 (``z...``) and base16 (``f...``). Whitespace
+        at the end, as in a line of a file, is ignored.
 
         Raises:
             InvalidPeerID: ``text`` is not a peer ID.
@@ -67,7 +68,7 @@ class PeerID:
         if not text or len(text) > MAX_TEXT_CHARS:
             raise InvalidPeerID(f"{shown} is not a peer ID: it has {len(text)} characters")
         try:
-            multihash = _multihash_of(text)
+            multihash = _multihash_of(text.rstrip())
         except ValueError as error:
             raise InvalidPeerID(f"{shown} is not a peer ID: {error}") from None
         problem = _multihash_problem(multihash)
@@ -107,10 +108,20 @@ class PeerID:
 
 def _multihash_of(text: str) -> bytes:
     """Return the multihash in ``text``. Raises ValueError with the reason."""
+    if not text.isascii():
+        raise ValueError("it is not ASCII")
     if text.startswith(("Qm", "1")):
         return _base58(text)
-    decoders = {"b": _base32, "B": _base32, "k": _base36, "K": _base36, "z": _base58, "f": _base16}
-    decode = decoders.get(text[0])
+    decoders = {
+        "b": _base32,
+        "B": _base32,
+        "k": _base36,
+        "K": _base36,
+        "z": _base58,
+        "f": _base16,
+        "F": _base16,
+    }
+    decode = decoders.get(text[:1])
     if decode is None:
         raise ValueError("it must start like base58 (12D3Koo, Qm) or like a CID (bafz, k51)")
     cid = decode(text[1:])
@@ -145,7 +156,7 @@ def _base36(digits: str) -> bytes:
 
 
 def _base16(digits: str) -> bytes:
-    if set(digits) - set("0123456789abcdef"):
+    if set(digits.lower()) - set("0123456789abcdef"):
         raise ValueError("it is not base16")
     return bytes.fromhex(digits) if len(digits) % 2 == 0 else b""
 
