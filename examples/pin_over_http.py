@@ -1,38 +1,33 @@
 """Pin a file's CID through a daemon's HTTP API, and print the pinset.
 
 Start a daemon first (`raft-node init`, `raft-node daemon`), then run:
-    python examples/pin_over_http.py FILE [http://127.0.0.1:9094]
+    python examples/pin_over_http.py FILE [ADDRESS...]
 
-The API is that of IPFS Cluster, so this also works with a Go peer.
+The default address is 127.0.0.1:9094. The daemons may be Python or Go peers.
 """
 
-import json
 import sys
 from pathlib import Path
 
-import httpx
-
-from pinstate.cid import cid_text, raw_sha256_cid
-
-DEFAULT_URL = "http://127.0.0.1:9094"
+from node import ClusterClient, NotDone, OutcomeUnknown
+from pinstate import cid_text, raw_sha256_cid
 
 
-def main(file: Path, url: str) -> int:
-    """Pin the CID of ``file`` and print the pinset. Return the exit code."""
-    cid = cid_text(raw_sha256_cid(file.read_bytes()))
-    with httpx.Client(base_url=url, timeout=30) as http:
-        answer = http.post(f"/pins/{cid}", params={"name": file.name})
-        if answer.is_error:
-            body = answer.json()
-            print(f"{body['message']} (outcome: {body.get('outcome', 'unknown')})")
-            return 1
-        for line in http.get("/allocations").text.splitlines():
-            pin = json.loads(line)
-            print(pin["cid"], pin["name"])
-    return 0
+def main(file: str, *addresses: str) -> None:
+    """Pin the CID of ``file`` and print the pinset."""
+    path = Path(file)
+    with ClusterClient(*addresses) as cluster:
+        try:
+            cluster.pin(cid_text(raw_sha256_cid(path.read_bytes())), name=path.name)
+        except NotDone as error:
+            sys.exit(f"not pinned: {error}")
+        except OutcomeUnknown as error:
+            sys.exit(f"perhaps pinned: {error}")
+        for pin in cluster.pins():
+            print(pin.cid_text, pin.name)
 
 
 if __name__ == "__main__":
-    if not 2 <= len(sys.argv) <= 3:  # noqa: PLR2004 - a file, and perhaps a URL
+    if not sys.argv[1:]:
         sys.exit(__doc__)
-    sys.exit(main(Path(sys.argv[1]), sys.argv[2] if len(sys.argv) > 2 else DEFAULT_URL))  # noqa: PLR2004
+    main(*sys.argv[1:])

@@ -1,5 +1,28 @@
 # The public names. ``__init__.py`` reads them from here and imports each one when it is first used.
 
+from .api.blocking import BlockingCluster as BlockingCluster
+from .api.cluster import Cluster as Cluster
+from .api.errors import ClusterError as ClusterError
+from .api.errors import InvalidRequest as InvalidRequest
+from .api.errors import NotDone as NotDone
+from .api.errors import NotFound as NotFound
+from .api.errors import OutcomeUnknown as OutcomeUnknown
+from .api.errors import Unavailable as Unavailable
+from .api.errors import Unsupported as Unsupported
+from .api.errors import WaitFailed as WaitFailed
+from .api.events import Event as Event
+from .api.events import EventsMissed as EventsMissed
+from .api.events import LeaderChanged as LeaderChanged
+from .api.events import MembersChanged as MembersChanged
+from .api.events import PinAdded as PinAdded
+from .api.events import PinRemoved as PinRemoved
+from .api.events import StatusChanged as StatusChanged
+from .api.results import IPFSInfo as IPFSInfo
+from .api.results import PeerInfo as PeerInfo
+from .api.results import PeerStatus as PeerStatus
+from .api.results import PinStatus as PinStatus
+from .client.clients import AsyncClusterClient as AsyncClusterClient
+from .client.clients import ClusterClient as ClusterClient
 from .consensus import Consensus as Consensus
 from .consensus_config import ConsensusConfig as ConsensusConfig
 from .rpc.client import RpcClient as RpcClient

@@ -5,11 +5,11 @@
     NodeError                  1            the operation was not done, or the daemon ended
     |- ConfigError             2            a setting is malformed
     |- FolderError             2            a peer's folder cannot be used as asked
-    |- RequestFailed           1, 2, 3 or 4 the HTTP API answered with an error
+    |- ClusterError            1 to 5       a call of a peer or a client failed
     `- MigrationUnfinished     1 or 74      a migration was interrupted; run it again
 
-``MigrationUnfinished`` is defined in ``node.migration.steps``. ``IPFSError`` has no exit code: the daemon
-continues.
+``ClusterError`` is defined in ``node.api.errors``, and ``MigrationUnfinished`` in ``node.migration.steps``.
+``IPFSError`` has no exit code: the daemon continues.
 """
 
 from __future__ import annotations
@@ -64,15 +64,6 @@ class FolderError(NodeError):
     """A peer's folder cannot be used as asked; nothing in it was changed."""
 
     exit_code = ExitCode.USAGE
-
-
-class RequestFailed(NodeError):
-    """The HTTP API answered with an error; ``exit_code`` tells the operation's outcome."""
-
-    def __init__(self, status: int, message: str, exit_code: ExitCode) -> None:
-        """``status`` is the HTTP status, or 0 if the connection was lost."""
-        self.status = status
-        super().__init__(message, exit_code)
 
 
 class IPFSError(Exception):

@@ -69,8 +69,20 @@ CLUSTER_CALL_S: Final = 60.0
 """The default ``timeout_s`` of a call of a client or an embedded peer."""
 CLUSTER_WAIT_S: Final = 600.0
 """The default ``timeout_s`` of such a call if it uploads content or waits for the holders."""
+MAX_CLIENT_CONNECTIONS: Final = 100
+"""Of one client. A further call waits for a free connection as long as it would for a new one."""
+MAX_CLIENT_ANSWER_BYTES: Final = 512 * KIB * KIB
+"""One JSON value from a daemon. The answer to an upload has about 300 bytes for each file."""
+MAX_CLIENT_ITEM_BYTES: Final = 4 * KIB * KIB
+"""One pin, status, member, event or error from a daemon. A status has about 1 KiB for each member."""
+CLIENT_SLACK_S: Final = 0.1
+"""For a timeout of httpx to fire before the client cancels the request, and to close a response."""
+WATCH_SILENCE_S: Final = 45.0
+"""A client gives up a watch that is silent for this time. A daemon sends a line at least every 15 s."""
+WATCH_RECONNECT_S: Final = 0.25
+"""Before each attempt of a client to resume a watch."""
 CLIENT_CONNECT_S: Final = 5.0
-"""For a command to connect to the HTTP API."""
+"""For a client to connect to the HTTP API."""
 MAX_CLIENT_LINE_BYTES: Final = 64 * KIB
 """One line of ``pin import``: a pin with its metadata, allocations and origins."""
 MAX_CLIENT_LIST_PINS: Final = 500

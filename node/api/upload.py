@@ -8,7 +8,7 @@ import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, NamedTuple, Self
+from typing import Final, NamedTuple, Self, TypeAlias
 from urllib.parse import quote_plus
 
 from node import limits
@@ -16,7 +16,9 @@ from node.api.errors import InvalidRequest, NotDone
 
 _FILE: Final = "application/octet-stream"
 
-_Read = Callable[[], bytes | None]
+_Piece: TypeAlias = tuple[bytes, int]
+"""Some bytes of the body, and how many of them are content."""
+_RunBlocking: TypeAlias = Callable[[Callable[[], _Piece | None]], Awaitable[_Piece | None]]
 
 
 class Part(NamedTuple):
@@ -85,10 +87,10 @@ class Upload:
     def __init__(
         self,
         parts: Iterable[Part],
-        run_blocking: Callable[[_Read], Awaitable[bytes | None]],
+        run_blocking: _RunBlocking,
         advance: Callable[[int], None] = lambda _: None,
     ) -> None:
-        """``advance`` gets the size of each piece before it is yielded, and may raise NotDone."""
+        """``advance`` gets the bytes of content in each piece before it is yielded, and may raise NotDone."""
         self._parts = list(parts)
         self._run_blocking = run_blocking
         self._advance = advance
@@ -98,35 +100,36 @@ class Upload:
         """False once a pipe was opened, whose content cannot be read again."""
 
     def __iter__(self) -> Iterator[bytes]:
-        for piece in self._pieces():
-            self._advance(len(piece))
+        for piece, content_bytes in self._pieces():
+            self._advance(content_bytes)
             yield piece
 
     def __aiter__(self) -> AsyncIterator[bytes]:
         return _AsyncPieces(self._pieces(), self._run_blocking, self._advance)
 
-    def _pieces(self) -> Iterator[bytes]:
+    def _pieces(self) -> Iterator[_Piece]:
         if not self.can_restart:
             raise NotDone("an upload from a pipe cannot be repeated; nothing is pinned")
         for part in self._parts:
-            yield (
+            head = (
                 f'--{self._boundary}\r\nContent-Disposition: form-data; name="file"; '
                 f'filename="{quote_plus(os.fsencode(part.name))}"\r\n'
                 f"Content-Type: {part.kind}\r\n\r\n"
-            ).encode()
+            )
+            yield head.encode(), 0
             if part.is_pipe:
                 self.can_restart = False
-            yield from _chunks(part)
-            yield b"\r\n"
-        yield f"--{self._boundary}--\r\n".encode()
+            yield from ((chunk, len(chunk)) for chunk in _chunks(part))
+            yield b"\r\n", 0
+        yield f"--{self._boundary}--\r\n".encode(), 0
 
 
 @dataclass(frozen=True, slots=True)
 class _AsyncPieces:
     """An async iterator that, unlike an async generator, need not be closed if its reader stops."""
 
-    pieces: Iterator[bytes]
-    run_blocking: Callable[[_Read], Awaitable[bytes | None]]
+    pieces: Iterator[_Piece]
+    run_blocking: _RunBlocking
     advance: Callable[[int], None]
 
     def __aiter__(self) -> Self:
@@ -136,8 +139,8 @@ class _AsyncPieces:
         piece = await self.run_blocking(lambda: next(self.pieces, None))
         if piece is None:
             raise StopAsyncIteration
-        self.advance(len(piece))
-        return piece
+        self.advance(piece[1])
+        return piece[0]
 
 
 def _chunks(part: Part) -> Iterator[bytes]:

@@ -17,15 +17,15 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import click
 
 from node import limits
+from node.api.pin_query import PinFields
 from node.cli.console import print_json, print_table, progress_bar
 from node.cli.options import Options, api_options
 from node.cli.pin_list import send
-from node.cli.pin_options import PinFields
 from node.cli.status import get_status
 from node.errors import ExitCode, NodeError
 
 if TYPE_CHECKING:
-    from node.cli.api_client import APIClient
+    from node.client.json_client import JSONClient
 
 
 _Differences: TypeAlias = dict[tuple[str, str], dict[str, Any]]
@@ -65,7 +65,7 @@ def check_command(options: Options, *, repair: bool) -> None:
         click.get_current_context().exit(ExitCode.NOT_DONE)
 
 
-def _compare(client: APIClient) -> tuple[dict[str, dict[str, Any]], _Differences]:
+def _compare(client: JSONClient) -> tuple[dict[str, dict[str, Any]], _Differences]:
     """Return the result for each member, and the pins that differ."""
     members, found = {}, {}
     for line in client.stream("/raft/check", timeout_s=limits.CLIENT_CHECK_S):
@@ -95,7 +95,7 @@ def _corrected(differences: Iterable[Mapping[str, Any]], leader: str = "") -> li
     return list(pins.values())
 
 
-def _repair(client: APIClient, members: Mapping[str, Any], found: _Differences) -> None:
+def _repair(client: JSONClient, members: Mapping[str, Any], found: _Differences) -> None:
     """Write the mixed-up pins among ``found`` again.
 
     Raises:

@@ -93,7 +93,7 @@ def ipfs_command() -> None:
 @api_options
 def ipfs_gc(options: Options, *, local: bool) -> None:
     """Delete blocks that are not pinned from the IPFS daemons of all peers."""
-    with options.client() as client:
+    with options.client(is_local=local) as client:
         answer = client.change("POST", "/ipfs/gc", {"local": "true"} if local else None)
     if options.is_json:
         print_json(answer)

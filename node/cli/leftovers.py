@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from node.cli.api_client import failure_in_list
 from node.cli.console import print_answer, print_json
 from node.cli.options import Options, api_options
 from node.cli.rounds import BATCH_S, count_of
+from node.client.answers import failure_in_list
 from node.errors import ExitCode, NodeError
 from node.escaping import escape_controls
 
 if TYPE_CHECKING:
-    from node.cli.api_client import APIClient
+    from node.client.json_client import JSONClient
 
 
 @click.command("leftovers", short_help="List, adopt or remove pins of an earlier cluster.")
@@ -46,7 +46,7 @@ def leftovers_command(
         raise click.UsageError("use either --adopt or --remove")
     if replication is not None and not adopt:
         raise click.UsageError("--replication needs --adopt")
-    with options.client() as client:
+    with options.client(is_local=True) as client:
         if adopt:
             params = {"replication": str(replication or "")}
             _print_results(_request(client, "POST", cids, params), "adopted", options)
@@ -57,7 +57,7 @@ def leftovers_command(
             _print_results(_request(client, "GET", cids), "", options)
 
 
-def _confirm(client: APIClient, cids: tuple[str, ...]) -> bool:
+def _confirm(client: JSONClient, cids: tuple[str, ...]) -> bool:
     """Ask before a removal, and return whether there is anything to remove."""
     if not sys.stdin.isatty():
         raise click.UsageError(
@@ -73,7 +73,7 @@ def _confirm(client: APIClient, cids: tuple[str, ...]) -> bool:
 
 
 def _request(
-    client: APIClient, method: str, cids: tuple[str, ...], params: Mapping[str, str] | None = None
+    client: JSONClient, method: str, cids: tuple[str, ...], params: Mapping[str, str] | None = None
 ) -> Iterator[dict[str, Any]]:
     body = json.dumps({"cids": cids} if cids else {"all": True}).encode()
     for line in client.stream(

@@ -77,6 +77,8 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
     from node.errors import ExitCode, NodeError
     from node.escaping import escape_controls
 
+    # httpx works without its own command line, whose import takes half of httpx's import time.
+    sys.modules.setdefault("httpx._main", None)  # type: ignore[arg-type]
     try:
         given = sys.argv[1:] if arguments is None else list(arguments)
         code = cli.main(given, prog_name="raft-node", standalone_mode=False, obj=given)

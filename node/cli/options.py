@@ -10,7 +10,11 @@ from typing import TYPE_CHECKING, TypeAlias
 import click
 
 if TYPE_CHECKING:
-    from node.cli.api_client import APIClient
+    from ssl import SSLContext
+
+    from httpx import Response
+
+    from node.client.json_client import JSONClient
     from node.config import Folder
     from node.config.settings import APIConfig
 
@@ -42,36 +46,46 @@ class Options:
 
         return Folder.find(self.config)
 
-    def client(self) -> APIClient:
+    def client(self, *, is_local: bool = False) -> JSONClient:
         """Return a client for ``--host``, else for the folder's own daemon, else for port 9094.
 
-        The password in service.json is sent only to the address in the same file.
+        The password in service.json is sent only to the address in the same file. A command that
+        ``is_local`` changes the contacted peer only, so it must not go to another one.
 
         Raises:
             ConfigError: service.json is malformed.
             click.UsageError: an option is malformed.
 
         """
-        from node.cli.api_client import APIClient, base_url
+        from node.api.errors import Unsupported
+        from node.client.answers import Unreachable
+        from node.client.daemons import Daemons
+        from node.client.json_client import JSONClient
+        from node.client.transport import BlockingTransport
 
-        credentials, certificate = _credentials(self.basic_auth), None
-        host = self.host or "127.0.0.1"
+        credentials, trust = _credentials(self.basic_auth), None
+        hosts = self.host or "127.0.0.1"
         if self.host is None and self.folder().service_json.exists():
             api = self._own_api()
-            host, certificate = api.listen_multiaddrs[0], api.ssl_cert_file
+            hosts, trust = api.listen_multiaddrs[0], _trust(api)
             for anywhere, here in (("/ip4/0.0.0.0/", "/ip4/127.0.0.1/"), ("/ip6/::/", "/ip6/::1/")):
-                host = host.replace(anywhere, here)
+                hosts = hosts.replace(anywhere, here)
             credentials = credentials or next(iter((api.basic_auth or {}).items()), None)
-        try:
-            url = base_url(host)
-        except ValueError as error:
-            raise click.UsageError(f"--host: {error}") from error
-        return APIClient(
-            url if certificate is None else url.replace("http:", "https:"),
+        urls, timeout_s = _urls(hosts), self._timeout_s()
+        if is_local and len(urls) > 1:
+            raise click.UsageError("--host: this command concerns one peer; give one address")
+        daemons = Daemons(
+            urls,
+            BlockingTransport,
             basic_auth=credentials,
-            certificate=certificate,
-            timeout_s=self._timeout_s(),
+            trust=trust,
+            advice={
+                Unreachable: ". Start it with `raft-node daemon`, or use --host for another address.",
+                Unsupported: "; use --host",
+            },
+            on_response=_sync_warner(),
         )
+        return JSONClient(daemons, timeout_s)
 
     def _own_api(self) -> APIConfig:
         from node.config import load_config
@@ -140,7 +154,8 @@ _API = (
         "--host",
         "-l",
         metavar="ADDR",
-        help="HTTP API of the peer to ask: a multiaddr or URL [from the peer's folder].",
+        help="HTTP API of the peer to ask: a multiaddr or URL, or several with commas, which are "
+        "tried in turn [from the peer's folder].",
     ),
     click.option("--basic-auth", metavar="USER:PASS", help="User and password of the HTTP API."),
     click.option(
@@ -179,6 +194,44 @@ def _with(command: _Command, *options: _Decorator) -> _Command:
         command(Options(**shared), **arguments)
 
     return combined(*options)(run)
+
+
+def _urls(hosts: str) -> list[str]:
+    from node.client.addresses import base_url
+
+    if "@" in hosts:  # Checked first, because a password may contain a comma.
+        raise click.UsageError(
+            "--host: user and password belong in --basic-auth, not in the address"
+        )
+    try:
+        return [base_url(host.strip()) for host in hosts.split(",")]
+    except ValueError as error:
+        raise click.UsageError(f"--host: {error}") from error
+
+
+def _trust(api: APIConfig) -> SSLContext | None:
+    from node.client.addresses import trust_only
+    from node.errors import ConfigError
+
+    try:
+        return None if api.ssl_cert_file is None else trust_only(api.ssl_cert_file)
+    except ValueError as error:
+        raise ConfigError("API", "ssl_cert_file", str(error)) from error
+
+
+def _sync_warner() -> Callable[[Response], None]:
+    """Return a function that warns of the first response from a peer that is not in sync."""
+    from node.cli.console import warn
+
+    has_warned = False
+
+    def check(response: Response) -> None:
+        nonlocal has_warned
+        if response.headers.get("X-Raft-In-Sync") == "false" and not has_warned:
+            has_warned = True
+            warn("the peer is not in sync, so its pins may be out of date; see `raft-node status`")
+
+    return check
 
 
 def _credentials(text: str | None) -> tuple[str, str] | None:

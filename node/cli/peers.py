@@ -8,15 +8,16 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import click
 
+from node.api.errors import ClusterError, OutcomeUnknown
 from node.cli.console import new_console, print_answer, print_json, print_table, warn
 from node.cli.options import Options, api_options
 from node.cli.rounds import STALL_TIMEOUT, Progress, count_of, read_round, run_rounds
 from node.cli.status import find_overview, get_status
-from node.errors import ExitCode, NodeError, RequestFailed
+from node.errors import ExitCode, NodeError
 from node.escaping import escape_controls
 
 if TYPE_CHECKING:
-    from node.cli.api_client import APIClient
+    from node.client.json_client import JSONClient
 
 COUNT_S: Final = 10.0
 """How long ``peers rm`` counts pins. A large pinset or a silent member must not hold up a removal."""
@@ -87,7 +88,7 @@ def peers_add(options: Options, *, peer: str) -> None:
     with options.client() as client:
         try:
             added = client.change("POST", "/peers", body={name: peer})
-        except RequestFailed as error:
+        except ClusterError as error:
             raise _with_membership(error, client, peer.rpartition("/")[2]) from error
     name = f"{added.get('id')} {added.get('peername') or ''}".strip()
     print_answer(added, f"{name} is a voter", is_json=options.is_json)
@@ -131,7 +132,7 @@ def peers_drain(options: Options, *, peer: str, cancel: bool, stall_timeout: flo
         click.echo(f"{peer} is drained and may be removed: raft-node peers rm {peer_id}")
 
 
-def _warn_of_leftovers(client: APIClient, peer: str) -> None:
+def _warn_of_leftovers(client: JSONClient, peer: str) -> None:
     with suppress(NodeError):  # The result of the drain is known all the same.
         overview = find_overview(client)
         for member in overview["members"] if overview else ():
@@ -177,7 +178,7 @@ def peers_rm(options: Options, *, peer: str) -> None:
         )
 
 
-def _count_pins_without(client: APIClient, peer: str) -> Progress:
+def _count_pins_without(client: JSONClient, peer: str) -> Progress:
     """Count the pins that no member but ``peer`` stores, as far as that is possible in time."""
     limit_s = min(COUNT_S, client.timeout_s)
     deadline = time.monotonic() + limit_s
@@ -209,12 +210,12 @@ def leader_transfer(options: Options, *, peer: str) -> None:
     print_answer(answer, f"{answer.get('leader')} is the leader", is_json=options.is_json)
 
 
-def _describe_members(client: APIClient) -> list[dict[str, object]]:
+def _describe_members(client: JSONClient) -> list[dict[str, object]]:
     """Return each member's description of itself."""
     return list(client.stream("/peers"))
 
 
-def _find_member(client: APIClient, text: str) -> str:
+def _find_member(client: JSONClient, text: str) -> str:
     """Return ``text`` if it is a peer ID, else the ID of the one member with that name.
 
     Raises:
@@ -234,7 +235,7 @@ def _find_member(client: APIClient, text: str) -> str:
     raise click.UsageError(f"{text!r} is {problem}; use an ID from `raft-node peers ls`")
 
 
-def _with_membership(error: RequestFailed, client: APIClient, peer: str) -> RequestFailed:
+def _with_membership(error: ClusterError, client: JSONClient, peer: str) -> ClusterError:
     """Return ``error``. If the outcome is unknown, add whether ``peer`` is a member now."""
     if error.exit_code is not ExitCode.OUTCOME_UNKNOWN:
         return error
@@ -249,7 +250,7 @@ def _with_membership(error: RequestFailed, client: APIClient, peer: str) -> Requ
         now = "it is a voter now"
     else:
         now = "it is a member and becomes a voter once it has caught up"
-    return RequestFailed(error.status, f"{error}; {now}: see `raft-node peers ls`", error.exit_code)
+    return OutcomeUnknown(f"{error}; {now}: see `raft-node peers ls`", status=error.status)
 
 
 def _print_peer(peer: dict[str, object]) -> None:

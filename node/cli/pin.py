@@ -11,6 +11,9 @@ from urllib.parse import quote
 
 import click
 
+from node.api.errors import ClusterError
+from node.api.pin_query import query_of
+from node.cli import waiting
 from node.cli.console import print_answer, print_json, warn
 from node.cli.leftovers import leftovers_command
 from node.cli.options import Options, api_options, combined
@@ -21,29 +24,21 @@ from node.cli.pin_options import (
     WAIT_TIMEOUT,
     fields_of,
     pin_options,
-    pin_path,
-    query_of,
 )
-from node.cli.pin_status import (
-    describe,
-    recover_command,
-    sharded_parts,
-    status_command,
-    wait_until,
-    wait_until_removed,
-)
+from node.cli.pin_status import recover_command, status_command
 from node.cli.repair import repair_command
-from node.errors import ExitCode, NodeError, RequestFailed
+from node.client.answers import Unreachable
+from node.client.daemons import pin_path
+from node.errors import ExitCode, NodeError
 from node.escaping import escape_controls
 
 if TYPE_CHECKING:
-    from node.cli.api_client import APIClient
+    from node.client.json_client import JSONClient
 
 
 _NOT_CONFIRMED: Final = frozenset({503, 504})
 """HTTP statuses of a read that no leader confirmed. The peer's own copy can still be read."""
-_DONE: Final = {"POST": ("added", "pinned"), "DELETE": ("removed", "unpinned")}
-"""What the cluster has done to the pin, and the status that its peers reach later."""
+_DONE: Final = {"POST": "added", "DELETE": "removed"}
 _PIPE_COLUMNS: Final = 1000
 _waiting = combined(
     click.option("--no-status", "--ns", is_flag=True, help="Do not ask who holds the content."),
@@ -185,7 +180,7 @@ def pin_ls(options: Options, *, cids: tuple[str, ...], types: str | None, local:
 
 
 def _change_each(
-    client: APIClient,
+    client: JSONClient,
     method: str,
     items: Sequence[str],
     query: dict[str, str],
@@ -193,33 +188,36 @@ def _change_each(
     options: Options,
 ) -> None:
     """Change one pin after another, and then wait for the peers if ``flags`` say so."""
-    done, wanted = _DONE[method]
     waits_for_removal = method == "DELETE" and flags["wait"]
-    parts = sharded_parts(client, items) if waits_for_removal else set()
+    parts = waiting.sharded_parts(client, items) if waits_for_removal else set()
     pins = []
     for item in items:
         try:
             pin = client.change(method, pin_path(item), query)
-        except RequestFailed as error:
+        except Unreachable:
+            raise
+        except ClusterError as error:
             text = f"{item}: {error}"
             if error.exit_code is ExitCode.OUTCOME_UNKNOWN:
                 text += (
                     ". Check with `raft-node pin ls`, or run the command again, which is harmless"
                 )
-            raise RequestFailed(error.status, text, error.exit_code) from error
+            raise NodeError(text, error.exit_code) from error
         pins.append(pin)
         is_asked = method == "POST" and not (flags["wait"] or flags["no_status"])
-        text = f"{done}  {pin['cid']}"
+        text = f"{_DONE[method]}  {pin['cid']}"
         if is_asked and not options.is_json:
             with suppress(NodeError):  # The pin is added all the same.
-                text += f"  {describe(client.get(pin_path(pin['cid'])), wanted)}"
+                text += f"  {waiting.progress_of(client.get(pin_path(pin['cid'])))}"
         print_answer(pin, text, is_json=options.is_json)
     if waits_for_removal:
-        wait_until_removed(client, pins, parts, flags["wait_timeout"])
+        waiting.until_removed(client, pins, parts, flags["wait_timeout"])
         return
     for pin in pins if flags["wait"] else ():
-        status = wait_until(client, pin, wanted, flags["wait_limit"], flags["wait_timeout"])
-        print_answer(status, f"{pin['cid']}  {describe(status, wanted)}", is_json=options.is_json)
+        status = waiting.until_pinned(client, pin, flags["wait_limit"], flags["wait_timeout"])
+        print_answer(
+            status, f"{pin['cid']}  {waiting.progress_of(status)}", is_json=options.is_json
+        )
 
 
 def _stdin(flags: Mapping[str, Any]) -> BinaryIO:
@@ -229,14 +227,14 @@ def _stdin(flags: Mapping[str, Any]) -> BinaryIO:
 
 
 def _pins(
-    client: APIClient, cids: Sequence[str], types: str | None, *, is_local: bool
+    client: JSONClient, cids: Sequence[str], types: str | None, *, is_local: bool
 ) -> Iterator[dict[str, object]]:
     """Yield pins from a linearisable read, or from the peer's own copy if no leader answers."""
     filters = {"filter": types} if types else {}
     consistency = {} if is_local else {"consistency": "linearizable"}
     try:
         yield from _read_pins(client, cids, filters | consistency)
-    except RequestFailed as error:
+    except ClusterError as error:
         if is_local or error.status not in _NOT_CONFIRMED:
             raise
         warn(f"this is the peer's own copy, which may be out of date: {error}")
@@ -244,7 +242,7 @@ def _pins(
 
 
 def _read_pins(
-    client: APIClient, cids: Sequence[str], params: dict[str, str]
+    client: JSONClient, cids: Sequence[str], params: dict[str, str]
 ) -> Iterator[dict[str, object]]:
     if not cids:
         yield from client.stream("/allocations", params)

@@ -20,15 +20,17 @@ from urllib.parse import quote
 import click
 
 from node import limits
-from node.cli.api_client import failure_in_list
+from node.api.errors import ClusterError, NotDone, OutcomeUnknown
+from node.api.pin_query import EXPIRE_IN, PinFields, query_of
 from node.cli.console import new_console, print_json, progress_bar
 from node.cli.options import Options
-from node.cli.pin_options import EXPIRE_IN, PinFields, pin_path, query_of
-from node.errors import ExitCode, NodeError, RequestFailed
+from node.client.answers import Unreachable, failure_in_list
+from node.client.daemons import pin_path
+from node.errors import ExitCode, NodeError
 from node.escaping import escape_controls
 
 if TYPE_CHECKING:
-    from node.cli.api_client import APIClient
+    from node.client.json_client import JSONClient
 
 
 SKIP = click.option(
@@ -51,7 +53,7 @@ class _Line(NamedTuple):
 
 
 def change_list(
-    client: APIClient,
+    client: JSONClient,
     method: str,
     file: BinaryIO,
     fields: PinFields,
@@ -151,7 +153,7 @@ def _check(pin: PinFields) -> None:
 
 
 def send(
-    client: APIClient, method: str, pins: Sequence[PinFields], *, is_json: bool = False
+    client: JSONClient, method: str, pins: Sequence[PinFields], *, is_json: bool = False
 ) -> int:
     """Change ``pins`` with one request, report those that were refused, and return their number.
 
@@ -175,8 +177,8 @@ def send(
 
 
 def _outcomes(
-    client: APIClient, method: str, pins: Sequence[PinFields]
-) -> Iterator[tuple[PinFields, RequestFailed | None]]:
+    client: JSONClient, method: str, pins: Sequence[PinFields]
+) -> Iterator[tuple[PinFields, ClusterError | None]]:
     """Yield the final outcome of each pin. After a change of the leader, send some pins again."""
     deadline = time.monotonic() + client.timeout_s
     while pins:
@@ -194,46 +196,46 @@ def _outcomes(
 
 
 def _results(
-    client: APIClient, method: str, pins: Sequence[PinFields]
-) -> Iterator[RequestFailed | None]:
+    client: JSONClient, method: str, pins: Sequence[PinFields]
+) -> Iterator[ClusterError | None]:
     """Send ``pins`` once and yield the error of each pin, or None."""
     for lifetime, group in groupby(pins, lambda pin: pin.get(EXPIRE_IN)):
         yield from _request(client, method, list(group), query_of({EXPIRE_IN: lifetime}))
 
 
 def _request(
-    client: APIClient, method: str, pins: Sequence[PinFields], query: dict[str, str]
-) -> Iterator[RequestFailed | None]:
+    client: JSONClient, method: str, pins: Sequence[PinFields], query: dict[str, str]
+) -> Iterator[ClusterError | None]:
     body = b"".join(json.dumps(_without(pin, EXPIRE_IN)).encode() + b"\n" for pin in pins)
     count = 0
     try:
         for result in client.stream("/pins", query, method=method, content=body):
             count += 1
             yield failure_in_list(result)
-    except RequestFailed as error:
+    except ClusterError as error:
         if error.status not in _NO_LISTS:
             raise
         for pin in pins:
             yield _change_one(client, method, pin)
         return
     if count < len(pins):
-        raise RequestFailed(
-            0, f"{client.url} answered {count} of {len(pins)} pins", ExitCode.OUTCOME_UNKNOWN
-        )
+        raise OutcomeUnknown(f"{client.url} answered {count} of {len(pins)} pins")
 
 
-def _change_one(client: APIClient, method: str, pin: PinFields) -> RequestFailed | None:
+def _change_one(client: JSONClient, method: str, pin: PinFields) -> ClusterError | None:
     try:
         if method == "POST":
             _add_at_go_peer(client, pin)
         else:
             client.change(method, pin_path(pin["cid"]))
-    except RequestFailed as error:
+    except Unreachable:
+        raise
+    except ClusterError as error:
         return error
     return None
 
 
-def _add_at_go_peer(client: APIClient, pin: PinFields) -> None:
+def _add_at_go_peer(client: JSONClient, pin: PinFields) -> None:
     """Add ``pin`` by the rules of ``POST /pins``. Go's own request replaces the type and all options."""
     if not pin.get("type") and (stored := _find(client, pin["cid"])):
         if pin.get("metadata"):
@@ -243,14 +245,14 @@ def _add_at_go_peer(client: APIClient, pin: PinFields) -> None:
             return
     if (pin.get("type") or "pin") != "pin":
         problem = "only pins of type pin can be added; this one is a part of a sharded pin"
-        raise RequestFailed(0, problem, ExitCode.NOT_DONE)
+        raise NotDone(problem)
     client.change("POST", pin_path(pin["cid"]), query_of(pin))
 
 
-def _find(client: APIClient, cid: str) -> PinFields | None:
+def _find(client: JSONClient, cid: str) -> PinFields | None:
     try:
         return client.get(f"/allocations/{quote(cid, safe='')}")
-    except RequestFailed as error:
+    except ClusterError as error:
         if error.status != HTTPStatus.NOT_FOUND:
             raise
     return None

@@ -1,31 +1,14 @@
-"""The options of a pin: as flags, as fields in JSON, and as the query of a request."""
+"""The options of a pin, as flags and as fields in JSON."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final, TypeAlias
-from urllib.parse import quote
+from typing import Any
 
 import click
 
+from node.api.pin_query import EXPIRE_IN, PinFields
 from node.cli.options import combined, time_option
-
-PinFields: TypeAlias = dict[str, Any]
-"""A pin in IPFS Cluster's JSON form; fields with their default value may be missing."""
-EXPIRE_IN: Final = "expire_in"
-"""The lifetime of a pin, which is sent in the URL and never in JSON. The peer computes the expiry from
-it, because the cluster detects a wrong clock on a peer, but not on a client."""
-
-_QUERY_NAMES: Final = {
-    "name": "name",
-    "mode": "mode",
-    "replication_factor_min": "replication-min",
-    "replication_factor_max": "replication-max",
-    "expire_at": "expire-at",
-    EXPIRE_IN: "expire-in",
-    "user_allocations": "user-allocations",
-    "origins": "origins",
-}
 
 NAME = click.option("--name", "-n", default="", metavar="NAME", help="Name of the pin.")
 EXPIRY = time_option("--expire-in", text='Remove the pin after this time, such as "24h".')
@@ -78,22 +61,6 @@ def fields_of(flags: Mapping[str, Any]) -> PinFields:
         "origins": _list(flags.get("origins")),
     }
     return {name: value for name, value in fields.items() if value}
-
-
-def query_of(fields: PinFields) -> dict[str, str]:
-    """Return ``fields`` as the query of a request for one pin."""
-    query = {
-        _QUERY_NAMES[name]: ",".join(value) if isinstance(value, list) else str(value)
-        for name, value in fields.items()
-        if name in _QUERY_NAMES and value
-    }
-    metadata = fields.get("metadata") or {}
-    return query | {f"meta-{key}": value for key, value in metadata.items()}
-
-
-def pin_path(item: str) -> str:
-    """Return the API's path for a CID, or for an IPFS path such as ``/ipns/example.org/a``."""
-    return f"/pins{quote(item)}" if item.startswith("/") else f"/pins/{quote(item, safe='')}"
 
 
 def _pair(text: str) -> tuple[str, str]:

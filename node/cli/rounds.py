@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import click
 
 from node import limits
+from node.api.errors import ClusterError
 from node.cli.console import new_console, print_json
 from node.cli.options import Options, time_option
-from node.errors import ExitCode, NodeError, RequestFailed
+from node.errors import ExitCode, NodeError
 from node.escaping import escape_controls
 
 if TYPE_CHECKING:
-    from node.cli.api_client import APIClient
+    from node.client.json_client import JSONClient
 
 Progress: TypeAlias = dict[str, Any]
 """The fields of ``node.content.progress.Progress``."""
@@ -44,7 +45,7 @@ def count_of(count: int, noun: str = "pin") -> str:
 
 
 def read_round(
-    client: APIClient,
+    client: JSONClient,
     method: str,
     path: str,
     params: Mapping[str, str] | None = None,
@@ -52,7 +53,7 @@ def read_round(
     timeout_s: float = BATCH_S,
 ) -> Generator[Progress]:
     """Yield the progress of one round; raises NodeError unless the round is completed."""
-    from node.cli.api_client import failure_in_list
+    from node.client.answers import failure_in_list
 
     progress: Progress = {}
     for progress in client.stream(path, params, method=method, timeout_s=timeout_s):
@@ -64,7 +65,7 @@ def read_round(
 
 
 def run_rounds(
-    client: APIClient,
+    client: JSONClient,
     method: str,
     path: str,
     options: Options,
@@ -102,7 +103,7 @@ def run_rounds(
         pause_s = min(2 * pause_s, MAX_PAUSE_S)
 
 
-def _run_round(client: APIClient, method: str, path: str, params: Mapping[str, str]) -> Progress:
+def _run_round(client: JSONClient, method: str, path: str, params: Mapping[str, str]) -> Progress:
     """Return the end of a round. Start it again after a change of the leader, which is harmless."""
     deadline = math.inf
     while True:
@@ -111,7 +112,7 @@ def _run_round(client: APIClient, method: str, path: str, params: Mapping[str, s
                 for progress in read_round(client, method, path, params):
                     status.update(f"checked {progress['checked']} of {count_of(progress['total'])}")
                 return progress
-        except RequestFailed as error:
+        except ClusterError as error:
             deadline = min(deadline, time.monotonic() + client.timeout_s)
             if error.exit_code not in _RETRIED or time.monotonic() >= deadline:
                 raise

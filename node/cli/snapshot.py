@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING
 import click
 
 from node import limits
+from node.api.errors import ClusterError
 from node.cli.console import new_console, print_fields, print_json, progress_bar, warn
 from node.cli.options import Options, api_options, folder_options
 from node.cli.recovery import storage_errors
-from node.errors import RequestFailed
+from node.errors import NodeError
 
 if TYPE_CHECKING:
-    from node.cli.api_client import APIClient
+    from node.client.json_client import JSONClient
     from node.maintenance.recover import SnapshotContents
 
 
@@ -46,11 +47,11 @@ def save_command(options: Options, *, file: Path, stale: bool) -> None:
     ):
         try:
             _download(client, file, status.stop, is_stale=stale)
-        except RequestFailed as error:
+        except ClusterError as error:
             if stale or error.status != HTTPStatus.SERVICE_UNAVAILABLE:
                 raise
             message = f"{error}. Use --stale to save this peer's own copy of the pins."
-            raise RequestFailed(error.status, message, error.exit_code) from error
+            raise NodeError(message, error.exit_code) from error
         status.update("verifying the file")
         status.start()
         contents = inspect(file)
@@ -58,7 +59,7 @@ def save_command(options: Options, *, file: Path, stale: bool) -> None:
 
 
 def _download(
-    client: APIClient, file: Path, started: Callable[[], None], *, is_stale: bool
+    client: JSONClient, file: Path, started: Callable[[], None], *, is_stale: bool
 ) -> None:
     from node.maintenance.snapshot_file import write_snapshot_file
 

@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import click
 
 from node import limits
+from node.api.errors import ClusterError
 from node.cli.console import print_fields, print_json, print_table, warn
 from node.cli.options import Options, api_options
 from node.cli.overview import print_overview
-from node.errors import ExitCode, NodeError, RequestFailed
+from node.errors import ExitCode, NodeError
 
 if TYPE_CHECKING:
-    from node.cli.api_client import APIClient
+    from node.client.json_client import JSONClient
     from node.monitoring.overview_body import OverviewBody
     from node.monitoring.status_body import MemberStatus, StatusBody
 
@@ -56,7 +57,7 @@ def status_command(options: Options, *, verbose: bool, watch: bool, digest: bool
         click.get_current_context().exit(ExitCode.NO_LEADER)
 
 
-def _watch(client: APIClient, options: Options, *, is_verbose: bool, has_digest: bool) -> None:
+def _watch(client: JSONClient, options: Options, *, is_verbose: bool, has_digest: bool) -> None:
     """Print the overview again and again. The daemon may restart meanwhile."""
     while True:
         try:
@@ -69,12 +70,12 @@ def _watch(client: APIClient, options: Options, *, is_verbose: bool, has_digest:
         time.sleep(limits.CLIENT_WATCH_S)
 
 
-def _get_overview(client: APIClient) -> OverviewBody:
+def _get_overview(client: JSONClient) -> OverviewBody:
     return cast("OverviewBody", client.get("/raft/overview"))
 
 
 def _print(
-    client: APIClient, body: OverviewBody, options: Options, *, is_verbose: bool, has_digest: bool
+    client: JSONClient, body: OverviewBody, options: Options, *, is_verbose: bool, has_digest: bool
 ) -> None:
     status = None
     if is_verbose or has_digest:
@@ -89,20 +90,20 @@ def _print(
         _print_status(cast("StatusBody", status), names)
 
 
-def get_status(client: APIClient) -> StatusBody | None:
+def get_status(client: JSONClient) -> StatusBody | None:
     """Return a daemon's status, or None from a Go daemon, which has no such path."""
     return cast("StatusBody | None", _find(client, "/raft/status"))
 
 
-def find_overview(client: APIClient) -> OverviewBody | None:
+def find_overview(client: JSONClient) -> OverviewBody | None:
     """Return a daemon's overview of the cluster, or None from a Go daemon."""
     return cast("OverviewBody | None", _find(client, "/raft/overview"))
 
 
-def _find(client: APIClient, path: str) -> dict[str, Any] | None:
+def _find(client: JSONClient, path: str) -> dict[str, Any] | None:
     try:
         return client.get(path)
-    except RequestFailed as error:
+    except ClusterError as error:
         if error.status == _NOT_FOUND:
             return None
         raise

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -24,7 +24,8 @@ class Request(NamedTuple):
 
 
 class Answer(NamedTuple):
-    body: bytes = b""
+    body: bytes | Iterable[bytes] = b""
+    """An iterable is sent in chunks. If it raises, the connection is closed without the last chunk."""
     status: int = 200
     headers: tuple[tuple[str, str], ...] = ()
 
@@ -50,6 +51,32 @@ class FakeDaemon:
         return found if isinstance(found, Answer) else found(request)
 
 
+def _read_body(handler: BaseHTTPRequestHandler) -> bytes:
+    if "Transfer-Encoding" not in handler.headers:
+        return handler.rfile.read(int(handler.headers.get("Content-Length", 0)))
+    chunks = []
+    while size := int(handler.rfile.readline(), 16):
+        chunks.append(handler.rfile.read(size + 2)[:-2])
+    handler.rfile.readline()
+    return b"".join(chunks)
+
+
+def _send(handler: BaseHTTPRequestHandler, answer: Answer) -> None:
+    handler.send_response(answer.status)
+    for header in answer.headers:
+        handler.send_header(*header)
+    if isinstance(answer.body, bytes):
+        handler.send_header("Content-Length", str(len(answer.body)))
+        handler.end_headers()
+        handler.wfile.write(answer.body)
+        return
+    handler.send_header("Transfer-Encoding", "chunked")
+    handler.end_headers()
+    for chunk in answer.body:
+        handler.wfile.write(b"%x\r\n%s\r\n" % (len(chunk), chunk))
+    handler.wfile.write(b"0\r\n\r\n")
+
+
 @contextmanager
 def fake_daemon() -> Iterator[FakeDaemon]:
     """Serve a fake daemon on a free port."""
@@ -60,19 +87,15 @@ def fake_daemon() -> Iterator[FakeDaemon]:
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
+        disable_nagle_algorithm = True
 
         def handle_request(self) -> None:
             target = urlsplit(self.path)
-            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            body = _read_body(self)
             headers = {name.lower(): value for name, value in self.headers.items()}
             query = dict(parse_qsl(target.query))
-            answer = daemon.answer(Request(f"{self.command} {target.path}", query, headers, body))
-            self.send_response(answer.status)
-            self.send_header("Content-Length", str(len(answer.body)))
-            for header in answer.headers:
-                self.send_header(*header)
-            self.end_headers()
-            self.wfile.write(answer.body)
+            request = Request(f"{self.command} {target.path}", query, headers, body)
+            _send(self, daemon.answer(request))
 
         do_GET = do_POST = do_DELETE = handle_request  # noqa: N815 - names of http.server
 

@@ -22,10 +22,33 @@ PUBLIC = {
         "PeerID",
     ],
     "node": [
+        "AsyncClusterClient",
+        "BlockingCluster",
+        "Cluster",
+        "ClusterClient",
+        "ClusterError",
         "Consensus",
         "ConsensusConfig",
+        "Event",
+        "EventsMissed",
+        "IPFSInfo",
+        "InvalidRequest",
+        "LeaderChanged",
         "ListenFailed",
+        "MembersChanged",
+        "NotDone",
+        "NotFound",
+        "OutcomeUnknown",
+        "PeerInfo",
+        "PeerStatus",
+        "PinAdded",
+        "PinRemoved",
+        "PinStatus",
         "RpcClient",
+        "StatusChanged",
+        "Unavailable",
+        "Unsupported",
+        "WaitFailed",
         "open_host",
         "open_swarm",
     ],
@@ -187,3 +210,11 @@ def test_command_without_the_extra_daemon_says_how_to_install_it() -> None:
     ran = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
 
     assert ran.stderr.endswith("as '.[daemon]' in a clone (docs/install.md)\n")
+
+
+def test_client_without_httpx_says_how_to_install_it() -> None:
+    program = "import sys; sys.modules['httpx'] = None; from node import NotDone, ClusterClient"
+
+    ran = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+
+    assert "the cluster clients need httpx. Install" in ran.stderr.splitlines()[-1]

@@ -36,19 +36,6 @@ def answer(daemon: FakeDaemon) -> None:
     daemon.answers["POST /add"] = ndjson(ADDED)
 
 
-@pytest.fixture(autouse=True)
-def with_length(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Give each request a length, because the fake daemon reads no chunks."""
-    send = httpx.HTTPTransport.handle_request
-
-    def send_whole(transport: httpx.HTTPTransport, request: httpx.Request) -> httpx.Response:
-        if request.headers.pop("Transfer-Encoding", None):
-            request.headers["Content-Length"] = str(len(request.read()))
-        return send(transport, request)
-
-    monkeypatch.setattr(httpx.HTTPTransport, "handle_request", send_whole)
-
-
 def parts_of(request: Request) -> dict[str, tuple[str, bytes]]:
     """Return the names, types and contents of the uploaded parts."""
     head = f"Content-Type: {request.headers['content-type']}\n\n".encode()
@@ -130,13 +117,13 @@ def test_add_fails_if_a_file_becomes_shorter_during_the_upload(
 ) -> None:
     file = tmp_path / "file"
     file.write_bytes(b"12345")
-    send = httpx.Client.request
+    send = httpx.HTTPTransport.handle_request
 
     def shorten_first(*arguments: Any, **named: Any) -> httpx.Response:
         file.write_bytes(b"123")
         return send(*arguments, **named)
 
-    monkeypatch.setattr(httpx.Client, "request", shorten_first)
+    monkeypatch.setattr(httpx.HTTPTransport, "handle_request", shorten_first)
     ran = run("--host", daemon.url, "add", str(file))
 
     assert 1 == ran.code
@@ -149,13 +136,13 @@ def test_add_reads_a_growing_file_to_its_end(
 ) -> None:
     file = tmp_path / "file"
     file.write_bytes(before)
-    send = httpx.Client.request
+    send = httpx.HTTPTransport.handle_request
 
     def grow_first(*arguments: Any, **named: Any) -> httpx.Response:
         file.write_bytes(b"12345")
         return send(*arguments, **named)
 
-    monkeypatch.setattr(httpx.Client, "request", grow_first)
+    monkeypatch.setattr(httpx.HTTPTransport, "handle_request", grow_first)
     run("--host", daemon.url, "add", str(file))
 
     assert b"12345" == parts_of(daemon.requests[0])["file"][1]

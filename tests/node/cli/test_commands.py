@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from node.cli.api_client import base_url
+from node.client.addresses import base_url
 from node.config import ServiceJSON
 from node.rpc.peer_description import IPFSDescription
 from raft_over_libp2p.core.ready import Role

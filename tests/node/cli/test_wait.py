@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from node import limits
-from node.cli.api_client import APIClient
-from node.cli.pin_options import pin_path
+from node.client.daemons import pin_path
+from node.client.json_client import JSONClient
 from tests.node.cli_runner import Run
 from tests.node.fake_daemon import Answer, FakeDaemon, ndjson
 from tests.node.fakes import CID_V0
@@ -20,7 +20,7 @@ STATUS = f"GET /pins/{CID_V0}"
 def _removable_without_pauses(monkeypatch: pytest.MonkeyPatch, daemon: FakeDaemon) -> None:
     pauses: list[float] = []
     clock = SimpleNamespace(monotonic=lambda: 10 * sum(pauses), sleep=pauses.append)
-    monkeypatch.setattr("node.cli.pin_status.time", clock)
+    monkeypatch.setattr("node.cli.waiting.time", clock)
     daemon.answers[f"DELETE /pins/{CID_V0}"] = ndjson(daemon.example("pin"))
     daemon.answers["GET /pins"] = ndjson()
 
@@ -65,7 +65,7 @@ def test_pin_rm_waits_for_a_member_that_lags(run: Run, daemon: FakeDaemon) -> No
 def test_pin_rm_names_a_member_that_hangs_and_gives_up(
     run: Run, daemon: FakeDaemon, monkeypatch
 ) -> None:
-    monkeypatch.setattr("node.cli.pin_status._UNPIN_STALL_S", 20)
+    monkeypatch.setattr("node.api.waiting._UNPIN_STALL_S", 20)
     daemon.answers[STATUS] = _status("unpinning")
 
     ran = run("--host", daemon.url, "pin", "rm", CID_V0, "--wait")
@@ -152,7 +152,7 @@ def test_list_of_statuses_may_take_as_long_as_the_daemon_asks(
     run: Run, daemon: FakeDaemon, monkeypatch, command: str
 ) -> None:
     given = {}
-    monkeypatch.setattr(APIClient, "stream", lambda *_, **options: given.update(options) or ())
+    monkeypatch.setattr(JSONClient, "stream", lambda *_, **options: given.update(options) or ())
 
     run("--host", daemon.url, "pin", command)
 

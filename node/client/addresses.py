@@ -1,0 +1,66 @@
+"""Where the daemons are, and which certificate they must show."""
+
+from __future__ import annotations
+
+import os
+import ssl
+from pathlib import Path
+from typing import Final
+
+import httpx
+
+from node.api.errors import InvalidRequest
+
+_API_PORT: Final = 9094
+_MAX_PORT: Final = 65535
+_END_OF_CERTIFICATE: Final = "-----END CERTIFICATE-----\n"
+
+
+def base_url(host: str) -> str:
+    """Return the URL of ``host``, which is a URL, ``host[:port]`` or a multiaddr.
+
+    Raises:
+        InvalidRequest: ``host`` is malformed, or contains a password.
+
+    """
+    if "@" in host:
+        raise InvalidRequest("user and password belong in basic_auth, not in the address")
+    if host.startswith("/"):
+        url = _url_of_multiaddr(host)
+    elif "://" in host:
+        url = host
+    else:
+        has_port = ":" in host.rpartition("]")[2]  # An IPv6 address is in brackets.
+        url = f"http://{host}" + ("" if has_port else f":{_API_PORT}")
+    try:
+        parsed = httpx.URL(url)
+        name = parsed.raw_host.decode().encode("idna")
+    except (httpx.InvalidURL, UnicodeError) as error:
+        raise InvalidRequest(f"{host!r} is not a URL: {error}") from error
+    is_port = parsed.port is None or 0 < parsed.port <= _MAX_PORT
+    if parsed.scheme not in {"http", "https"} or not name or not is_port or {*"?#,"} & set(url):
+        raise InvalidRequest(f"{host!r} is not a URL such as http://127.0.0.1:9094")
+    return parsed.scheme + url[len(parsed.scheme) :].rstrip("/")
+
+
+def _url_of_multiaddr(text: str) -> str:
+    match text.strip("/").removesuffix("/http").split("/"):
+        case ["ip6", address, "tcp", port] if port.isdigit():
+            return f"http://[{address}]:{port}"
+        case ["ip4" | "dns" | "dns4" | "dns6", name, "tcp", port] if port.isdigit():
+            return f"http://{name}:{port}"
+    raise InvalidRequest(f"{text!r} is not a multiaddr such as /ip4/127.0.0.1/tcp/9094")
+
+
+def trust_only(certificate: str | os.PathLike[str]) -> ssl.SSLContext:
+    """Trust the first certificate in the file, but no other certificate of its issuer."""
+    try:
+        pem, end, _ = Path(certificate).read_text("ascii").partition(_END_OF_CERTIFICATE)
+        if not pem:  # Python would then trust the system's authorities.
+            raise InvalidRequest("the file has no certificate")
+        context = ssl.create_default_context(cadata=pem + end)
+    except (OSError, ValueError) as error:
+        raise InvalidRequest(f"{certificate}: {error}") from error
+    context.check_hostname = False
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    return context

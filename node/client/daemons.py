@@ -1,0 +1,249 @@
+"""Sends a request to the first of several daemons that can serve it.
+
+The failover keeps these invariants:
+
+1. A change goes to the next daemon only if it was definitely not done: no connection was made, or the
+   daemon said so, with 503 or by lacking the route. So a call applies a change at most once.
+2. Every other failure of a change that may have reached a daemon ends the call. It raises
+   OutcomeUnknown unless the daemon said that nothing was done.
+3. A read goes to the next daemon after any failure except a definite answer, such as "not found".
+4. No request goes to the next daemon after an item of its answer was yielded, or after an upload has
+   opened a pipe.
+5. A call tries each daemon at most once. Each daemon but the last gets a part of the remaining time, so
+   that one without a leader leaves time for the others.
+6. The next call begins with the daemon that answered, or with the one after a daemon that broke off.
+"""
+
+from __future__ import annotations
+
+import base64
+import ssl
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+from urllib.parse import quote
+
+import httpx
+
+from node import limits
+from node.api.errors import (
+    ClusterError,
+    InvalidRequest,
+    NotDone,
+    OutcomeUnknown,
+    Unavailable,
+    Unsupported,
+)
+from node.client.answers import CONNECTION_ERRORS, Answer, Unreachable, reason
+from node.client.transport import Transport
+
+if TYPE_CHECKING:
+    from node.api.upload import Upload
+
+_T = TypeVar("_T")
+
+MARGIN_S: Final = 2.0
+"""The client waits this much longer than the daemon, so that it receives the daemon's answer."""
+_DAEMON_SHARE: Final = 0.5
+"""The part of the remaining time that a daemon gets if there is a next one."""
+_READ_SHARE: Final = 0.6
+"""After this part of the remaining time, a read goes to the next daemon. It exceeds the daemon's part."""
+_MIN_ATTEMPT_S: Final = 0.01
+_NOT_SENT: Final = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """A request, with its time limits. Every method but GET is a change."""
+
+    method: str
+    path: str
+    query: Mapping[str, str] = field(default_factory=dict)
+    body: bytes | Upload | None = None
+    content_type: str = ""
+    timeout_s: float = limits.CLUSTER_CALL_S
+    """Until the answer of some daemon begins. An answer that is no list must also end by then."""
+    pause_s: float | None = None
+    """For a list or a file: the longest silence of the daemon once it answers."""
+    daemon_s: float | None = None
+    """The most that a daemon may wait for the leader, which is sent as ``?timeout=``."""
+    go_refusal: str = ""
+    """The message with which a Go daemon refuses the call, because it lacks the feature."""
+
+
+def pin_path(item: str) -> str:
+    """Return the API's path for a CID, or for an IPFS path such as ``/ipns/example.org/a``."""
+    return f"/pins{quote(item)}" if item.startswith("/") else f"/pins/{quote(item, safe='')}"
+
+
+class Daemons:
+    """The HTTP APIs of some members of one cluster. Any number of calls may run at once."""
+
+    def __init__(
+        self,
+        urls: Sequence[str],
+        transport: type[Transport],
+        *,
+        basic_auth: tuple[str, str] | None = None,
+        trust: ssl.SSLContext | None = None,
+        advice: Mapping[type[ClusterError], str] | None = None,
+        on_response: Callable[[httpx.Response], None] = lambda _: None,
+    ) -> None:
+        """With ``trust``, all URLs use HTTPS. ``advice`` ends the message if all daemons fail."""
+        if trust:
+            urls = [f"https:{url.partition(':')[2]}" for url in urls]
+        self.urls = list(dict.fromkeys(urls))
+        # Without HTTPS, do not load the system's certificates, which takes 40 ms.
+        has_https = any(url.startswith("https:") for url in self.urls)
+        self.transport = transport(verify=trust or has_https)
+        self._headers = {}
+        if basic_auth:
+            token = base64.b64encode(":".join(basic_auth).encode(errors="surrogateescape"))
+            self._headers["Authorization"] = f"Basic {token.decode()}"
+        self._advice = advice or {}
+        self._on_response = on_response
+        self._first = 0
+        self._is_closed = False
+
+    @property
+    def url(self) -> str:
+        """The daemon with which the next call begins."""
+        return self.urls[self._first]
+
+    async def aclose(self) -> None:
+        """Close the connections. Later calls raise NotDone."""
+        self._is_closed = True
+        await self.transport.aclose()
+
+    async def fetch(self, call: Call, parse: Callable[[Any], _T]) -> _T:
+        """Return the one JSON value in the answer; see :meth:`Answer.whole`."""
+
+        async def read(answer: Answer) -> AsyncGenerator[_T, None]:
+            yield await answer.whole(parse)
+
+        [value] = [value async for value in self.stream(call, read)]
+        return value
+
+    async def stream(
+        self, call: Call, read: Callable[[Answer], AsyncGenerator[_T, None]]
+    ) -> AsyncGenerator[_T, None]:
+        """Yield what ``read`` finds in the first successful answer."""
+        count, first = len(self.urls), self._first
+        left_s, deadline = call.timeout_s, self.transport.now() + call.timeout_s
+        failures: dict[str, ClusterError] = {}
+        for number in range(first, first + count):
+            index, has_yielded = number % count, False
+            attempt = self._ask(
+                self.urls[index], call, read, left_s, is_last=number == first + count - 1
+            )
+            try:
+                async with aclosing(attempt):
+                    async for item in attempt:
+                        if not has_yielded:
+                            self._first, has_yielded = index, True
+                        yield item
+            except (Unavailable, Unsupported, OutcomeUnknown) as error:
+                if not isinstance(error, Unsupported):
+                    self._first = (index + 1) % count
+                if has_yielded or (call.method != "GET" and not isinstance(error, NotDone)):
+                    raise
+                failures[self.urls[index]] = error
+            else:
+                self._first = index
+                return
+            left_s = deadline - self.transport.now()
+            if left_s < _MIN_ATTEMPT_S or not getattr(call.body, "can_restart", True):
+                break
+        raise self._summary(failures)
+
+    async def _ask(
+        self,
+        url: str,
+        call: Call,
+        read: Callable[[Answer], AsyncGenerator[_T, None]],
+        left_s: float,
+        *,
+        is_last: bool,
+    ) -> AsyncGenerator[_T, None]:
+        """Send ``call`` to one daemon."""
+        if self._is_closed:
+            raise NotDone("the client is closed")
+        share_s = left_s if is_last else left_s * _DAEMON_SHARE
+        if call.method == "GET" and not is_last:
+            wait_s = left_s * _READ_SHARE
+        else:  # To give up on a change would only make its outcome unknown.
+            wait_s = left_s + (MARGIN_S if call.daemon_s else 0)
+        deadline = self.transport.now() + wait_s
+        request = self._request(url, call, share_s)
+        # httpx looks these up anew for the head and for the body of the response.
+        timeouts = request.extensions["timeout"] = {
+            **dict.fromkeys(("connect", "pool"), min(share_s, limits.CLIENT_CONNECT_S)),
+            **dict.fromkeys(("write", "read"), min(wait_s, limits.CLIENT_UPLOAD_S)),
+        }
+
+        def limit_read() -> None:
+            rest_s = max(deadline - self.transport.now(), _MIN_ATTEMPT_S)
+            timeouts["read"] = call.pause_s or min(rest_s, limits.CLIENT_UPLOAD_S)
+
+        if call.body is not None and not isinstance(call.body, bytes):
+            request.stream = _UploadStream(call.body, limit_read)
+        try:
+            async with self.transport.send(request, wait_s) as (response, chunks):
+                self._on_response(response)
+                limit_read()
+                answer = Answer(
+                    url, request, response, chunks, lambda: self.transport.now() > deadline
+                )
+                if not response.is_success:
+                    raise await answer.failure(call.path, call.go_refusal)
+                async with aclosing(read(answer)) as items:
+                    async for item in items:
+                        yield item
+        except CONNECTION_ERRORS as error:
+            raise self._lost(url, call, error) from error
+
+    def _request(self, url: str, call: Call, share_s: float) -> httpx.Request:
+        query = dict(call.query)
+        if call.daemon_s:
+            query["timeout"] = f"{max(min(call.daemon_s, share_s), _MIN_ATTEMPT_S):f}s"
+        headers = self._headers | ({"Content-Type": call.content_type} if call.content_type else {})
+        try:
+            return httpx.Request(
+                call.method, url + call.path, params=query, headers=headers, content=call.body
+            )
+        except (httpx.InvalidURL, UnicodeError) as error:
+            raise InvalidRequest(f"the arguments do not fit into a URL: {error}") from error
+
+    def _lost(self, url: str, call: Call, error: Exception) -> ClusterError:
+        """Return the error after a lost connection; a change that was sent may be done."""
+        if call.method != "GET" and not isinstance(error, _NOT_SENT):
+            return OutcomeUnknown(
+                f"no answer from {url} ({reason(error)}). The operation may or may not be done; "
+                "check before you repeat it."
+            )
+        return Unreachable(f"no daemon answers at {url} ({reason(error)})")
+
+    def _summary(self, failures: Mapping[str, ClusterError]) -> ClusterError:
+        """Return the failure that tells most about the cluster, with the messages of all daemons."""
+        errors = list(failures.values())
+        chosen = min(errors, key=lambda e: (isinstance(e, Unreachable), isinstance(e, Unsupported)))
+        texts = [str(e) if url in str(e) else f"{url}: {e}" for url, e in failures.items()]
+        message = "; ".join(texts) if len(texts) > 1 else str(chosen)
+        chosen.args = (message + self._advice.get(type(chosen), ""),)
+        return chosen
+
+
+@dataclass(frozen=True)
+class _UploadStream(httpx.SyncByteStream, httpx.AsyncByteStream):
+    """An upload as the body of a request, for both kinds of transport."""
+
+    upload: Upload
+    on_end: Callable[[], None]
+
+    def __iter__(self) -> Iterator[bytes]:
+        yield from self.upload
+        self.on_end()
+
+    def __aiter__(self) -> AsyncIterator[bytes]:
+        return aiter(self.upload)  # The async transport ends the wait for the answer by itself.

@@ -1,0 +1,166 @@
+"""The primitives of ``Cluster`` as requests to the HTTP API of Python and Go daemons."""
+
+from __future__ import annotations
+
+import json
+import os
+import ssl
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Final, TypeAlias, TypeVar
+
+from node import limits
+from node.api.cluster import Cluster
+from node.api.errors import InvalidRequest, Unsupported
+from node.api.events import Event
+from node.api.pin_query import checked_cid, checked_seconds, checked_text
+from node.api.results import PeerInfo, PinStatus, result_from_json
+from node.api.upload import Upload
+from node.client.addresses import base_url, trust_only
+from node.client.answers import Answer
+from node.client.daemons import Call, Daemons, pin_path
+from node.client.event_stream import watch
+from node.client.transport import Transport
+from pinstate.pin import Pin
+from pinstate.pin_json import pin_from_json
+
+_T = TypeVar("_T")
+
+Certificate: TypeAlias = str | os.PathLike[str] | ssl.SSLContext
+
+_ADVICE: Final = ". This call needs the address of a Python daemon of this release"
+_status_of = partial(result_from_json, kind=PinStatus)
+_peer_of = partial(result_from_json, kind=PeerInfo)
+
+
+class HTTPCluster(Cluster):
+    """A cluster behind the HTTP APIs of some of its members."""
+
+    def __init__(
+        self,
+        transport: type[Transport],
+        addresses: Sequence[str],
+        basic_auth: tuple[str, str] | None,
+        certificate: Certificate | None,
+        timeout_s: float,
+    ) -> None:
+        self._timeout_s = checked_seconds("timeout_s", timeout_s)
+        urls = [base_url(checked_text("each address", each)) for each in addresses or ["127.0.0.1"]]
+        match basic_auth:
+            case None | (str(), str()):
+                pass
+            case _:
+                raise InvalidRequest("basic_auth must be a pair of user and password")
+        if not isinstance(certificate, ssl.SSLContext | None):
+            certificate = trust_only(certificate)
+        self._daemons = Daemons(
+            urls, transport, basic_auth=basic_auth, trust=certificate, advice={Unsupported: _ADVICE}
+        )
+
+    async def aclose(self) -> None:
+        """Close the connections. Later calls raise NotDone."""
+        await self._daemons.aclose()
+
+    async def _pin(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
+        return await self._daemons.fetch(_call("POST", pin_path(path), query, timeout_s), _pin_of)
+
+    async def _unpin(self, path: str, timeout_s: float) -> Pin:
+        return await self._daemons.fetch(_call("DELETE", pin_path(path), {}, timeout_s), _pin_of)
+
+    async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
+        # A streamed answer would have its error in a trailer, which httpx drops.
+        call = _call("POST", "/add", {**query, "stream-channels": "false"}, timeout_s)
+        daemon_s = min(self._timeout_s, limits.MAX_OPERATION_TIMEOUT_S)
+        call = replace(call, body=body, content_type=body.content_type, daemon_s=daemon_s)
+        return await self._daemons.fetch(call, _root_of)
+
+    async def _get(self, cid: str, query: Mapping[str, str], timeout_s: float) -> Pin:
+        call = _call("GET", f"/allocations/{cid}", query, timeout_s)
+        return await self._daemons.fetch(call, _pin_of)
+
+    def _pins(self, query: Mapping[str, str], timeout_s: float) -> AsyncGenerator[Pin, None]:
+        call = _call("GET", "/allocations", {"filter": "all", **query}, timeout_s)
+        return self._list(call, _pin_of)
+
+    async def _status(self, cid: str, timeout_s: float) -> PinStatus:
+        return await self._daemons.fetch(_call("GET", pin_path(cid), {}, timeout_s), _status_of)
+
+    def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:
+        return self._list(_call("GET", "/pins", {"filter": wanted}, timeout_s), _status_of)
+
+    async def _peers(self, timeout_s: float) -> list[PeerInfo]:
+        async def read(answer: Answer) -> AsyncGenerator[list[PeerInfo], None]:
+            # The list is one item, so that the next daemon is asked if it breaks off.
+            yield [peer async for peer in answer.objects(_peer_of)]
+
+        call = _call("GET", "/peers", {}, timeout_s)
+        [peers] = [peers async for peers in self._daemons.stream(call, read)]
+        return peers
+
+    async def _add_peer(self, address: str, timeout_s: float) -> PeerInfo:
+        is_multiaddr = address.startswith("/")
+        call = replace(
+            _call("POST", "/peers", {}, timeout_s),
+            body=json.dumps({"peer_multiaddress" if is_multiaddr else "peer_id": address}).encode(),
+            content_type="application/json",
+            # The ID alone is not sent instead: Go would add a voter that it cannot reach.
+            go_refusal="error decoding peer_id" if is_multiaddr else "",
+        )
+        return await self._daemons.fetch(call, _peer_of)
+
+    async def _remove_peer(self, peer_id: str, timeout_s: float) -> None:
+        await self._daemons.fetch(_call("DELETE", f"/peers/{peer_id}", {}, timeout_s), _nothing)
+
+    async def _transfer_leadership(self, peer_id: str | None, timeout_s: float) -> str:
+        call = _call("POST", "/raft/leader/transfer", {"to": peer_id} if peer_id else {}, timeout_s)
+        return await self._daemons.fetch(call, _leader_of)
+
+    def _watch(self) -> AsyncGenerator[Event, None]:
+        return watch(self._daemons, self._timeout_s)
+
+    def _list(self, call: Call, parse: Callable[[object], _T]) -> AsyncGenerator[_T, None]:
+        call = replace(call, pause_s=call.timeout_s)
+        return self._daemons.stream(call, lambda answer: answer.objects(parse))
+
+    def _now(self) -> float:
+        return self._daemons.transport.now()
+
+    async def _sleep(self, seconds: float) -> None:
+        await self._daemons.transport.sleep(seconds)
+
+    async def _run_blocking(self, call: Callable[[], _T]) -> _T:
+        return await self._daemons.transport.run_blocking(call)
+
+
+def _call(method: str, path: str, query: Mapping[str, str], timeout_s: float) -> Call:
+    needs_leader = method != "GET" or "consistency" in query
+    return Call(
+        method, path, query, timeout_s=timeout_s, daemon_s=timeout_s if needs_leader else None
+    )
+
+
+def _pin_of(fields: object) -> Pin:
+    pin = pin_from_json(fields)
+    if not pin.cid:
+        raise ValueError("a pin has no CID")
+    return pin
+
+
+def _root_of(added: object) -> str:
+    match added:
+        case [*_, {"cid": cid}]:
+            return checked_cid(cid)
+    raise ValueError("the answer has no CID")
+
+
+def _leader_of(fields: object) -> str:
+    match fields:
+        case {"leader": str(leader)}:
+            return leader
+    raise ValueError("the answer has no leader")
+
+
+def _nothing(value: object) -> None:
+    if value is not None:
+        raise ValueError("expected an empty answer")
