@@ -19,6 +19,7 @@ from node.api.errors import (
     OutcomeUnknown,
     Unavailable,
     WaitFailed,
+    is_go_leader_refusal,
 )
 from node.api.events import Event
 from node.api.pin_query import (
@@ -167,8 +168,8 @@ class Cluster(ABC):
         """Return the pin of a CID, or None if the pinset has none.
 
         The answer includes every change that was acknowledged before the call. With ``local``, it is
-        from the peer's own copy, which needs no leader and may be out of date. A Go daemon always
-        answers from its own copy.
+        from the peer's own copy, which needs no leader and may be out of date. That copy is also read
+        at a Go daemon and under a Go leader, because Go peers confirm no reads.
 
         Raises:
             Unavailable: no leader answers.
@@ -188,11 +189,13 @@ class Cluster(ABC):
             Unavailable: no leader answers, or the list broke off.
 
         """
-        query = {} if local else _LINEARIZABLE
-        with _reading():
-            async with aclosing(self._pins(query, self._call_s(timeout_s))) as pins:
-                async for pin in pins:
-                    yield pin
+        timeout_s = self._call_s(timeout_s)
+        for query in ({},) if local else (_LINEARIZABLE, {}):
+            with _reading(), _ignoring_go_leader():
+                async with aclosing(self._pins(query, timeout_s)) as pins:
+                    async for pin in pins:
+                        yield pin
+                return
 
     async def status(self, cid: str, *, timeout_s: float | None = None) -> PinStatus:
         """Ask the members what they do about a CID. It is ``unpinned`` if the pinset lacks it."""
@@ -235,6 +238,7 @@ class Cluster(ABC):
 
         Raises:
             Unsupported: only Go daemons answer.
+            NotDone: the leadership stays, for example because the leader is a Go peer.
 
         """
         target = None if peer_id is None else checked_peer_id(peer_id)
@@ -273,8 +277,12 @@ class Cluster(ABC):
         return self._call_s(max(deadline - self._now(), limits.CLIENT_POLL_S))
 
     async def _find(self, cid: str, timeout_s: float, *, is_local: bool) -> Pin | None:
+        deadline = self._now() + timeout_s
         try:
-            return await self._get(cid, {} if is_local else _LINEARIZABLE, timeout_s)
+            if not is_local:
+                with _ignoring_go_leader():
+                    return await self._get(cid, _LINEARIZABLE, timeout_s)
+            return await self._get(cid, {}, self._left_s(deadline))
         except NotFound:
             return None
 
@@ -417,3 +425,13 @@ def _reading() -> Iterator[None]:
         yield
     except OutcomeUnknown as error:
         raise Unavailable(str(error), status=error.status) from error
+
+
+@contextmanager
+def _ignoring_go_leader() -> Iterator[None]:
+    """Leave the block if its read cannot be confirmed under a Go leader. It has read nothing then."""
+    try:
+        yield
+    except NotDone as error:
+        if not is_go_leader_refusal(error.status, str(error)):
+            raise

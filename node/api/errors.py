@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 _INVALID_STATUSES: Final = frozenset({400, 401, 403, 405, 413, 414, 431, 501})
 _NOT_FOUND: Final = 404
 _UNAVAILABLE: Final = 503
+_GO_LEADER: Final = "does not support linearisable reads of its followers"
+"""The end of the message of ``ReadIndexUnsupported``. Released daemons give no other sign of it."""
 
 
 class ClusterError(NodeError):
@@ -79,7 +81,14 @@ def error_of(status: int, outcome: str, message: str) -> ClusterError:
         return OutcomeUnknown(message, status=status)
     if outcome == "no-leader":
         return Unavailable(message, ExitCode.NO_LEADER, status=status)
+    if is_go_leader_refusal(status, message):
+        return NotDone(message, status=status)  # Neither time nor another Python daemon helps.
     if status in _INVALID_STATUSES:
         return InvalidRequest(message, status=status)
     kind = {_NOT_FOUND: NotFound, _UNAVAILABLE: Unavailable}.get(status, NotDone)
     return kind(message, status=status)
+
+
+def is_go_leader_refusal(status: int, message: str) -> bool:
+    """Tell whether a linearisable read failed only because the leader is a Go peer."""
+    return status == _UNAVAILABLE and message.endswith(_GO_LEADER)

@@ -24,6 +24,8 @@ from node import (
     Unsupported,
     limits,
 )
+from node.http.errors import Failure
+from raft_over_libp2p import ReadIndexUnsupported
 from tests.node.certificates import self_signed
 from tests.node.cli_runner import Run, serving
 from tests.node.client.conftest import Connect
@@ -101,6 +103,21 @@ def test_calls_that_go_lacks_are_unsupported_or_go_to_a_python_daemon(
         ):
             call()
     assert B == connect(daemon.url, other.url).transfer_leadership(B)
+
+
+def test_reads_under_a_go_leader_use_the_copy_of_the_same_daemon(
+    daemon: FakeDaemon, other: FakeDaemon
+) -> None:
+    refusal = ndjson(Failure.of(ReadIndexUnsupported(B)).to_json())._replace(status=503)
+    for route in ("GET /allocations", f"GET /allocations/{CID_V0}"):
+        daemon.answers[route] = lambda asked: (
+            refusal if "consistency" in asked.query else Answer(PIN)
+        )
+
+    with ClusterClient(daemon.url, other.url) as client:
+        assert [CID_V0, CID_V0] == [pin.cid_text for pin in (client.get(CID_V0), *client.pins())]
+
+    assert [] == other.requests
 
 
 def test_list_that_breaks_off_raises_after_its_pins(connect: Connect, daemon: FakeDaemon) -> None:

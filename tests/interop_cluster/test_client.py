@@ -1,0 +1,99 @@
+"""The clients at a real Go daemon and a real Python daemon."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from node import AsyncClusterClient, ClusterClient, NotDone, NotFound, Unsupported
+from pinstate import PinMode
+from tests.examples.test_documents import PAGES, blocks, run, save
+from tests.interop_cluster.cluster import Cluster, Member, open_cluster
+
+pytestmark = pytest.mark.ipfs_cluster
+
+
+@pytest.fixture
+def cluster(network: None, tmp_path: Path) -> Iterator[Cluster]:
+    with open_cluster(tmp_path, "python go python", founders=2) as cluster:
+        yield cluster
+
+
+def test_clients_work_at_python_and_go_daemons_and_fail_over(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    python, go, third = cluster.members
+    third.daemon.start()
+    program = save("client", tmp_path / "program.py")
+    printed = run(sys.executable, program, python.daemon.url, go.daemon.url, cwd=tmp_path)
+    assert blocks(PAGES["client"], "text") == [printed]
+
+    for member in (python, go):
+        with ClusterClient(member.daemon.url) as client:
+            _change_and_read_pins(cluster, client, member, tmp_path / f"files-{member.name}")
+
+    with ClusterClient(go.daemon.url) as client:
+        for call in (
+            client.transfer_leadership,
+            lambda: client.add_peer(third.daemon.multiaddr),
+            lambda: next(client.watch()),
+        ):
+            with pytest.raises(Unsupported, match="Go peer"):
+                call()
+
+    asyncio.run(_change_members(python, go, third))
+
+
+def _change_and_read_pins(
+    cluster: Cluster, client: ClusterClient, member: Member, folder: Path
+) -> None:
+    (folder / "below").mkdir(parents=True)
+    (folder / "below/file").write_text(member.name)
+    holder = {"replication": 1, "holders": [member.peer_id], "wait": True}
+
+    root = client.add(folder, name="a&b ä", metadata={"k": "v"}, cid_version=1, **holder)
+    file = client.pin(
+        f"/ipfs/{root.cid_text}/below", mode=PinMode.DIRECT, expire_in_s=600, **holder
+    )
+
+    assert member.name == member.kubo.run("cat", "--offline", f"{root.cid_text}/below/file")
+    assert ("a&b ä", {"k": "v"}, 1) == (root.name, dict(root.metadata), root.cid[0])
+    assert (PinMode.DIRECT, True) == (file.mode, file.expire_at is not None)
+    assert [member.peer_id] == list(client.status(root.cid_text).holders)
+    assert {root.cid, file.cid} == {pin.cid for pin in client.pins()}
+    assert {each.peer_id: each.kubo.peer_id for each in cluster.members[:2]} == {
+        peer.id: peer.ipfs.id for peer in client.peers()
+    }
+
+    client.unpin(file.cid_text)
+    assert root.cid == client.unpin(root.cid_text, wait=True).cid
+
+    assert not member.holds(root.cid_text)
+    assert client.get(root.cid_text) is None
+    with pytest.raises(NotFound):
+        client.unpin(root.cid_text)
+    # The time is over at the first piece, so the daemon gets a body without its end.
+    with pytest.raises(NotDone, match="nothing is pinned"):
+        client.add(b"cut", timeout_s=1e-9)
+
+
+async def _change_members(python: Member, go: Member, third: Member) -> None:
+    third.daemon.wait_until(lambda _: True)
+    async with AsyncClusterClient(go.daemon.url, python.daemon.url) as client:
+        assert third.peer_id == (await client.add_peer(third.daemon.multiaddr)).id
+
+    async with AsyncClusterClient(go.daemon.url, python.daemon.url) as client:
+        assert 3 == len(await client.peers())  # It leaves a connection to the Go daemon open.
+        go.daemon.stop(signal.SIGKILL)
+        python.daemon.wait_until(lambda status: status["leader"] in {python.peer_id, third.peer_id})
+        pin = await client.add(b"after the failover", replication=1, holders=[python.peer_id])
+        await client.remove_peer(go.peer_id)
+
+        assert [pin.cid] == [each.cid async for each in client.pins()]
+        assert {python.peer_id, third.peer_id} == {peer.id for peer in await client.peers()}
+        assert third.peer_id == await client.transfer_leadership(third.peer_id)
