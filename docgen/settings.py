@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from docgen.markdown import link, page, table
-from node.config.schema import COMPONENTS, Component, Effect, Kind, Setting
+from node.config.schema import COMPONENTS, Component, Effect, Setting
 from node.config.values import from_environment
 
 _INTRODUCTION: Final = """\
@@ -17,8 +17,8 @@ IPFS Cluster, such as `api.ipfsproxy`, are kept and ignored.
 
 An environment variable overrides the file, and a flag of [`raft-node daemon`](commands.md#raft-node-daemon)
 overrides both. In a variable, write a list as `a,b`, and tags or users as `name:value,name:value`.
-A duration is a text such as `"500ms"`, `"15s"` or `"1h30m"`. As in IPFS Cluster, zero means the default for
-most numbers and durations that must be positive."""
+A duration is a text such as `"500ms"`, `"15s"` or `"1h30m"`. For most numbers and durations that must be
+positive, zero means the default."""
 
 _EFFECTS: Final = {
     Effect.RESTART: "The new value counts from the next start of the daemon.",
@@ -49,7 +49,7 @@ def _section(component: Component) -> Iterator[str]:
         )
         settings = tuple(setting for setting in settings if setting not in first.settings)
     yield table(
-        ["Setting and variable", "Default", "Effect", "Meaning"],
+        ["Setting and variable", "Effect", "Meaning and default"],
         [_row(component, setting) for setting in settings],
     )
 
@@ -61,8 +61,11 @@ def _keys(component: Component) -> list[str]:
 def _row(component: Component, setting: Setting) -> list[str]:
     variable = f"`{component.env_prefix}_{setting.env_name}`"
     name = f"`{setting.key}`<br>{variable if _has_variable(setting) else 'no variable'}"
-    default = "an object" if setting.kind is Kind.OBJECT else f"`{json.dumps(setting.default)}`"
-    return [name, default, setting.effect.value, setting.meaning]
+    return [
+        name,
+        setting.effect.value,
+        f"{setting.meaning}<br>Default: `{json.dumps(setting.default)}`",
+    ]
 
 
 def _has_variable(setting: Setting) -> bool:
