@@ -6,7 +6,7 @@ import asyncio
 import os
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
 
@@ -17,8 +17,9 @@ from raft_over_libp2p.limits import CALL_TIMEOUT_S
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.state_machine import OpCodec, StateMachine
 from raft_over_libp2p.raft.status import RaftStatus
-from raft_over_libp2p.threaded.mailbox import Mailbox
+from raft_over_libp2p.threaded.asyncio_caller import AsyncioCaller, mailbox_of
 from raft_over_libp2p.threaded.server_thread import (
+    AnyRaft,
     ServerHandle,
     ServerThread,
     change_fetcher,
@@ -54,10 +55,9 @@ class AsyncioRaft(ServerHandle, Generic[Op, Result]):
     functions that you pass to :meth:`read`, :meth:`changes` and :meth:`run`, and return copies.
     """
 
-    def __init__(self, thread: ServerThread) -> None:
+    def __init__(self, thread: ServerThread[AnyRaft]) -> None:
         super().__init__(thread)
-        self._loop = asyncio.get_running_loop()
-        self._mailbox = _mailbox_of(self._loop)
+        self._caller = AsyncioCaller(thread)
 
     @staticmethod
     @asynccontextmanager
@@ -90,15 +90,7 @@ class AsyncioRaft(ServerHandle, Generic[Op, Result]):
     async def run(self, call: Callable[[Raft[Op, Result]], T]) -> T: ...
     async def run(self, call: Callable[[Raft[Op, Result]], object]) -> object:
         """Pass the :class:`Raft` to ``call`` in the server's thread. ``call`` may be async, in trio."""
-        loop = asyncio.get_running_loop()
-        mailbox = self._mailbox if loop is self._loop else _mailbox_of(loop)
-        future = loop.create_future()
-        cancel = self._thread.start(call, partial(mailbox.post, _set_outcome, future))
-        try:
-            return await future
-        except asyncio.CancelledError:
-            cancel()
-            raise
+        return await self._caller.run(call)
 
     async def propose(self, op: Op, *, timeout_s: float = CALL_TIMEOUT_S) -> Result:
         """Apply ``op`` at most once, and return its result; see :meth:`Raft.propose`."""
@@ -132,27 +124,10 @@ class AsyncioRaft(ServerHandle, Generic[Op, Result]):
     shutdown = _in_thread(Raft.shutdown)
 
 
-def _mailbox_of(loop: asyncio.AbstractEventLoop) -> Mailbox:
-    def schedule(run: Callable[[], object]) -> None:
-        with suppress(RuntimeError):  # The loop is closed, so no caller waits.
-            loop.call_soon_threadsafe(run)
-
-    return Mailbox(schedule)
-
-
-def _set_outcome(future: asyncio.Future[object], result: object, error: Exception | None) -> None:
-    if future.cancelled():
-        return
-    if error is None:
-        future.set_result(result)
-    else:
-        future.set_exception(error)
-
-
 class _AsyncioChanges(Generic[T, Op]):
     """Unlike a generator, this iterator can be used again after a timeout, and loses no change."""
 
-    def __init__(self, thread: ServerThread, view: Callable[[], T]) -> None:
+    def __init__(self, thread: ServerThread[AnyRaft], view: Callable[[], T]) -> None:
         self._fetch = partial(thread.start, change_fetcher(view))
         self._next: asyncio.Future[tuple[Change[T, Op] | None, Exception | None]] | None = None
 
@@ -163,7 +138,7 @@ class _AsyncioChanges(Generic[T, Op]):
         if self._next is None:
             loop = asyncio.get_running_loop()
             self._next = loop.create_future()
-            report = partial(_mailbox_of(loop).post, self._next.set_result)
+            report = partial(mailbox_of(loop).post, self._next.set_result)
             cancel = self._fetch(lambda *outcome: report(outcome))
             self._cancel_when_dropped = weakref.finalize(self, cancel)
         awaited = self._next

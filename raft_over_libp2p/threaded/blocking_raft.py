@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
 from raft_over_libp2p.changes import Change
@@ -82,17 +81,7 @@ class BlockingRaft(ServerHandle, Generic[Op, Result]):
     def run(self, call: Callable[[Raft[Op, Result]], T]) -> T: ...
     def run(self, call: Callable[[Raft[Op, Result]], object]) -> object:
         """Pass the :class:`Raft` to ``call`` in the server's thread. ``call`` may be async, in trio."""
-        # Not a Future: Ctrl-C can leave its lock acquired, which would block the server's thread.
-        outcome: SimpleQueue[tuple[object, Exception | None]] = SimpleQueue()
-        cancel = self._thread.start(call, lambda *reported: outcome.put(reported))
-        try:
-            result, error = outcome.get()
-        except BaseException:  # Ctrl-C, or the error of another signal handler
-            cancel()
-            raise
-        if error is not None:
-            raise error
-        return result
+        return self._thread.run(call)
 
     def propose(self, op: Op, *, timeout_s: float = CALL_TIMEOUT_S) -> Result:
         """Apply ``op`` at most once, and return its result; see :meth:`Raft.propose`."""

@@ -15,7 +15,8 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, InvalidStateError
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial, update_wrapper
-from typing import Any, TypeAlias, TypeVar
+from queue import SimpleQueue
+from typing import Any, Generic, TypeAlias, TypeVar
 
 import trio
 
@@ -27,6 +28,7 @@ from raft_over_libp2p.threaded.mailbox import Mailbox
 from raft_over_libp2p.types import Configuration, ServerID
 
 T = TypeVar("T")
+ServerT = TypeVar("ServerT")
 
 AnyRaft: TypeAlias = Raft[Any, Any]
 Report: TypeAlias = Callable[[Any, Exception | None], object]
@@ -35,10 +37,10 @@ Report: TypeAlias = Callable[[Any, Exception | None], object]
 _log = logging.getLogger(__name__)
 
 
-class ServerThread:
+class ServerThread(Generic[ServerT]):
     """Enters ``serving`` in a new thread, and leaves it after :meth:`stop`."""
 
-    def __init__(self, serving: AbstractAsyncContextManager[AnyRaft]) -> None:
+    def __init__(self, serving: AbstractAsyncContextManager[ServerT]) -> None:
         self.started: Future[None] = Future()
         """Completed when the server takes calls, or with the error that prevented that."""
         self._ended: Future[None] = Future()
@@ -60,7 +62,7 @@ class ServerThread:
             raise
 
     def _run(
-        self, serving: AbstractAsyncContextManager[AnyRaft], token: Future[trio.lowlevel.TrioToken]
+        self, serving: AbstractAsyncContextManager[ServerT], token: Future[trio.lowlevel.TrioToken]
     ) -> None:
         try:
             error = trio.run(self._serve, serving, token)
@@ -75,7 +77,7 @@ class ServerThread:
         _complete(self._ended, error=error)
 
     async def _serve(
-        self, serving: AbstractAsyncContextManager[AnyRaft], token: Future[trio.lowlevel.TrioToken]
+        self, serving: AbstractAsyncContextManager[ServerT], token: Future[trio.lowlevel.TrioToken]
     ) -> BaseException | None:
         token.set_result(trio.lowlevel.current_trio_token())
         failure = None
@@ -83,7 +85,7 @@ class ServerThread:
         async with trio.open_nursery() as self._calls:
             try:
                 with self._starting:
-                    async with serving as self.raft:
+                    async with serving as self.server:
                         self._has_started = True
                         _complete(self.started)
                         await self._stop.wait()
@@ -104,7 +106,7 @@ class ServerThread:
         if not self._has_started:
             self._starting.cancel()
 
-    def start(self, call: Callable[[AnyRaft], object], report: Report) -> Callable[[], object]:
+    def start(self, call: Callable[[ServerT], object], report: Report) -> Callable[[], object]:
         """Run ``call`` in the server's thread, and await its result if that is awaitable.
 
         Returns a function that cancels the call.
@@ -124,6 +126,20 @@ class ServerThread:
             self._mailbox.post(self._start_call, call, report, scope)
         return partial(self._soon, scope.cancel)
 
+    def run(self, call: Callable[[ServerT], object]) -> Any:  # noqa: ANN401 - the result of ``call``
+        """Do as :meth:`start`, and block until the call returns or raises."""
+        # Not a Future: Ctrl-C can leave its lock acquired, which would block the server's thread.
+        outcome: SimpleQueue[tuple[object, Exception | None]] = SimpleQueue()
+        cancel = self.start(call, lambda *reported: outcome.put(reported))
+        try:
+            result, error = outcome.get()
+        except BaseException:  # Ctrl-C, or the error of another signal handler
+            cancel()
+            raise
+        if error is not None:
+            raise error
+        return result
+
     def _soon(self, function: Callable[[], object]) -> bool:
         """Schedule ``function`` in the server's thread. Return False if that has ended."""
         try:
@@ -133,7 +149,7 @@ class ServerThread:
         return True
 
     def _start_call(
-        self, call: Callable[[AnyRaft], object], report: Report, scope: trio.CancelScope
+        self, call: Callable[[ServerT], object], report: Report, scope: trio.CancelScope
     ) -> None:
         if self._end_reason:
             report(None, ProposalRefused(self._end_reason))
@@ -141,11 +157,11 @@ class ServerThread:
             self._calls.start_soon(self._call, call, report, scope, name="call of another thread")
 
     async def _call(
-        self, call: Callable[[AnyRaft], object], report: Report, scope: trio.CancelScope
+        self, call: Callable[[ServerT], object], report: Report, scope: trio.CancelScope
     ) -> None:
         try:
             with scope:
-                result = call(self.raft)
+                result = call(self.server)
                 report(await result if inspect.isawaitable(result) else result, None)
         except StopIteration:  # asyncio's futures do not accept it
             report(None, RuntimeError("the function raised StopIteration"))
@@ -170,26 +186,26 @@ def _complete(
 class ServerHandle:
     """The part of ``Raft`` that any thread can read without waiting: single, immutable values."""
 
-    def __init__(self, thread: ServerThread) -> None:
+    def __init__(self, thread: ServerThread[AnyRaft]) -> None:
         self._thread = thread
 
     @property
     def server_id(self) -> ServerID:
         """The peer ID of this server."""
-        return self._thread.raft.server_id
+        return self._thread.server.server_id
 
     @property
     def is_leader(self) -> bool:
         """Whether this server considers itself the leader."""
-        return self._thread.raft.is_leader
+        return self._thread.server.is_leader
 
     def leader(self) -> ServerID | None:
         """Return the leader, or None if this server does not know it."""
-        return self._thread.raft.leader()
+        return self._thread.server.leader()
 
     def configuration(self) -> Configuration:
         """Return the latest configuration, which may not be committed yet."""
-        return self._thread.raft.configuration()
+        return self._thread.server.configuration()
 
 
 def describe_as(wrapper: Callable[..., object], method: Callable[..., object]) -> None:

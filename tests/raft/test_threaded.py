@@ -161,7 +161,7 @@ def test_ctrl_c_cancels_a_blocking_call_in_the_servers_thread(tmp_path: Path) ->
 
     with (
         serve(BlockingRaft, tmp_path) as raft,
-        patch("raft_over_libp2p.threaded.blocking_raft.SimpleQueue") as queue,
+        patch("raft_over_libp2p.threaded.server_thread.SimpleQueue") as queue,
     ):
         queue().get.side_effect = KeyboardInterrupt
         with pytest.raises(KeyboardInterrupt):
