@@ -59,6 +59,11 @@ class Folder:
         return self.path / "ipfs-pins.sqlite"
 
     @property
+    def store_pins(self) -> Path:
+        """The record of what the cluster pinned in a program's own store."""
+        return self.path / "store" / "pins.sqlite"
+
+    @property
     def draining(self) -> Path:
         """Exists while this peer accepts no new pins (``raft-node peers drain``)."""
         return self.path / "draining"

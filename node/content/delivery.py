@@ -3,12 +3,13 @@
 Blocks travel over the cluster's connections (``IPFSConnector.BlockStream``), so the IPFS daemons need
 not reach each other. Only large content is left to a connected daemon, which fetches it faster. A holder
 that does not report the pin gets the blocks again, because its garbage collection may have removed them.
+A holder with a store of its own may take no blocks, and fetches the content after the commit.
 """
 
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -21,6 +22,7 @@ from node.content.holders import is_version_of
 from node.content.pin_survey import CALL_FAILED, reason_of
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.repo_info import decode_repo_stat, encode_block
+from node.ipfs.store import TAKES_NO_BLOCKS
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import (
     BLOCK_STREAM,
@@ -83,6 +85,10 @@ class _GaveUp(Exception):
 
 class _NoDaemon(_GaveUp):
     """A holder is down, or has no working IPFS daemon."""
+
+
+class _TakesNoBlocks(_GaveUp):
+    """A holder can get the content only by a pin."""
 
 
 @dataclass(slots=True)
@@ -164,7 +170,8 @@ class Delivery:
                 holder.may_fetch = True
                 await self._probe(holder)
             elif not holder.has_blocks:
-                await self._send_blocks(holder)
+                with suppress(_TakesNoBlocks) if is_pinned else nullcontext():
+                    await self._send_blocks(holder)
 
         await self._gather(peers, needed, offer)
 
@@ -302,7 +309,8 @@ class Delivery:
         if holder.peer != self._own:
             await self._probe(holder)
             if not (holder.has_blocks and holder.reports(QUEUED)):
-                await self._send_blocks(holder)
+                with suppress(_TakesNoBlocks):
+                    await self._send_blocks(holder)
         await self._ask_tracker(holder, PIN_TRACKER_RECOVER)
 
     async def _wait_for_fetch(self, holder: _Holder) -> None:
@@ -364,6 +372,8 @@ class Delivery:
                     return
             except (CallNotSent, CallOutcomeUnknown, RemoteError) as error:
                 await self._probe(holder)
+                if TAKES_NO_BLOCKS in str(error):
+                    raise _TakesNoBlocks(TAKES_NO_BLOCKS) from error
                 if isinstance(error, RemoteError) or trio.current_time() >= give_up_at:
                     raise _GaveUp(reason_of(error)) from error
             await trio.sleep(pause_s)

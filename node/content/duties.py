@@ -226,7 +226,8 @@ class Duties:
                 async with trio.open_nursery() as nursery:
                     for member in self._consensus.peers():
                         ipfs = self._directory.latest(member).ipfs
-                        if member != self._consensus.peer_id and ipfs.id not in {"", *connected}:
+                        is_other = member != self._consensus.peer_id
+                        if is_other and ipfs.addresses and ipfs.id not in connected:
                             nursery.start_soon(self._connect, ipfs.addresses)
             except (IPFSError, RaftError) as error:
                 logger.debug("the IPFS daemons of the members are not connected: %s", error)

@@ -41,6 +41,7 @@ __all__ = [
     "NoProviderError",
     "RemovedBlock",
     "RepoStat",
+    "http_client",
     "short_question",
 ]
 
@@ -91,11 +92,14 @@ class IPFSDaemon:
     answers with an error.
     """
 
+    is_store = False
+    """True if a program's own store holds the pins (``node.ipfs.store``). It has no direct pins."""
+
     @classmethod
     @asynccontextmanager
     async def open(cls, config: IPFSConfig) -> AsyncIterator[IPFSDaemon]:
         """Use the daemon at ``config.node_multiaddr`` until the block ends. It need not run yet."""
-        http = _http_client(config.node_multiaddr)
+        http = http_client(config.node_multiaddr)
         try:
             yield cls(http, config)
         finally:
@@ -200,6 +204,19 @@ class IPFSDaemon:
             )
         if not is_pinned:
             raise IPFSError("the IPFS daemon ended the pin without a result")
+
+    async def why_stalled(self) -> str:
+        """Explain a pin that made no progress for ``pin_timeout_s``."""
+        reason = f"no block arrived for {self.pin_timeout_s:g} s; "
+        with suppress(IPFSError), short_question():
+            repo = await self.repo_stat()
+            if repo.size_bytes >= repo.max_bytes:
+                reason += "the IPFS daemon is full, or "
+        return reason + "no connected IPFS peer provides it"
+
+    def is_changing(self, _cid: bytes, /) -> bool:
+        """Tell whether a pin or unpin of a CID goes on although it was cancelled. Kubo stops both."""
+        return False
 
     async def fetch_block(self, cid: bytes) -> None:
         """Wait until the daemon has the block ``cid``. The caller cancels this after ``pin_timeout_s``."""
@@ -429,7 +446,7 @@ def short_question() -> Iterator[None]:
         ) from None
 
 
-def _http_client(address: str) -> HTTPClient:
+def http_client(address: str) -> HTTPClient:
     """Return a client for the API at the multiaddr ``address``."""
     match [(protocol.name, value) for protocol, value in Multiaddr(address or "/").items()]:
         case [("ip4" | "ip6" | "dns" | "dns4" | "dns6", host), ("tcp", port)]:

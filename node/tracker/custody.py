@@ -166,7 +166,7 @@ class Custody:
     async def _join(self, pins: list[Pin]) -> None:
         now = self._clock()
         await self._record.join(
-            (pin.cid, mode_of(pin), 0 < (pin.expire_at or 0) <= now) for pin in pins
+            (pin.cid, self._mode_of(pin), 0 < (pin.expire_at or 0) <= now) for pin in pins
         )
 
     def _must_join(self, entry: Entry | None) -> bool:
@@ -196,6 +196,8 @@ class Custody:
         If nobody provides the content, the operator may add it. A waiting pin would then replace the
         operator's. So this waits for the first block without a pin, and then looks again.
         """
+        if self._ipfs.is_store:  # A store reports no blocks.
+            return await self._pin(pin, progress)
         started = trio.current_time()
 
         def report(blocks: int) -> None:
@@ -236,7 +238,7 @@ class Custody:
             if update:  # The new pin inherits the name of the old one.
                 old = await self._ipfs.held(update)
                 update = update if old and old.name in {self._name, None} else None
-            name = await self._claim(pin.cid, mode_of(pin), held)
+            name = await self._claim(pin.cid, self._mode_of(pin), held)
             await self._ipfs.pin(
                 pin.cid,
                 max_depth=pin.max_depth,
@@ -245,6 +247,9 @@ class Custody:
                 origins=pin.origins or (),
                 progress=progress,
             )
+
+    def _mode_of(self, pin: Pin) -> PinMode:
+        return PinMode.RECURSIVE if self._ipfs.is_store else mode_of(pin)
 
     async def _claim(self, cid: bytes, mode: PinMode, held: HeldPin | None) -> str:
         """Record a pin that is about to be made, and return its name.
@@ -263,12 +268,15 @@ class Custody:
     async def unpin(self, cid: bytes, is_allowed: Callable[[Pin | None], bool]) -> bool:
         """Remove the cluster's pin of ``cid``, if it belongs to this history.
 
-        Return False if it must wait: for an upload, or because ``is_allowed`` refuses the latest pin.
+        Return False if it must wait: for an upload, for an earlier call of a store, or because
+        ``is_allowed`` refuses the latest pin.
         """
         async with self._lock(cid):
             entry = self._record.get(cid)
             if entry is None or not entry.is_current:
                 return True
+            if self._ipfs.is_changing(cid):
+                return False
             held = await self._ipfs.held(cid)
             pin = self._pinset().get(cid)
             if self.is_kept(cid) or self._record.get(cid) != entry or not is_allowed(pin):

@@ -124,6 +124,7 @@ class PinRecord:
         self._next = _Transaction()
         self._history: History | None = None
         try:
+            path.parent.mkdir(mode=0o700, exist_ok=True)
             path.touch(mode=0o600)
             with ExitStack() as on_error:
                 self._writer = sqlite3.connect(path, check_same_thread=False)

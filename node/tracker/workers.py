@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 
 import trio
@@ -11,7 +10,7 @@ import trio
 from node import limits
 from node.config.settings import TrackerConfig
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.daemon import IPFSDaemon, NoProviderError, short_question
+from node.ipfs.daemon import IPFSDaemon, NoProviderError
 from node.tracker.backlog import Backlog
 from node.tracker.custody import Custody, mode_of
 from node.tracker.interface import TrackerStatus
@@ -204,7 +203,7 @@ class Workers:
         try:
             await self._custody.pin(pin, partial(self._report_progress, operation))
         except NoProviderError:
-            operation.error = await self._why_stalled()
+            operation.error = await self._ipfs.why_stalled()
             operation.interrupt()
 
     def _report_progress(self, operation: Operation, blocks: int) -> None:
@@ -222,7 +221,7 @@ class Workers:
             self._stalled.add(operation.cid, after_s=self._ipfs.pin_timeout_s)
 
     async def _time_out(self, cids: list[bytes]) -> None:
-        reason = await self._why_stalled()
+        reason = await self._ipfs.why_stalled()
         too_old = trio.current_time() - self._ipfs.pin_timeout_s
         for cid in cids:
             self._stalled.discard(cid)
@@ -234,14 +233,6 @@ class Workers:
             ):
                 operation.error = operation.error or reason
                 self.failed[cid] = operation
-
-    async def _why_stalled(self) -> str:
-        reason = f"no block arrived for {self._ipfs.pin_timeout_s:g} s; "
-        with suppress(IPFSError), short_question():
-            repo = await self._ipfs.repo_stat()
-            if repo.size_bytes >= repo.max_bytes:
-                reason += "the IPFS daemon is full, or "
-        return reason + "no connected IPFS peer provides it"
 
 
 def _task(pin: Pin | None) -> object:

@@ -21,6 +21,7 @@ from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
 from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.store import StoreConnector
 from node.member import Member
 from node.monitoring.events import Events
 from pinstate.log_op import LogOp
@@ -30,6 +31,7 @@ from tests.content_simulation.go_tracker import GoTracker
 from tests.content_simulation.journal import IDENTITIES
 from tests.content_simulation.kubo import KuboModel
 from tests.content_simulation.kubo_client import KuboClient
+from tests.content_simulation.kubo_store import KuboStore
 from tests.content_simulation.network import Host
 from tests.content_simulation.seams import CURRENT
 from tests.storage.fake_filesystem import FakeFileSystem
@@ -98,6 +100,9 @@ class Process:
         swarm = SimpleNamespace(host=host, dial=None)
         async with trio.open_nursery() as nursery:
             await trio.lowlevel.checkpoint()
+            if machine.has_store:
+                store = KuboStore(IPFSDaemon(self._kubo, replace(config.ipfs, pin_timeout_s=5)))
+                ipfs = StoreConnector(self._kubo, config.ipfs, store, machine.peer, nursery)
             member = self.member = Member(
                 swarm, host, consensus, ipfs, config, machine.identity, Events(), tracker=tracker
             )
@@ -151,6 +156,7 @@ class Machine:
         self.identity = IDENTITIES[number - 1]
         self.peer = self.identity.peer_id
         self.is_go = profile.has_go_holder and number == profile.size
+        self.has_store = profile.has_store and number == 1
         self.kubo = KuboModel(number, lambda: cluster.rng.random() ** 2 * profile.kubo_s)
         self.clock_offset_s = 0.0
         self.founders: list[PeerID] | None = [i.peer_id for i in IDENTITIES[: profile.size]]
@@ -208,6 +214,8 @@ class Machine:
         self.crash()
         self.cluster.journal.note(self, "loses its record")
         self.folder, self.may_have_leftovers = self._new_folder(), True
+        if self.has_store:  # A store has no names by which the member could find its pins again.
+            self.cluster.copies.operator_pins |= {(self, cid) for cid in self.kubo.pins}
 
     def open_raft_folder(self) -> DataFolder:
         return DataFolder.open(_RAFT, str(self.peer), fs=self.files)

@@ -59,6 +59,9 @@ class Pinset:
         self._writes.append(Write(cid, name, replaces, trio.current_time()))
         return self._writes[-1]
 
+    def was_requested(self, cid: bytes) -> bool:
+        return any(write.cid == cid for write in self._writes)
+
     def versions(self, cid: bytes, since: float) -> list[Pin | None]:
         """Return each pin that ``cid`` had from the time ``since`` until now."""
         return [*(pin for until, pin in self._past[cid] if until > since), self.state.get(cid)]

@@ -72,6 +72,8 @@ class Profile:
     compacts_log: bool
     """Whether a member that is behind gets a snapshot."""
     max_append_entries: int
+    has_store: bool = False
+    """Whether the first member keeps its pins in a store of its own."""
     recovery_s: float = 1200
     """For the cluster to come to rest. Longer than a member keeps an upload with an unknown outcome."""
 

@@ -24,9 +24,12 @@ _CHECK_EVERY_S = 20
 
 
 def run_seed(seed: int, **fixed: object) -> Journal:
-    """Return the journal of ``seed``. ``fixed`` replaces fields of its profile."""
+    """Return the journal of ``seed``. ``fixed`` replaces fields of its profile.
+
+    Without ``fixed``, every fourth seed has a member with a store.
+    """
     rng, journal = Random(seed), Journal()
-    profile = replace(Profile.draw(rng), **fixed)
+    profile = replace(Profile.draw(rng), **(fixed or {"has_store": seed % 4 == 3}))
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(rng, journal, profile, Path(folder))
         with seams.replaced(rng, journal):

@@ -24,6 +24,14 @@ def test_short_run_keeps_all_content(has_go_holder: bool) -> None:
     assert journal.events["stores"]
 
 
+def test_short_run_with_a_store_keeps_all_content() -> None:
+    faults = ("partition_kubos", "crash_at_next_pin", "stop_kubo")
+    journal = run_seed(0, **_SHORT, has_store=True, faults=faults, procedures=())
+
+    assert journal.violation is None, "\n".join(journal.lines)
+    assert journal.events["stores"]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_overtaken_pin_keeps_the_holders_of_an_upload(seed: int) -> None:

@@ -156,7 +156,9 @@ class Users:
         cid, machine = self._rng.choice(self._cids), self._cluster.any_python()
         kubo = machine.kubo
         # Kubo has no conditional commands, so no member can spare a pin that races with its own.
-        if kubo.is_up and kubo.used_at[cid] < trio.current_time() - _QUIET_S:
+        is_quiet = kubo.is_up and kubo.used_at[cid] < trio.current_time() - _QUIET_S
+        # A store cannot tell a second pin of a CID from the first.
+        if is_quiet and not (machine.has_store and self._pinset.was_requested(cid)):
             self._journal.note(machine, "gets an operator's pin", cid_text(cid))
             kubo.blocks |= split(FILES[cid])[1]
             kubo.pins[cid] = KuboPin("recursive", self._rng.choice(["", "mine"]))

@@ -1,0 +1,87 @@
+"""The base classes of stores, which hold a member's content somewhere else than on an IPFS daemon."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable
+from inspect import iscoroutinefunction
+
+
+class ContentStore(ABC):
+    """Holds the content that the cluster allocates to one member.
+
+    The member decides when to pin and unpin, retries failed calls, and reports their status. It calls
+    these methods in several threads at once, but never pins or unpins one CID in two of them. Any
+    exception counts as a failure of that call, and its text appears in the status of the pin.
+    """
+
+    location: str = ""
+    """Names the storage if several members share it, for example a bucket. Members with the same
+    location count as one copy, and none of them unpins content that moves to another of them."""
+
+    @abstractmethod
+    def pin(self, cid: str) -> None:
+        """Fetch the content of ``cid`` with all that it links to, and return when it is durable.
+
+        Raise an exception if the content cannot be fetched in time. A removal of the pin waits for
+        this call. If the store has the content already, a failed call must leave it there.
+        """
+
+    @abstractmethod
+    def unpin(self, cid: str) -> None:
+        """Give up the content of ``cid``. Content that other pins link to must stay."""
+
+    @abstractmethod
+    def list(self) -> Iterable[str]:
+        """Return the CIDs whose content is complete and durable. Other texts are ignored."""
+
+    @abstractmethod
+    def free_bytes(self) -> int:
+        """Return the space for new content. A member without space gets no new pins."""
+
+    def has(self, cid: str) -> bool:
+        """Tell whether :meth:`list` contains ``cid``. A large store needs a faster method of its own."""
+        return cid in self.list()
+
+
+class AsyncContentStore(ABC):
+    """A :class:`ContentStore` whose methods run in the event loop that opened the peer.
+
+    Running calls are cancelled when the peer stops.
+    """
+
+    location: str = ""
+    """As in :class:`ContentStore`."""
+
+    @abstractmethod
+    async def pin(self, cid: str) -> None:
+        """As :meth:`ContentStore.pin`."""
+
+    @abstractmethod
+    async def unpin(self, cid: str) -> None:
+        """As :meth:`ContentStore.unpin`."""
+
+    @abstractmethod
+    async def list(self) -> Iterable[str]:
+        """As :meth:`ContentStore.list`."""
+
+    @abstractmethod
+    async def free_bytes(self) -> int:
+        """As :meth:`ContentStore.free_bytes`."""
+
+    async def has(self, cid: str) -> bool:
+        """As :meth:`ContentStore.has`."""
+        return cid in await self.list()
+
+
+def check_store(store: object) -> None:
+    """Raise TypeError unless ``store`` fits its base class. An unawaited call would look like a success."""
+    is_async = isinstance(store, AsyncContentStore)
+    if not (is_async or isinstance(store, ContentStore)):
+        raise TypeError(
+            "store must be an instance of a subclass of ContentStore or AsyncContentStore"
+        )
+    for name in ("pin", "unpin", "list", "free_bytes", "has"):
+        if iscoroutinefunction(getattr(store, name)) != is_async:
+            kind = "async def in an AsyncContentStore" if is_async else "def in a ContentStore"
+            raise TypeError(f"{type(store).__name__}.{name} must be defined with {kind}")

@@ -1,0 +1,260 @@
+"""Puts a program's own store in the place of the IPFS daemon's pins.
+
+The tracker then treats the store like a daemon, with the same rules. Invariants:
+
+1. At most one pin or unpin of a CID runs at a time. A call runs to its end even if its caller has left,
+   because a thread cannot be stopped.
+2. While such a call runs, the CID does not count as stored.
+3. Nothing is cached. Each answer about a CID comes from the store, after the question was asked.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeVar
+
+import trio
+
+from keys.peer_id import PeerID
+from node import limits
+from node.api.store import AsyncContentStore, ContentStore
+from node.config.settings import IPFSConfig
+from node.errors import IPFSError
+from node.ipfs.daemon import HeldPin, IPFSDaemon, NoProviderError, RepoStat, http_client
+from node.ipfs.http_client import HTTPClient
+from node.rpc.peer_description import IPFSDescription
+from pinstate.cid import cid_text, parse_cid
+from pinstate.pin import PinMode
+
+T = TypeVar("T")
+
+logger = logging.getLogger(__name__)
+
+TAKES_NO_BLOCKS: Final = "this member's store takes no blocks; it fetches content by itself"
+"""The error with which a store without an IPFS daemon answers an upload. Other members compare it."""
+MAX_CHANGES: Final = 64
+"""Pins that run in a store at the same time. The same number of unpins may run beside them."""
+MAX_QUESTIONS: Final = 16
+"""Other calls that run in the threads of a ``ContentStore`` at the same time."""
+CLOSE_S: Final = 5.0
+"""For running pins and unpins to end when the peer stops."""
+_PROGRESS_S: Final = 0.5
+_MAX_ERROR_CHARS: Final = 500
+_SHA2_256_PREFIX: Final = b"\x12\x20"
+
+
+@dataclass(slots=True)
+class _Change:
+    """A running pin or unpin."""
+
+    is_pin: bool
+    ended: trio.Event = field(default_factory=trio.Event)
+    error: str = "the peer has stopped"
+
+
+class StoreConnector(IPFSDaemon):
+    """Keeps pins in a store. Commands about blocks and paths go to the IPFS daemon, if there is one."""
+
+    is_store = True
+
+    @classmethod
+    @asynccontextmanager
+    async def open_store(
+        cls, store: ContentStore | AsyncContentStore, config: IPFSConfig, own: PeerID
+    ) -> AsyncIterator[StoreConnector]:
+        """Use ``store`` for the member ``own`` until the block ends."""
+        http = http_client(config.node_multiaddr)
+        async with trio.open_nursery() as calls:
+            connector = cls(http, config, store, own, calls)
+            try:
+                yield connector
+                await connector._wait_for_changes()
+            finally:
+                calls.cancel_scope.cancel()
+                http.close()
+
+    def __init__(
+        self,
+        http: HTTPClient,
+        config: IPFSConfig,
+        store: ContentStore | AsyncContentStore,
+        own: PeerID,
+        calls: trio.Nursery,
+    ) -> None:
+        super().__init__(http, config)
+        self.is_configured, self.tells_names = True, False
+        self._store = _InThreads(store) if isinstance(store, ContentStore) else store
+        digest = hashlib.sha256(store.location.encode()).digest()
+        self._id = str(PeerID(_SHA2_256_PREFIX + digest) if store.location else own)
+        self._calls = calls
+        self._changes: dict[bytes, _Change] = {}
+        self._places = {is_pin: trio.Semaphore(MAX_CHANGES) for is_pin in (True, False)}
+        self._unsure: list[set[bytes]] = []
+        """For each running question, the CIDs that were being changed at any time since its start."""
+
+    # -- changes
+
+    async def pin(
+        self, cid: bytes, *, progress: Callable[[int], None] = lambda _blocks: None, **_: object
+    ) -> None:
+        with trio.move_on_after(self.pin_timeout_s):
+            return await self._change(cid, is_pin=True, tick=lambda: progress(0))
+        raise NoProviderError(await self.why_stalled())
+
+    async def unpin(self, cid: bytes) -> None:
+        with trio.move_on_after(self._config.unpin_timeout_s):
+            return await self._change(cid, is_pin=False, tick=lambda: None)
+        raise IPFSError(f"the store has not unpinned it in {self._config.unpin_timeout_s:g} s")
+
+    def is_changing(self, cid: bytes) -> bool:
+        return cid in self._changes
+
+    async def why_stalled(self) -> str:
+        return f"the store has not finished the pin in {self.pin_timeout_s:g} s, and still tries"
+
+    async def _change(self, cid: bytes, *, is_pin: bool, tick: Callable[[], None]) -> None:
+        """Run a change, or wait for the same one if it runs already. Call ``tick`` meanwhile."""
+        change = None
+        while change is None or not change.ended.is_set() or change.is_pin != is_pin:
+            with trio.move_on_after(_PROGRESS_S) as waiting:
+                change = self._changes.get(cid) or await self._begin(cid, is_pin=is_pin)
+                await change.ended.wait()
+            if waiting.cancelled_caught:
+                tick()
+        if change.error:
+            raise IPFSError(change.error)
+
+    async def _begin(self, cid: bytes, *, is_pin: bool) -> _Change:
+        await self._places[is_pin].acquire()
+        if cid in self._changes:
+            self._places[is_pin].release()
+        else:
+            self._changes[cid] = _Change(is_pin)
+            for unsure in self._unsure:
+                unsure.add(cid)
+            self._calls.start_soon(self._run, cid, self._changes[cid])
+        return self._changes[cid]
+
+    async def _run(self, cid: bytes, change: _Change) -> None:
+        try:
+            with _as_ipfs_error():
+                await (self._store.pin if change.is_pin else self._store.unpin)(cid_text(cid))
+            change.error = ""
+        except IPFSError as error:
+            change.error = str(error)
+        finally:
+            del self._changes[cid]
+            self._places[change.is_pin].release()
+            change.ended.set()
+
+    async def _wait_for_changes(self) -> None:
+        with trio.move_on_after(CLOSE_S):
+            for change in list(self._changes.values()):
+                await change.ended.wait()
+        if self._changes:
+            logger.warning("%d calls of the store have not ended in time", len(self._changes))
+
+    # -- questions
+
+    async def held(self, cid: bytes) -> HeldPin | None:
+        with self._changed_meanwhile() as unsure:
+            is_stored = await self._answer(lambda: self._store.has(cid_text(cid)))
+        return HeldPin(PinMode.RECURSIVE, None) if is_stored and cid not in unsure else None
+
+    async def named_pins(self, mode: PinMode, **_: object) -> AsyncGenerator[tuple[bytes, str]]:
+        if mode is not PinMode.RECURSIVE:
+            return
+
+        async def read() -> list[str]:
+            return _texts(await self._store.list())
+
+        with self._changed_meanwhile() as unsure:
+            for count, text in enumerate(await self._answer(read), 1):
+                if (cid := _cid_or_none(text)) and cid not in unsure:
+                    yield cid, ""
+                if count % limits.TRACKER_CHUNK_PINS == 0:
+                    await trio.lowlevel.checkpoint()
+
+    async def repo_stat(self) -> RepoStat:
+        async def read() -> int:
+            return min(max(0, int(await self._store.free_bytes())), 2**63 - 1)
+
+        return RepoStat(size_bytes=0, max_bytes=await self._answer(read))
+
+    async def identity(self) -> IPFSDescription:
+        await self.repo_stat()  # The tracker notices an outage by an error of this method.
+        return IPFSDescription(id=self._id)
+
+    async def put_block(self, cid: bytes, data: bytes) -> None:
+        if not self._config.node_multiaddr:
+            raise IPFSError(TAKES_NO_BLOCKS)
+        await super().put_block(cid, data)
+
+    async def _answer(self, ask: Callable[[], Awaitable[T]]) -> T:
+        with trio.move_on_after(self._request_timeout_s), _as_ipfs_error():
+            return await ask()
+        raise IPFSError(f"the store did not answer within {self._request_timeout_s:g} s")
+
+    @contextmanager
+    def _changed_meanwhile(self) -> Iterator[set[bytes]]:
+        unsure = set(self._changes)
+        self._unsure.append(unsure)
+        try:
+            yield unsure
+        finally:
+            self._unsure = [other for other in self._unsure if other is not unsure]
+
+
+class _InThreads(AsyncContentStore):
+    """Calls a ``ContentStore`` in threads. Slow pins leave threads for the questions."""
+
+    def __init__(self, store: ContentStore) -> None:
+        self._store = store
+        self._changes = trio.CapacityLimiter(2 * MAX_CHANGES)
+        self._questions = trio.CapacityLimiter(MAX_QUESTIONS)
+
+    async def pin(self, cid: str) -> None:
+        await _in_thread(lambda: self._store.pin(cid), self._changes)
+
+    async def unpin(self, cid: str) -> None:
+        await _in_thread(lambda: self._store.unpin(cid), self._changes)
+
+    async def list(self) -> Iterable[str]:
+        return await _in_thread(lambda: _texts(self._store.list()), self._questions)
+
+    async def free_bytes(self) -> int:
+        return await _in_thread(self._store.free_bytes, self._questions)
+
+    async def has(self, cid: str) -> bool:
+        return await _in_thread(lambda: self._store.has(cid), self._questions)
+
+
+async def _in_thread(call: Callable[[], T], limiter: trio.CapacityLimiter) -> T:
+    return await trio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=limiter)
+
+
+@contextmanager
+def _as_ipfs_error() -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:
+        logger.debug("a call of the store failed", exc_info=True)
+        text = f"the store failed: {type(error).__name__}: {error}"[:_MAX_ERROR_CHARS]
+        raise IPFSError(text.encode(errors="replace").decode()) from error
+
+
+def _texts(cids: Iterable[Any]) -> list[str]:
+    texts = list(cids)
+    if not all(isinstance(text, str) for text in texts):
+        raise TypeError("list() must return CIDs as str")
+    return texts
+
+
+def _cid_or_none(text: str) -> bytes | None:
+    with suppress(ValueError):
+        return parse_cid(text)
+    return None

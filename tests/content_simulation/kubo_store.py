@@ -1,0 +1,30 @@
+"""A program's own store, which keeps its content in the model of Kubo, where the checks find it."""
+
+from __future__ import annotations
+
+from node.api.store import AsyncContentStore
+from node.ipfs.daemon import IPFSDaemon
+from pinstate.cid import cid_text, parse_cid
+from pinstate.pin import PinMode
+
+
+class KuboStore(AsyncContentStore):
+    def __init__(self, ipfs: IPFSDaemon) -> None:
+        self._ipfs = ipfs
+
+    async def pin(self, cid: str) -> None:
+        if not await self.has(cid):
+            await self._ipfs.pin(parse_cid(cid), max_depth=-1)
+
+    async def unpin(self, cid: str) -> None:
+        await self._ipfs.unpin(parse_cid(cid))
+
+    async def list(self) -> list[str]:
+        return [cid_text(cid) async for cid in self._ipfs.pins(PinMode.RECURSIVE)]
+
+    async def free_bytes(self) -> int:
+        repo = await self._ipfs.repo_stat()
+        return repo.max_bytes - repo.size_bytes
+
+    async def has(self, cid: str) -> bool:
+        return await self._ipfs.pin_mode(parse_cid(cid)) is PinMode.RECURSIVE
