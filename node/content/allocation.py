@@ -11,7 +11,7 @@ come next, and then the others. These are grouped by the value of the first metr
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import chain, zip_longest
 from typing import TYPE_CHECKING, TypeAlias
 
@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 Metrics: TypeAlias = Mapping[str, Mapping[bytes, "Metric"]]
 """The latest metrics of the members: by name, most important first, and by the peer's multihash."""
+Rank: TypeAlias = Callable[[Pin, Sequence[bytes], Sequence[bytes]], Sequence[bytes]]
+"""Takes a pin, the chosen peers and the others. Returns the acceptable others, the best first."""
 
 
 class CannotAllocate(Exception):
@@ -39,11 +41,13 @@ def choose_allocations(
     *,
     excluded: Collection[bytes] = (),
     fill: bool = False,
+    rank: Rank | None = None,
 ) -> tuple[bytes, ...]:
     """Return the multihashes of the peers that are to hold the content of ``pin``.
 
     The result is empty if every peer is to hold it, and ``current`` if enough of these peers are
     left. ``excluded`` peers get no content. With ``fill``, only ``replication_factor_max`` is enough.
+    ``rank`` replaces the order by metrics.
 
     Raises:
         NotEnoughPeers: fewer peers than the pin needs can hold content.
@@ -73,8 +77,15 @@ def choose_allocations(
             "drained is no candidate"
         )
     order = list(metrics.values())
-    named = _best_first([peer for peer in others if peer in wanted], order)
-    unnamed = _best_first([peer for peer in others if peer not in wanted], order)
+    named = list(_best_first([peer for peer in others if peer in wanted], order))
+    unnamed = list(_best_first([peer for peer in others if peer not in wanted], order))
+    if rank is not None and len(named) < missing:
+        unnamed = list(rank(pin, [*kept, *named], unnamed))
+        if (accepted := len(named) + len(unnamed)) < needed:
+            raise NotEnoughPeers(
+                f"the pin needs {needed} more holders, but the allocator accepted only {accepted} of "
+                f"{len(others)} candidates"
+            )
     return (*kept, *[*named, *unnamed][:missing])
 
 

@@ -16,7 +16,7 @@ from weakref import WeakValueDictionary
 import trio
 
 from node import limits
-from node.content.allocation import CannotAllocate
+from node.content.allocation import CannotAllocate, Rank
 from node.content.clocks import Clocks
 from node.content.cluster_status import ClusterStatus
 from node.content.moves import Moves, has_surplus
@@ -73,11 +73,12 @@ class ClusterPins(ClusterStatus):
         ipfs: IPFSDaemon,
         *,
         allocate_by: Sequence[str],
+        rank: Rank | None = None,
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
-        """``allocate_by`` names the metrics that a peer needs to be allocated content."""
+        """``allocate_by`` and ``rank`` are those of ``Moves``."""
         super().__init__(consensus, directory, client, tracker, ipfs, clock=clock)
-        self.moves = Moves(consensus, monitor, self.holders, allocate_by)
+        self.moves = Moves(consensus, monitor, self.holders, allocate_by, rank)
         self.clocks = Clocks(consensus, client, clock=clock)
         self._is_go_in_term: dict[int, bool] = {}
         self._turns: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()

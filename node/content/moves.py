@@ -14,7 +14,7 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
 from node import limits
-from node.content.allocation import CannotAllocate, choose_allocations
+from node.content.allocation import CannotAllocate, Metrics, Rank, choose_allocations
 from node.content.holders import Holders
 from pinstate.pin import Pin, PinType
 
@@ -32,12 +32,21 @@ class Moves:
         monitor: MetricStore,
         holders: Holders,
         allocate_by: Sequence[str],
+        rank: Rank | None = None,
     ) -> None:
         """``allocate_by`` names the metrics that a peer needs to be allocated content."""
         self._consensus = consensus
         self._monitor = monitor
         self._holders = holders
         self._allocate_by = allocate_by
+        self._rank = rank
+
+    def metrics(self) -> Metrics:
+        """Return the latest metrics that decide which members can hold content."""
+        return {
+            name: {peer.multihash: metric for peer, metric in self._monitor.latest(name).items()}
+            for name in self._allocate_by
+        }
 
     def allocate(
         self, pin: Pin, stored: Pin | None, *, excluded: Collection[bytes] = (), fill: bool = False
@@ -51,13 +60,12 @@ class Moves:
         members = self._members()
         if not set(members).issuperset(pin.user_allocations or ()):
             raise CannotAllocate("user-allocations names a peer that is not a member")
-        metrics = {
-            name: {peer.multihash: metric for peer, metric in self._monitor.latest(name).items()}
-            for name in self._allocate_by
-        }
+        metrics = self.metrics()
         given = [peer for peer in pin.allocations or () if peer in members]
         current = given or [p for p in (stored and stored.allocations) or () if p in members]
-        chosen = choose_allocations(pin, current, metrics, excluded=excluded, fill=fill)
+        chosen = choose_allocations(
+            pin, current, metrics, excluded=excluded, fill=fill, rank=self._rank
+        )
         if len(chosen) > pin.replication_factor_max:  # Those that cannot hold content are to leave.
             able = set(members).intersection(*metrics.values()).difference(excluded)
             chosen = tuple(peer for peer in chosen if peer in able)
