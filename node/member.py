@@ -8,6 +8,7 @@ import trio
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
+from node.api.allocator import Allocator
 from node.config import NodeConfig
 from node.consensus import Consensus
 from node.consensus.policy import policy_of
@@ -19,6 +20,7 @@ from node.content.holders import Holders
 from node.content.informer import Informer
 from node.content.intake import Intake
 from node.content.metric_store import TOPIC, MetricStore
+from node.content.own_allocator import OwnAllocator
 from node.content.services import ContentServices
 from node.http.backend import Backend
 from node.http.server.http_stream import HTTP_PROTOCOL, HTTPStream
@@ -30,6 +32,7 @@ from node.monitoring.events import Events
 from node.monitoring.ipfs_space import DISK_FULL, IPFSSpace
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
+from node.monitoring.watches import Watches
 from node.monitoring.write_history import WriteHistory
 from node.peers.address_sync import AddressSync
 from node.peers.directory import Directory
@@ -65,6 +68,7 @@ class Member:
         events: Events,
         *,
         tracker: PinTracker | None = None,
+        allocator: Allocator | None = None,
     ) -> None:
         """``tracker`` stores the content; by default it is pinned on the daemon ``ipfs``."""
         self._swarm = swarm
@@ -90,8 +94,9 @@ class Member:
         self._finder = MemberFinder(consensus, addresses, DHT(swarm, streams, consensus.peers))
         self._floodsub = Floodsub(streams, identity, TOPIC, consensus.peers)
         self._monitor = MetricStore(self._floodsub, consensus.peers, config.metrics)
+        record = config.folder.store_pins if ipfs.is_store else config.folder.ipfs_pins
         self._tracker = tracker or IPFSTracker(
-            consensus, ipfs, config.tracker, peername=peername, record=config.folder.ipfs_pins
+            consensus, ipfs, config.tracker, peername=peername, record=record
         )
         custody = None
         if isinstance(self._tracker, IPFSTracker):
@@ -116,6 +121,7 @@ class Member:
             self._tracker,
             ipfs,
             allocate_by=config.metrics.allocate_by,
+            rank=allocator and OwnAllocator(allocator, self._monitor, self._directory.name_of).rank,
         )
         self._condition_monitor = ConditionMonitor(
             consensus,
@@ -165,6 +171,7 @@ class Member:
             ipfs=ipfs,
             monitor=self._monitor,
             overview=self._overview,
+            watches=Watches(consensus, self._pins),
             history=WriteHistory(consensus),
             config=config.api,
             is_removed=lambda: self._raft_monitor.is_removed,
@@ -223,6 +230,7 @@ class Member:
             nursery.start_soon(self._informer.run)
             nursery.start_soon(self._overview.run)
             nursery.start_soon(self.backend.history.run)
+            nursery.start_soon(self.backend.watches.run)
             nursery.start_soon(self._census.run)
             nursery.start_soon(self._space.run)
             nursery.start_soon(self._duties.run)

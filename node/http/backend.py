@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from node.content.metric_store import MetricStore
     from node.ipfs.daemon import IPFSDaemon
     from node.monitoring.overview import Overview
+    from node.monitoring.watches import Watches
     from node.monitoring.write_history import WriteHistory
     from node.peers.directory import Directory
     from node.peers.transfer import LeadershipTransfer
@@ -41,6 +42,7 @@ class Backend:
     ipfs: IPFSDaemon
     monitor: MetricStore
     overview: Overview
+    watches: Watches
     history: WriteHistory
     config: APIConfig
     is_removed: Callable[[], bool]

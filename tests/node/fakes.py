@@ -523,6 +523,7 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
     defaults = {
         "directory": directory,
         "overview": fake_overview(consensus, directory, tracker),
+        "watches": None,
         "history": WriteHistory(consensus),  # type: ignore[arg-type]
         "leadership": consensus,
         "rpc": UnreachablePeers(),

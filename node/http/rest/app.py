@@ -20,6 +20,7 @@ from node.http.rest.pin_status import PinStatusHandlers
 from node.http.rest.pins import PinHandlers
 from node.http.rest.raft import RaftHandlers
 from node.http.rest.snapshot import SnapshotHandlers
+from node.http.rest.watch import WatchHandlers
 
 
 def build_app(backend: Backend) -> Starlette:
@@ -38,6 +39,7 @@ def build_app(backend: Backend) -> Starlette:
         CheckHandlers(backend),
         MoveHandlers(backend),
         LeftoverHandlers(backend),
+        WatchHandlers(backend),
         PageHandlers(backend.history.body),
     )
     app = build_application([r for each in handlers for r in each.routes()], backend.config)

@@ -13,6 +13,7 @@ from starlette.routing import Route
 
 from node import limits
 from node.content.member_trackers import FAILED
+from node.content.pin_status import status_text
 from node.content.pin_survey import GlobalPinInfo
 from node.http.backend import Backend
 from node.http.concurrent import call_each
@@ -82,7 +83,7 @@ class PinStatusHandlers:
                 [cid_of(cid) for cid in cids.split(",")], is_local=asks_only_this_peer(query)
             )
         else:
-            wanted = _wanted_statuses(query.get("filter", ""))
+            wanted = wanted_statuses(query.get("filter", ""))
             found = _in_json(self._pins.status_all(wanted, is_local=asks_only_this_peer(query)))
         return StreamResponse(found, headers)
 
@@ -129,7 +130,7 @@ def _peer_to_json(info: PinInfo) -> JSONObject:
     return {
         "peername": info.peername,
         **{name: value for name, value in ipfs.items() if value},
-        "status": _status_text(info.status),
+        "status": status_text(info.status),
         "timestamp": time_text(info.since),
         "error": info.error,
         "attempt_count": info.attempts,
@@ -137,11 +138,7 @@ def _peer_to_json(info: PinInfo) -> JSONObject:
     }
 
 
-def _status_text(status: TrackerStatus) -> str:
-    return (status.name or "undefined").lower().replace("|", ",")
-
-
-def _wanted_statuses(text: str) -> TrackerStatus | None:
+def wanted_statuses(text: str) -> TrackerStatus | None:
     """Return the statuses that ``text`` names, or None for all."""
     wanted = TrackerStatus(0)
     for name in text.replace(" ", "").split(","):

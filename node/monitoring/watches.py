@@ -1,0 +1,257 @@
+"""Tells programs about changes of the pins, their status, the members and the leader.
+
+Invariants:
+
+1. A watch gets each pin and unpin that this peer applies after the watch began, in the order of the log.
+   If it misses any, it gets ``EventsMissed`` in their place.
+2. The last ``LeaderChanged`` and ``MembersChanged`` of a watch are what this peer knows.
+3. A watch that is not read delays nothing, and takes limited memory. Without a watch, no work is done.
+
+Members publish no statuses. So this peer asks for the status of each changed pin, after growing pauses,
+until all members have done what the pinset says.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, Self
+from weakref import WeakSet
+
+import trio
+
+from node import limits
+from node.api.events import (
+    Event,
+    EventsMissed,
+    LeaderChanged,
+    MembersChanged,
+    PinAdded,
+    PinRemoved,
+    StatusChanged,
+)
+from node.api.results import PinStatus
+from node.content.cluster_status import ClusterStatus
+from node.content.pin_status import pin_status_of
+from node.content.pin_survey import CALL_FAILED
+from node.rpc.iteration import closing
+from node.tracker.backlog import Backlog
+from node.tracker.interface import TrackerStatus
+from pinstate.log_op import LogOp, LogOpType
+from pinstate.state import PinState
+from raft_over_libp2p.changes import Change, Changes
+from raft_over_libp2p.errors import ProposalRefused
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+MAX_WATCHES: Final = 64
+"""Open watches of one peer."""
+MAX_WAITING_EVENTS: Final = 16_384
+"""Unread events of one watch. Beyond this they are replaced by ``EventsMissed``."""
+MAX_FOLLOWED_PINS: Final = 4096
+"""Unfinished pins and unpins whose status is asked for."""
+SURVEY_EVERY_S: Final = 30.0
+"""How often the members are asked for running and failed pins that are not followed yet."""
+_IDLE_CHECK_S: Final = 1.0
+_UNFINISHED: Final = TrackerStatus.PINNING | TrackerStatus.PIN_ERROR | TrackerStatus.UNPIN_ERROR
+_STORED: Final = frozenset({"pinned", "sharded"})
+
+
+class Watch:
+    """An async iterator over events. It loses none if a wait for the next one is cancelled."""
+
+    def __init__(self, first: Iterable[Event]) -> None:
+        self.is_closed = False
+        self._events = deque(first)
+        self._arrived = trio.Event()
+
+    def put(self, event: Event) -> bool:
+        """Add ``event``. If the watch is full, drop all its events and return False."""
+        if len(self._events) >= MAX_WAITING_EVENTS:
+            self._events.clear()
+            return False
+        self._events.append(event)
+        self._arrived.set()
+        return True
+
+    def close(self) -> None:
+        """End the iteration after the events that have arrived."""
+        self.is_closed = True
+        self._arrived.set()
+
+    async def aclose(self) -> None:
+        """Do as :meth:`close`, for ``contextlib.aclosing``."""
+        self.close()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Event:
+        await trio.lowlevel.checkpoint()
+        while not self._events:
+            if self.is_closed:
+                raise StopAsyncIteration
+            if self._arrived.is_set():
+                self._arrived = trio.Event()
+            await self._arrived.wait()
+        return self._events.popleft()
+
+
+class Watches:
+    """The open watches of this peer, and the tasks that feed them."""
+
+    def __init__(self, consensus: Consensus, pins: ClusterStatus) -> None:
+        self._consensus = consensus
+        self._pins = pins
+        self._watches: WeakSet[Watch] = WeakSet()
+        self._changes: Changes[PinState, LogOp] | None = None
+        """None while nobody watches."""
+        self._is_wanted = trio.Event()
+        self._has_ended = False
+        self._known: tuple[Event, ...] = ()
+        self._followed: dict[bytes, PinStatus | None] = {}
+        """The last reported status of each unfinished CID."""
+        self._backlog = Backlog()
+        self._is_overrun = False
+
+    def open(self) -> Watch:
+        """Begin a watch. Its first events name the leader and the members. To end it, close or drop it.
+
+        Raises:
+            ProposalRefused: the peer has stopped, or has too many watches.
+
+        """
+        if self._has_ended:
+            raise ProposalRefused("this peer has stopped")
+        if len(self._open_watches()) >= MAX_WATCHES:
+            raise ProposalRefused(f"this peer has {MAX_WATCHES} open watches; close one")
+        self._report_raft()
+        if self._changes is None:
+            self._changes = self._consensus.changes()
+            self._changes.take()  # The first change is the current pinset.
+            self._is_wanted.set()
+        elif change := self._changes.take():
+            self._report_change(change)
+        watch = Watch(self._known)
+        self._watches.add(watch)
+        return watch
+
+    def close_all(self) -> None:
+        """End the open watches."""
+        for watch in self._open_watches():
+            watch.close()
+
+    async def run(self) -> None:
+        """Feed the watches until cancelled."""
+        try:
+            while True:
+                await self._is_wanted.wait()
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._follow_pinset)
+                    nursery.start_soon(self._follow_raft)
+                    nursery.start_soon(self._find_unfinished)
+                    nursery.start_soon(
+                        self._backlog.run, self._check, limits.MAX_CONCURRENT_STATUSES
+                    )
+                    while self._open_watches():  # noqa: ASYNC110 - a dropped watch gives no signal
+                        await trio.sleep(_IDLE_CHECK_S)
+                    nursery.cancel_scope.cancel()
+                    self._changes, self._is_wanted = None, trio.Event()
+                    self._followed, self._backlog = {}, Backlog()
+        finally:
+            self._has_ended = True
+            self.close_all()
+
+    def _open_watches(self) -> list[Watch]:
+        return [watch for watch in self._watches if not watch.is_closed]
+
+    def _publish(self, events: Iterable[Event]) -> None:
+        watches = self._open_watches()
+        for event in events:
+            for watch in watches:
+                if not watch.put(event):
+                    for first in (EventsMissed("the watch was read too slowly"), *self._known):
+                        watch.put(first)
+
+    # -- the leader and the members
+
+    async def _follow_raft(self) -> None:
+        with suppress(ProposalRefused):  # This peer is shut down.
+            while True:
+                self._report_raft()
+                await self._consensus.raft.changed()
+
+    def _report_raft(self) -> None:
+        raft, before = self._consensus.raft, self._known
+        members = tuple(sorted(raft.configuration().ids))
+        self._known = LeaderChanged(raft.leader()), MembersChanged(members)
+        self._publish([event for event in self._known if event not in before])
+
+    # -- the pinset
+
+    async def _follow_pinset(self) -> None:
+        if self._changes is not None:
+            async for change in self._changes:
+                self._report_change(change)
+
+    def _report_change(self, change: Change[PinState, LogOp]) -> None:
+        if change.ops is None:
+            self._publish(
+                [EventsMissed("this peer has applied a snapshot, or many changes at once")]
+            )
+        else:
+            self._publish(self._events_of(change.ops))
+
+    def _events_of(self, ops: Iterable[LogOp]) -> Iterator[Event]:
+        for op in ops:
+            if op.type in {LogOpType.PIN, LogOpType.UNPIN}:
+                pin = op.subject
+                yield PinAdded(pin) if op.type == LogOpType.PIN else PinRemoved(pin.cid_text)
+                if self._follow(pin.cid):
+                    self._is_overrun = False
+                elif not self._is_overrun:
+                    self._is_overrun = True
+                    yield EventsMissed("too many pins are unfinished to follow the status of each")
+
+    # -- statuses
+
+    def _follow(self, cid: bytes) -> bool:
+        """Ask for the status of ``cid`` soon. Return False if too many others are followed."""
+        if cid not in self._followed and len(self._followed) >= MAX_FOLLOWED_PINS:
+            return False
+        self._followed[cid] = None
+        self._backlog.add(cid)
+        return True
+
+    async def _find_unfinished(self) -> None:
+        while True:
+            with suppress(*CALL_FAILED):  # The next round asks again.
+                infos = self._pins.status_all(_UNFINISHED)
+                async with closing(infos):
+                    async for info in infos:
+                        if info.cid not in self._followed and not self._follow(info.cid):
+                            break
+            await trio.sleep(SURVEY_EVERY_S)
+
+    async def _check(self, cids: list[bytes]) -> None:
+        async with trio.open_nursery() as nursery:
+            for cid in cids:
+                nursery.start_soon(self._check_one, cid)
+
+    async def _check_one(self, cid: bytes) -> None:
+        with suppress(*CALL_FAILED):  # The backlog offers the CID again.
+            pin = self._pins.find(cid)
+            status = pin_status_of(await self._pins.status(cid))
+            await trio.lowlevel.checkpoint_if_cancelled()
+            if self._changes is not None and (change := self._changes.take()):
+                self._report_change(change)  # A status never comes before the event of its pin.
+            if self._pins.find(cid) != pin:
+                return
+            if status != self._followed[cid]:
+                self._followed[cid] = status
+                self._publish([StatusChanged(status)])
+            if all(p.status in (_STORED if pin else {"unpinned"}) for p in status.holders.values()):
+                del self._followed[cid]
+                self._backlog.discard(cid)

@@ -1,0 +1,33 @@
+"""``GET /raft/watch`` as a client reads it."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import trio
+
+from node.api.events import LeaderChanged, PinAdded, PinRemoved
+from node.http.rest.watch import KEEP_ALIVE_S, WatchHandlers
+from node.monitoring.watches import Watch
+from tests.node.tracker_rig import pin
+
+
+async def test_stream_has_events_and_comments_and_ends_with_the_watch(autojump_clock) -> None:
+    watch, sent = Watch([LeaderChanged(None)]), []
+    [route] = WatchHandlers(SimpleNamespace(watches=SimpleNamespace(open=lambda: watch))).routes()
+
+    async def send(message: dict) -> None:
+        sent.append(message.get("body", b""))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(route.app, {"type": "http", "method": "GET"}, None, send)
+        await trio.sleep(KEEP_ALIVE_S + 1)
+        watch.put(PinAdded(pin(1, expire_at=10**30)))
+        watch.put(PinRemoved("a\n\nevent: forged"))
+        watch.close()
+
+    leader, comment, missed, removed, end = b"".join(sent).decode().split("\n\n")
+    assert 'event: leader_changed\ndata: {"peer_id":null}' == leader
+    assert (":", "") == (comment, end)
+    assert missed.startswith('event: events_missed\ndata: {"reason":"a pin cannot be sent')
+    assert 'event: pin_removed\ndata: {"cid":"a\\n\\nevent: forged"}' == removed

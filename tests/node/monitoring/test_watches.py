@@ -1,0 +1,211 @@
+"""Watches of a pinset, a Raft server and statuses that the test changes."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from node.api.events import (
+    EventsMissed,
+    LeaderChanged,
+    MembersChanged,
+    PinAdded,
+    PinRemoved,
+    StatusChanged,
+    event_from_json,
+    event_to_json,
+)
+from node.content.pin_survey import GlobalPinInfo
+from node.monitoring import watches
+from node.monitoring.watches import Watches
+from node.tracker.interface import PinInfo, TrackerStatus
+from pinstate import Pin
+from raft_over_libp2p import ProposalRefused
+from tests.node.tracker_rig import OWN, FakeConsensus, cid, pin
+
+
+class World:
+    """One member, which stands in for ``Consensus.raft`` and for ``ClusterStatus``."""
+
+    def __init__(self) -> None:
+        self.consensus = FakeConsensus(raft=self)
+        self.watches = Watches(self.consensus, self)
+        self.unfinished: dict[bytes, TrackerStatus] = {}
+        self.questions = 0
+        self.answer_s = 0.0
+        self._leader, self._members = "a", ("a",)
+        self._changed = trio.Event()
+
+    def elect(self, leader: str | None, *members: str) -> None:
+        self._leader, self._members = leader, members or self._members
+        self._changed.set()
+        self._changed = trio.Event()
+
+    def leader(self) -> str | None:
+        return self._leader
+
+    def configuration(self) -> SimpleNamespace:
+        return SimpleNamespace(ids=self._members)
+
+    async def changed(self) -> None:
+        await self._changed.wait()
+
+    def find(self, cid: bytes) -> Pin | None:
+        return self.consensus.pins.get(cid)
+
+    async def status(self, cid: bytes) -> GlobalPinInfo:
+        self.questions += 1
+        found = self.find(cid)
+        status = self.unfinished.get(cid, TrackerStatus.PINNED if found else TrackerStatus.UNPINNED)
+        await trio.sleep(self.answer_s)
+        info = PinInfo(cid=cid, status=status, since=0, peer=OWN)
+        return GlobalPinInfo(cid, found or Pin(), {OWN: info})
+
+    async def status_all(self, wanted: TrackerStatus) -> AsyncIterator[GlobalPinInfo]:
+        for each in [key for key, status in self.unfinished.items() if status & wanted]:
+            yield await self.status(each)
+
+
+@asynccontextmanager
+async def running() -> AsyncIterator[World]:
+    world = World()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(world.watches.run)
+        yield world
+        nursery.cancel_scope.cancel()
+
+
+async def read(watch, for_s: float = 100) -> list:
+    events = []
+    with trio.move_on_after(for_s):
+        async for event in watch:
+            events.append(event)
+    return events
+
+
+def statuses(events: list) -> list[str]:
+    changes = (event for event in events if isinstance(event, StatusChanged))
+    return [change.status.peers[str(OWN)].status for change in changes]
+
+
+async def test_watch_follows_a_pin_until_it_is_stored_and_then_asks_no_more(autojump_clock) -> None:
+    async with running() as world:
+        watch, added = world.watches.open(), pin(1)
+        world.unfinished[cid(1)] = TrackerStatus.PINNING
+        world.consensus.pin(added)
+        events = await read(watch)
+        world.unfinished.clear()
+        events += await read(watch)
+        asked = world.questions
+
+        assert [LeaderChanged("a"), MembersChanged(("a",)), PinAdded(added)] == events[:3]
+        assert ["pinning", "pinned"] == statuses(events)
+        assert ([], asked) == (await read(watch), world.questions)
+        assert events == [event_from_json(*event_to_json(event)) for event in events]
+
+
+async def test_watch_finds_a_pin_that_failed_before_it_began(autojump_clock) -> None:
+    async with running() as world:
+        world.consensus.pin(pin(1))
+        world.unfinished[cid(1)] = TrackerStatus.PIN_ERROR
+
+        assert ["pin_error"] == statuses(await read(world.watches.open()))
+
+
+async def test_dropped_watch_causes_no_work(autojump_clock) -> None:
+    async with running() as world:
+        world.unfinished[cid(1)] = TrackerStatus.PIN_ERROR
+        await read(world.watches.open())
+        await trio.sleep(2)
+        asked = world.questions
+        world.consensus.pin(pin(2))
+        await trio.sleep(100)
+
+        assert asked == world.questions
+
+
+async def test_watches_are_limited_and_end_with_the_peer(autojump_clock) -> None:
+    async with running() as world:
+        opened = [world.watches.open() for _ in range(watches.MAX_WATCHES)]
+        with pytest.raises(ProposalRefused, match="open watches"):
+            world.watches.open()
+        await trio.sleep(1)
+
+    assert 2 == len([event async for event in opened[0]])
+    with pytest.raises(ProposalRefused, match="stopped"):
+        world.watches.open()
+
+
+async def test_watch_says_that_it_cannot_follow_all_statuses(autojump_clock, monkeypatch) -> None:
+    monkeypatch.setattr(watches, "MAX_FOLLOWED_PINS", 2)
+    async with running() as world:
+        watch = world.watches.open()
+        world.consensus.pin(*map(pin, range(5)))
+        kinds = [type(event) for event in await read(watch)]
+
+    assert (5, 2, 1) == tuple(map(kinds.count, (PinAdded, StatusChanged, EventsMissed)))
+
+
+class Mirror:
+    """A program that keeps a copy of the pinset, and reads it again after ``EventsMissed``."""
+
+    def __init__(self, world: World) -> None:
+        self.world, self.watch = world, world.watches.open()
+        self.cids = self._read_again()
+        self.last: dict[type, object] = {}
+
+    def _read_again(self) -> set[str]:
+        return {each.cid_text for each in self.world.consensus.pins.list()}
+
+    async def catch_up(self, for_s: float) -> None:
+        with trio.move_on_after(for_s):
+            async for event in self.watch:
+                self.last[type(event)] = event
+                match event:
+                    case PinAdded(added):
+                        self.cids.add(added.cid_text)
+                    case PinRemoved(removed):
+                        self.cids.discard(removed)
+                    case EventsMissed():
+                        self.cids = self._read_again()
+
+
+@pytest.mark.parametrize("seed", range(30))
+async def test_copy_that_follows_a_watch_ends_equal_to_the_peer(
+    autojump_clock, monkeypatch, seed: int
+) -> None:
+    rng = Random(seed)
+    monkeypatch.setattr(watches, "MAX_WAITING_EVENTS", rng.choice([6, 20, 1000]))
+    async with running() as world:
+        consensus, mirrors = world.consensus, []
+        world.answer_s = rng.choice([0, 0.5])
+
+        def install_snapshot() -> None:
+            consensus.pins = type(consensus.pins)(map(pin, rng.sample(range(8), 3)))
+            consensus.apply(None)
+
+        steps = [
+            *[lambda: consensus.pin(pin(rng.randrange(8)))] * 4,
+            *[lambda: consensus.unpin(pin(rng.randrange(8)))] * 3,
+            lambda: world.elect(rng.choice(["a", "b", None]), *"abc"[: rng.randint(1, 3)]),
+            lambda: mirrors.append(Mirror(world)),
+            lambda: mirrors and mirrors.pop(0).watch.close(),
+            install_snapshot,
+        ]
+        for _ in range(80):
+            rng.choice(steps)()
+            if rng.random() < 0.4:
+                await (rng.choice(mirrors).catch_up if mirrors else trio.sleep)(rng.random())
+        mirrors.append(Mirror(world))
+        consensus.unpin(pin(0))
+        for mirror in mirrors:
+            await mirror.catch_up(5)
+
+            assert {each.cid_text for each in consensus.pins.list()} == mirror.cids
+            assert world.leader() == mirror.last[LeaderChanged].peer_id
+            assert world.configuration().ids == mirror.last[MembersChanged].peer_ids
