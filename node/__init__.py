@@ -1,7 +1,7 @@
 """A peer of an IPFS Cluster: swarm, consensus, RPC, HTTP API and command line.
 
-Programs embed ``Consensus``; operators run ``raft-node``. The public names are listed in
-``__init__.pyi``. Each one is imported when it is first used.
+Programs embed a ``ClusterPeer`` or use a ``ClusterClient``; operators run ``raft-node``. The public names
+are listed in ``__init__.pyi``. Each one is imported when it is first used.
 """
 
 import lazy_loader

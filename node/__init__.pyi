@@ -1,5 +1,7 @@
 # The public names. ``__init__.py`` reads them from here and imports each one when it is first used.
 
+from .api.allocator import Allocator as Allocator
+from .api.allocator import Candidate as Candidate
 from .api.blocking import BlockingCluster as BlockingCluster
 from .api.cluster import Cluster as Cluster
 from .api.errors import ClusterError as ClusterError
@@ -21,10 +23,18 @@ from .api.results import IPFSInfo as IPFSInfo
 from .api.results import PeerInfo as PeerInfo
 from .api.results import PeerStatus as PeerStatus
 from .api.results import PinStatus as PinStatus
+from .api.store import AsyncContentStore as AsyncContentStore
+from .api.store import ContentStore as ContentStore
 from .client.clients import AsyncClusterClient as AsyncClusterClient
 from .client.clients import ClusterClient as ClusterClient
 from .consensus import Consensus as Consensus
 from .consensus_config import ConsensusConfig as ConsensusConfig
+from .embedding.asyncio_peer import AsyncioClusterPeer as AsyncioClusterPeer
+from .embedding.blocking_peer import BlockingClusterPeer as BlockingClusterPeer
+from .embedding.cluster_peer import ClusterPeer as ClusterPeer
+from .errors import ConfigError as ConfigError
+from .errors import FolderError as FolderError
+from .errors import NodeError as NodeError
 from .rpc.client import RpcClient as RpcClient
 from .swarm.host import ListenFailed as ListenFailed
 from .swarm.host import open_host as open_host

@@ -6,8 +6,8 @@ import sys
 from importlib.util import find_spec
 from typing import Final, NoReturn
 
-_DAEMON_MODULES: Final = ("click", "httptools", "rich", "starlette")
-"""The modules of the extra ``daemon`` that py-libp2p does not install."""
+_DAEMON_MODULES: Final = ("click", "rich")
+"""The modules of the extra ``daemon``."""
 
 
 def main() -> NoReturn:

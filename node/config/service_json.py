@@ -75,6 +75,22 @@ class ServiceJSON:
         """Set a value without checking it; :meth:`values` does that."""
         self._object_at(component)[key] = value
 
+    def update(self, settings: Mapping[str, JSONValue]) -> None:
+        """Set values by their full names, such as ``cluster.peername``.
+
+        Raises:
+            ConfigError: a name does not begin with that of a component.
+
+        """
+        paths = {component.name: component.path for component in COMPONENTS}
+        for name, value in settings.items():
+            component, _, key = name.rpartition(".")
+            if component not in paths:
+                raise ConfigError(
+                    self.path, name, "is no setting; write a full name such as cluster.peername"
+                )
+            self.set(paths[component], key, value)
+
     def has_api(self, name: str) -> bool:
         """Tell whether ``api.<name>`` is present and not null, which switches that API on as in Go."""
         return self._get(("api",)).get(name) is not None

@@ -14,7 +14,7 @@ from typing import Any, TypeAlias
 from node.config.deprecated import DeprecatedSettings
 from node.config.folder import Folder
 from node.config.peer_multiaddr import split_peer_address
-from node.config.schema import COMPONENTS, Kind, Setting
+from node.config.schema import COMPONENTS, JSONValue, Kind, Setting
 from node.config.service_json import ServiceJSON
 from node.config.values import check
 from node.consensus_config import ConsensusConfig
@@ -206,18 +206,20 @@ def load_config(
     *,
     api_listen_multiaddrs: tuple[str, ...] = (),
     listen_multiaddrs: tuple[str, ...] = (),
+    settings: Mapping[str, JSONValue] | None = None,
 ) -> NodeConfig:
     """Read the configuration of the peer in ``folder``.
 
     Arguments override the environment, which overrides service.json, which overrides the defaults.
     An API without a section is off. ``api_listen_multiaddrs`` switches the REST API on; as in Go, the
-    environment does not.
+    environment does not. ``settings`` replace values of service.json (``ServiceJSON.update``).
 
     Raises:
         ConfigError: a setting is malformed.
 
     """
     service = ServiceJSON.read(folder.service_json)
+    service.update(settings or {})
     if api_listen_multiaddrs and not service.has_api("restapi"):
         service.set(("api",), "restapi", {})
     tables = {component.path: service.values(component, environ) for component in COMPONENTS}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tempfile
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -35,6 +36,8 @@ class NewPeer:
     """Of the pinning service API; () to serve none."""
     ipfs_multiaddr: str | None = None
     """The HTTP API of this peer's IPFS daemon; "" if it has none."""
+    settings: Mapping[str, JSONValue] = field(default_factory=dict)
+    """Other values of service.json, by their full names."""
     identity: Identity | None = None
     is_rewritten: bool = False
     """Replace an existing service.json and peerstore; keep the identity, the secret and API passwords."""
@@ -99,7 +102,7 @@ def _check_unused(folder: Folder, peer: NewPeer) -> None:
     data = folder.raft
     with suppress(ConfigError):
         data = load_config(folder, {}).data_folder
-    if data.exists() and not _is_fresh(folder, data):
+    if data.exists() and not is_fresh(folder, data):
         raise FolderError(
             f"{data} holds the log of a cluster that this peer is or was part of. Nothing "
             f"was changed. Choose another folder with -c. Or remove the peer from that cluster, "
@@ -107,7 +110,7 @@ def _check_unused(folder: Folder, peer: NewPeer) -> None:
         )
 
 
-def _is_fresh(folder: Folder, path: Path) -> bool:
+def is_fresh(folder: Folder, path: Path) -> bool:
     """Tell whether the peer in ``folder`` was never a member of a cluster."""
     from raft_over_libp2p.errors import StorageError
     from raft_over_libp2p.storage.data_folder import DataFolder
@@ -175,6 +178,7 @@ def _write(
     if peer.ipfs_multiaddr is not None:
         service.set(("ipfs_connector", "ipfshttp"), "node_multiaddress", peer.ipfs_multiaddr)
     try:
+        service.update(peer.settings)
         service.write()
         load_config(new, {})  # Check the settings as the daemon would.
     except ConfigError as error:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import AsyncIterator, Collection, Iterable, Sequence
-from contextlib import aclosing, asynccontextmanager
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Sequence
+from contextlib import aclosing, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from typing import Any, cast
 
@@ -247,12 +247,18 @@ async def open_host(
         addresses = [Multiaddr(address) for address in listen]
     except ValueError as error:
         raise ListenFailed(f"{error}; write an address as /ip4/0.0.0.0/tcp/9000") from error
-    # Without a handler, py-libp2p writes several lines to stderr for each failed dial.
+    with libp2p_off_stderr():
+        async with open_swarm(identity, secret, addresses) as swarm:
+            yield swarm.host
+
+
+@contextmanager
+def libp2p_off_stderr() -> Iterator[None]:
+    """Give py-libp2p's logger a handler. Without one, it writes to stderr for each failed dial."""
     quiet = logging.NullHandler()
     logging.getLogger("libp2p").addHandler(quiet)
     try:
-        async with open_swarm(identity, secret, addresses) as swarm:
-            yield swarm.host
+        yield
     finally:
         logging.getLogger("libp2p").removeHandler(quiet)
 

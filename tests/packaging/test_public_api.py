@@ -22,20 +22,30 @@ PUBLIC = {
         "PeerID",
     ],
     "node": [
+        "Allocator",
         "AsyncClusterClient",
+        "AsyncContentStore",
+        "AsyncioClusterPeer",
         "BlockingCluster",
+        "BlockingClusterPeer",
+        "Candidate",
         "Cluster",
         "ClusterClient",
         "ClusterError",
+        "ClusterPeer",
+        "ConfigError",
         "Consensus",
         "ConsensusConfig",
+        "ContentStore",
         "Event",
         "EventsMissed",
+        "FolderError",
         "IPFSInfo",
         "InvalidRequest",
         "LeaderChanged",
         "ListenFailed",
         "MembersChanged",
+        "NodeError",
         "NotDone",
         "NotFound",
         "OutcomeUnknown",
@@ -191,9 +201,7 @@ def test_raft_over_libp2p_can_be_imported_beside_a_foreign_module_named_keys(
     subprocess.run([sys.executable, "-c", program], cwd=tmp_path, env=environment, check=True)
 
 
-WITHOUT_EXTRA = (
-    "import sys; sys.modules.update(dict.fromkeys(['click', 'httptools', 'rich', 'starlette']))\n"
-)
+WITHOUT_EXTRA = "import sys; sys.modules.update(dict.fromkeys(['click', 'rich']))\n"
 
 
 @pytest.mark.slow

@@ -39,6 +39,19 @@ def test_sighup_reloads_the_configuration_and_the_daemon_goes_on(tmp_path: Path)
     assert (daemon.peer_id, 0) == (answered, code)
 
 
+def test_new_password_ends_the_watches_that_began_without_it(tmp_path: Path) -> None:
+    with made_peers(tmp_path) as [daemon], daemon.http() as http:
+        daemon.start()
+        daemon.wait_for("leader: ")
+        with http.stream("GET", "/raft/watch") as watch:
+            with daemon.settings() as service:
+                service["api"]["restapi"]["basic_auth_credentials"] = {"ann": "secret"}
+            daemon.process.send_signal(signal.SIGHUP)
+
+            assert "event: members_changed" in watch.read().decode()
+        assert 401 == http.get("/raft/watch").status_code
+
+
 def test_every_line_of_the_json_log_is_an_object(tmp_path: Path) -> None:
     with made_peers(tmp_path) as [daemon]:
         daemon.arguments = ("--log-format", "json")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, AsyncIterable
 from contextlib import aclosing
 from typing import Final
 
@@ -61,19 +61,27 @@ class AddHandlers:
 
     async def _add(self, request: Request) -> ArrayResponse | StreamResponse:
         is_streamed = _flag(request.query_params, "stream-channels", default=True)
-        lines = _with_failure(self._results(request, is_streamed=is_streamed))
+        content_type = request.headers.get("content-type", "")
+        results = self.store(
+            request.query_params, content_type, BodyStream(request), is_streamed=is_streamed
+        )
+        lines = _with_failure(results)
         return StreamResponse(lines, _STREAM_HEADERS) if is_streamed else ArrayResponse(lines)
 
-    async def _results(
-        self, request: Request, *, is_streamed: bool
+    async def store(
+        self,
+        query: QueryParams,
+        content_type: str,
+        body: AsyncIterable[bytes],
+        *,
+        is_streamed: bool,
     ) -> AsyncGenerator[list[JSONObject]]:
-        """Store the files in the body, then yield a line for each file and folder."""
-        query = QueryParams([p for p in request.query_params.multi_items() if p[0] not in _IGNORED])
+        """Store the files in the multipart ``body``, then yield a line for each file and folder."""
+        query = QueryParams([p for p in query.multi_items() if p[0] not in _IGNORED])
         options = pin_options(query, defaults=self._replication, now_ns=time.time_ns())
         timeout_s = timeout_of(query, self._timeout_s)
         is_local, is_pinned = _flag(query, "local"), not _flag(query, "no-pin")
-        content_type = request.headers.get("content-type", "")
-        items = import_files(self._ipfs, BodyStream(request), content_type, _import_options(query))
+        items = import_files(self._ipfs, body, content_type, _import_options(query))
         with short_question():  # An upload would wait minutes for a daemon that hangs.
             await self._ipfs.identity()
         roots: list[bytes] = []

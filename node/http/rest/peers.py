@@ -61,28 +61,40 @@ class PeerHandlers:
         return StreamResponse(self._describe_peers())
 
     async def _describe_peers(self) -> AsyncGenerator[list[JSONObject]]:
-        yield [_to_json(peer) for peer in await self._directory.describe_peers()]
+        yield await self.describe()
+
+    async def describe(self) -> list[JSONObject]:
+        """Return the descriptions of all members."""
+        return [_to_json(peer) for peer in await self._directory.describe_peers()]
 
     async def _add(self, request: Request) -> Response:
         name, text = _peer_in_body(await read_body(request))
         timeout_s = timeout_of(request.query_params, self._timeout_s)
-        if name == "peer_multiaddress":
-            peer = parse_peer_id(_split_multiaddr(text)[0])
-            await self._consensus.log_add_peer(text, timeout_s=timeout_s)
-        else:
+        return json_response(await self.add(text, is_id=name == "peer_id", timeout_s=timeout_s))
+
+    async def add(self, text: str, *, is_id: bool, timeout_s: float) -> JSONObject:
+        """Add the peer with the ID or multiaddr ``text``, and return its description."""
+        if is_id:
             peer = parse_peer_id(text)
             await self._consensus.add_peer(peer, timeout_s=timeout_s)
-        return json_response(_to_json(await self._directory.describe_peer(peer)))
+        else:
+            peer = parse_peer_id(_split_multiaddr(text)[0])
+            await self._consensus.log_add_peer(text, timeout_s=timeout_s)
+        return _to_json(await self._directory.describe_peer(peer))
 
     async def _remove(self, request: Request) -> Response:
         peer = parse_peer_id(request.path_params["peer"])
-        deadline = trio.current_time() + timeout_of(request.query_params, self._timeout_s)
+        await self.remove(peer, timeout_s=timeout_of(request.query_params, self._timeout_s))
+        return Response(status_code=204, media_type="application/json")
+
+    async def remove(self, peer: PeerID, *, timeout_s: float) -> None:
+        """Remove ``peer`` from the cluster."""
+        deadline = trio.current_time() + timeout_s
         # Move its pins while it can still provide the content, as IPFS Cluster does. The members move
         # the rest after the removal.
-        with trio.move_on_after((deadline - trio.current_time()) / 2):
+        with trio.move_on_after(timeout_s / 2):
             await self._duties.vacate(peer)
         await self._consensus.log_rm_peer(peer, timeout_s=deadline - trio.current_time())
-        return Response(status_code=204, media_type="application/json")
 
     async def _transfer(self, request: Request) -> Response:
         text = request.query_params.get("to", "")

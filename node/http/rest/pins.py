@@ -88,7 +88,7 @@ class PinHandlers:
 
     async def _pin(self, path: str, query: bytes) -> Response:
         options, timeout_s = self._parse_query(query)
-        pin = options.replace(cid=await self._resolve(path))
+        pin = options.replace(cid=await self.resolve(path))
         body = pin_to_json(await self._pins.pin(pin, timeout_s=timeout_s))
         return Response(msgspec.json.encode(body) + b"\n", media_type="application/json")
 
@@ -104,10 +104,10 @@ class PinHandlers:
 
     async def _remove(self, request: Request) -> Response:
         timeout_s = timeout_of(request.query_params, self._timeout_s)
-        cid = await self._resolve(request.path_params["path"])
+        cid = await self.resolve(request.path_params["path"])
         return json_response(pin_to_json(await self._pins.unpin(cid, timeout_s=timeout_s)))
 
-    async def _resolve(self, path: str) -> bytes:
+    async def resolve(self, path: str) -> bytes:
         """Return the CID of ``path``: a CID, ``ipfs/<CID>/a/b`` or ``ipns/<name>``."""
         namespace, slash, rest = path.rstrip("/").partition("/")
         if not slash:
@@ -119,7 +119,7 @@ class PinHandlers:
         return await self._ipfs.resolve(f"/{namespace}/{rest}")
 
     async def _list(self, request: Request) -> StreamResponse:
-        types = _wanted_types(request.query_params.get("filter") or "all")
+        types = wanted_types(request.query_params.get("filter") or "all")
         state, headers = await self._read_pinset(request.query_params)
         return StreamResponse(_in_json(state, types), headers)
 
@@ -156,7 +156,8 @@ def freshness_headers(core: CoreStatus) -> dict[str, str]:
     }
 
 
-def _wanted_types(text: str) -> frozenset[int]:
+def wanted_types(text: str) -> frozenset[int]:
+    """Return the pin types that the filter ``text`` names."""
     wanted: frozenset[int] = frozenset()
     for name in text.split(","):
         if name not in _FILTERS:

@@ -142,7 +142,7 @@ def test_the_exit_code_tells_a_supervisor_whether_to_start_the_daemon_again(
     told: str,
 ) -> None:
     monkeypatch.setattr(_DiskFails, "error", error, raising=False)
-    monkeypatch.setattr("node.daemon.run.Consensus", _DiskFails)
+    monkeypatch.setattr("node.embedding.running_peer.Consensus", _DiskFails)
     any_port = "/ip4/127.0.0.1/tcp/0"
 
     with pytest.raises(SystemExit) as ended:

@@ -1,0 +1,146 @@
+"""``ClusterPeer``: a whole member of a cluster in a trio program."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from keys.cluster_secret import ClusterSecret
+from node.api.allocator import Allocator
+from node.api.errors import Unavailable
+from node.api.pin_query import checked_seconds
+from node.api.store import AsyncContentStore, ContentStore, check_store
+from node.config import Folder
+from node.config.peer_multiaddr import split_peer_address
+from node.consensus import Consensus
+from node.embedding.local_cluster import LocalCluster
+from node.embedding.peer_folder import PeerArguments, open_folder
+from node.embedding.running_peer import RunningPeer, run_peer
+from node.errors import FolderError
+from node.http.server.server import APIServer
+from raft_over_libp2p.errors import RaftError
+from raft_over_libp2p.host.host import libp2p_off_stderr
+
+logger = logging.getLogger(__name__)
+
+JOIN_S: Final = 60.0
+"""The default of ``join_timeout_s``."""
+
+
+class ClusterPeer(LocalCluster):
+    """A member that votes, stores content and serves the other members. Create it with :meth:`open`."""
+
+    @staticmethod
+    @asynccontextmanager
+    async def open(
+        folder: str | os.PathLike[str],
+        *,
+        listen: str | Sequence[str] = (),
+        join: str | Sequence[str] = (),
+        secret: ClusterSecret | str | None = None,
+        ipfs: str | None = None,
+        name: str | None = None,
+        api: str | None = None,
+        pinning_api: str | None = None,
+        store: ContentStore | AsyncContentStore | None = None,
+        allocator: Allocator | None = None,
+        settings: Mapping[str, Any] | None = None,
+        join_timeout_s: float = JOIN_S,
+    ) -> AsyncIterator[ClusterPeer]:
+        """Run the peer in ``folder`` until the block ends. The peer stays a member after that.
+
+        A new peer founds a cluster of one, or joins one before the block begins. A new folder saves
+        the arguments in its service.json. For an existing folder they override that file in this run.
+
+        Args:
+            folder: The peer's folder, as ``raft-node init`` creates it. It may be missing.
+            listen: Multiaddrs for the other members. The default is ``/ip4/0.0.0.0/tcp/9096``.
+            join: Multiaddrs of members, each ending in a peer ID. A member ignores them.
+            secret: The cluster's secret, 64 hexadecimal digits. A new cluster gets a random one.
+            ipfs: The multiaddr or URL of Kubo's API, or ``"none"``. The default is
+                ``/ip4/127.0.0.1/tcp/5001``, and none with a ``store``.
+            name: The name for people. The default is the machine's name.
+            api: Serve the HTTP API and the web page at this multiaddr.
+            pinning_api: Serve the pinning service at this multiaddr.
+            store: Holds this member's content instead of Kubo.
+            allocator: Chooses the holders whenever this peer allocates a pin.
+            settings: Other values of service.json by their full names, such as
+                ``{"cluster.mdns_interval": "0s"}``.
+            join_timeout_s: How long a new peer tries to join.
+
+        Raises:
+            ConfigError, FolderError, ListenFailed: an argument, the folder or a port cannot be used.
+            Unavailable: the peer has not joined in time. Open the folder again to go on.
+            StorageError: the folder is damaged. If the disk fails later, the block is cancelled and
+                this is raised.
+
+        """
+        if not trio.lowlevel.in_trio_task():
+            raise RuntimeError("ClusterPeer needs trio; in asyncio, use AsyncioClusterPeer")
+        if store is not None:
+            check_store(store)
+        checked_seconds("join_timeout_s", join_timeout_s)
+        arguments = PeerArguments(
+            listen=listen,
+            join=join,
+            secret=secret,
+            ipfs=ipfs,
+            name=name,
+            api=api,
+            pinning_api=pinning_api,
+            settings=settings or {},
+            has_store=store is not None,
+        )
+        stored = await trio.to_thread.run_sync(open_folder, Folder.find(Path(folder)), arguments)
+        with (
+            libp2p_off_stderr(),
+            closing(APIServer.bind(stored.config.api)) as rest,
+            closing(APIServer.bind(stored.config.pinning_service)) as pinning,
+        ):
+            async with run_peer(stored, rest, pinning, store=store, allocator=allocator) as running:
+                await _take_part(running, join_timeout_s)
+                yield ClusterPeer(running, has_allocator=allocator is not None)
+
+    def __init__(self, running: RunningPeer, *, has_allocator: bool) -> None:
+        super().__init__(running.backend, has_allocator=has_allocator)
+        self.peer_id: str = str(running.backend.consensus.peer_id)
+        self.addresses: tuple[str, ...] = tuple(running.addresses.own_lines())
+        """The multiaddrs at which another peer can ``join``, the best first."""
+        self.secret: ClusterSecret | None = running.stored.secret
+        """The secret that another peer needs to join. None if the cluster has none."""
+        self.api_url: str | None = next(iter(running.api.urls), None)
+        """The URL of the HTTP API, if ``api`` was given."""
+
+    @property
+    def consensus(self) -> Consensus:
+        """The component below this peer, with the pinset and the Raft server."""
+        return self._backend.consensus
+
+
+async def _take_part(running: RunningPeer, timeout_s: float) -> None:
+    """Wait until a peer that joins is in sync. A member does not wait, because the others may be down."""
+    config, consensus = running.stored.config, running.backend.consensus
+    if not config.join_multiaddrs:
+        return
+    if members := set(map(str, consensus.peers())):
+        named = {split_peer_address(address)[0] for address in config.join_multiaddrs}
+        if not members & named and len(members) == 1:
+            raise FolderError(
+                f"the peer in {config.folder.path} is the only member of a cluster, and cannot join "
+                "another one. Leave out join=, or use a new folder."
+            )
+        if not members & named:
+            logger.warning("join= names no member of this peer's cluster, and is ignored")
+        return
+    try:
+        await consensus.ready(timeout_s=timeout_s)
+    except RaftError as error:
+        reasons = (event.text for event in running.events.latest() if event.component == "member")
+        reason = [str(error), *reasons][-1]
+        raise Unavailable(f"this peer has not joined within {timeout_s:g} s: {reason}") from error

@@ -1,0 +1,203 @@
+"""Runs the methods of ``Cluster`` on a member in this process, with the code of its HTTP routes."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
+from contextlib import aclosing, closing, contextmanager
+from typing import Final, TypeVar
+
+import trio
+from starlette.datastructures import QueryParams
+
+from keys.peer_id import PeerID
+from node.api.cluster import Cluster
+from node.api.errors import ClusterError, NotFound, OutcomeUnknown, Unavailable, error_of
+from node.api.events import Event
+from node.api.results import PeerInfo, PinStatus, result_from_json
+from node.api.upload import Upload
+from node.consensus.interface import pinset_of
+from node.content.cluster_pins import NotPinned
+from node.content.pin_status import pin_status_of
+from node.http.backend import Backend
+from node.http.errors import EXPECTED_ERRORS, Failure
+from node.http.json_objects import in_batches
+from node.http.pin_options import pin_options
+from node.http.rest.add import AddHandlers
+from node.http.rest.peers import PeerHandlers
+from node.http.rest.pin_status import wanted_statuses
+from node.http.rest.pins import PinHandlers, wanted_types
+from node.rpc.iteration import closing as closing_iterator
+from pinstate.cid import parse_cid
+from pinstate.pin import Pin
+from pinstate.state import PinState
+
+T = TypeVar("T")
+
+METRICS_S: Final = 20.0
+"""For the metrics of new members to arrive. Go peers publish theirs every 15 s."""
+_METRICS_POLL_S: Final = 0.1
+_OUTCOME_S: Final = 2.0
+"""After its timeout, a call has this long to report its own outcome."""
+
+
+class LocalCluster(Cluster):
+    """The cluster as one member in this process sees it."""
+
+    def __init__(self, backend: Backend, *, has_allocator: bool = False) -> None:
+        self._backend = backend
+        self._has_allocator = has_allocator
+        self._uploads = AddHandlers(backend)
+        self._members = PeerHandlers(backend)
+        self._paths = PinHandlers(backend)
+        self._metrics_due: dict[PeerID, float] = {}
+        """The time by which the first metrics of each member must have arrived."""
+
+    # -- changes of the pinset
+
+    async def _pin(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
+        deadline = self._now() + timeout_s
+        with _limited(timeout_s):
+            pin = self._options(query).replace(cid=await self._paths.resolve(path.lstrip("/")))
+            await self._wait_for_metrics(pin, timeout_s / 2)
+        with _limited(self._left_s(deadline), is_change=True):
+            return await self._backend.pins.pin(pin, timeout_s=self._left_s(deadline))
+
+    async def _unpin(self, path: str, timeout_s: float) -> Pin:
+        deadline = self._now() + timeout_s
+        with _limited(timeout_s):
+            cid = await self._paths.resolve(path.lstrip("/"))
+        with _limited(self._left_s(deadline), is_change=True):
+            return await self._backend.pins.unpin(cid, timeout_s=self._left_s(deadline))
+
+    async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
+        with _limited(timeout_s, is_change=True):
+            await self._wait_for_metrics(self._options(query), timeout_s / 2)
+            results = self._uploads.store(
+                QueryParams(query), body.content_type, body, is_streamed=False
+            )
+            async with aclosing(results):
+                last_cids = [batch[-1]["cid"] async for batch in results]
+            return str(last_cids[-1])
+
+    def _options(self, query: Mapping[str, str]) -> Pin:
+        defaults = self._backend.config.replication
+        return pin_options(QueryParams(query), defaults=defaults, now_ns=time.time_ns())
+
+    async def _wait_for_metrics(self, pin: Pin, limit_s: float) -> None:
+        """Wait for the first metrics of members that the allocation of ``pin`` may need."""
+        with trio.move_on_after(limit_s):
+            while not pin.is_everywhere and self._lacks_metrics(pin):  # noqa: ASYNC110 - nothing tells when
+                await trio.sleep(_METRICS_POLL_S)
+
+    def _lacks_metrics(self, pin: Pin) -> bool:
+        now, members = self._now(), self._backend.consensus.peers()
+        able = set.intersection(*map(set, self._backend.pins.moves.metrics().values()))
+        self._metrics_due = {
+            peer: 0 if peer.multihash in able else self._metrics_due.get(peer, now + METRICS_S)
+            for peer in members
+        }
+        awaited = {peer.multihash for peer, due in self._metrics_due.items() if now < due}
+        is_short = len(able) < pin.replication_factor_min <= len(members)
+        needed = awaited if is_short or self._has_allocator else pin.user_allocations or ()
+        return not awaited.isdisjoint(needed)
+
+    # -- reads
+
+    async def _get(self, cid: str, query: Mapping[str, str], timeout_s: float) -> Pin:
+        pin = (await self._pinset(query, timeout_s)).get(parse_cid(cid))
+        if pin is None:
+            raise NotFound(str(NotPinned()))
+        return pin
+
+    async def _pins(self, query: Mapping[str, str], timeout_s: float) -> AsyncGenerator[Pin, None]:
+        types = wanted_types(query.get("filter", "all"))
+        for batch in in_batches((await self._pinset(query, timeout_s)).list()):
+            await trio.lowlevel.checkpoint()
+            for pin in batch:
+                if pin.type in types:
+                    yield pin
+
+    async def _pinset(self, query: Mapping[str, str], timeout_s: float) -> PinState:
+        with _limited(timeout_s):
+            if "consistency" in query:
+                return await self._backend.pins.latest_state(timeout_s=timeout_s)
+            return pinset_of(self._backend.consensus)
+
+    async def _status(self, cid: str, timeout_s: float) -> PinStatus:
+        with _limited(timeout_s):
+            return pin_status_of(await self._backend.pins.status(parse_cid(cid)))
+
+    async def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:
+        with _limited(timeout_s):
+            infos = self._backend.pins.status_all(wanted_statuses(wanted))
+        async with closing_iterator(infos):
+            while True:
+                with _limited(timeout_s):
+                    info = await anext(infos, None)
+                if info is None:
+                    return
+                yield pin_status_of(info)
+
+    async def _watch(self) -> AsyncGenerator[Event, None]:
+        with _as_cluster_error():
+            watch = self._backend.watches.open()
+        with closing(watch):
+            async for event in watch:
+                yield event
+        raise Unavailable("this peer has stopped")
+
+    # -- members
+
+    async def _peers(self, timeout_s: float) -> list[PeerInfo]:
+        with _limited(timeout_s):
+            return [result_from_json(peer, PeerInfo) for peer in await self._members.describe()]
+
+    async def _add_peer(self, address: str, timeout_s: float) -> PeerInfo:
+        with _limited(timeout_s, is_change=True):
+            is_id = not address.startswith("/")
+            added = await self._members.add(address, is_id=is_id, timeout_s=timeout_s)
+            return result_from_json(added, PeerInfo)
+
+    async def _remove_peer(self, peer_id: str, timeout_s: float) -> None:
+        with _limited(timeout_s, is_change=True):
+            await self._members.remove(PeerID.parse(peer_id), timeout_s=timeout_s)
+
+    async def _transfer_leadership(self, peer_id: str | None, timeout_s: float) -> str:
+        with _limited(timeout_s, is_change=True):
+            target = None if peer_id is None else PeerID.parse(peer_id)
+            return str(await self._backend.leadership.transfer(target, timeout_s=timeout_s))
+
+    # -- the event loop
+
+    def _now(self) -> float:
+        return trio.current_time()
+
+    async def _sleep(self, seconds: float) -> None:
+        await trio.sleep(seconds)
+
+    async def _run_blocking(self, call: Callable[[], T]) -> T:
+        return await trio.to_thread.run_sync(call, abandon_on_cancel=True)
+
+
+@contextmanager
+def _limited(timeout_s: float, *, is_change: bool = False) -> Iterator[None]:
+    """End the block in time, and raise the errors that an HTTP client would get."""
+    try:
+        with trio.fail_after(timeout_s + _OUTCOME_S), _as_cluster_error():
+            yield
+    except trio.TooSlowError:
+        if is_change:
+            raise OutcomeUnknown(f"no result within {timeout_s:g} s; it may be done") from None
+        raise Unavailable(f"no answer within {timeout_s:g} s") from None
+
+
+@contextmanager
+def _as_cluster_error() -> Iterator[None]:
+    try:
+        yield
+    except ClusterError:
+        raise
+    except EXPECTED_ERRORS as error:
+        failure = Failure.of(error)
+        raise error_of(failure.status, failure.outcome, failure.message) from error

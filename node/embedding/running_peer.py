@@ -1,0 +1,156 @@
+"""Starts and stops the parts of one peer: swarm, consensus, content and HTTP APIs.
+
+Each part stops after the parts that use it, so a request never reaches a stopped part.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from functools import partial
+
+import trio
+from multiaddr import Multiaddr
+
+from node.api.allocator import Allocator
+from node.api.store import AsyncContentStore, ContentStore
+from node.config.peer_multiaddr import split_peer_address
+from node.consensus import Consensus
+from node.embedding.stored_peer import StoredPeer
+from node.errors import ConfigError
+from node.http.backend import Backend
+from node.http.pinning_service import build_pinning_service
+from node.http.rest.app import build_app
+from node.http.server.server import APIServer
+from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.store import StoreConnector
+from node.maintenance.lost_state import member_file_of
+from node.member import Member
+from node.monitoring.events import Events
+from node.peers.join import Joiner
+from node.swarm.addresses import SwarmAddresses, own_addresses
+from raft_over_libp2p.host import PeerSwarm, open_swarm
+from raft_over_libp2p.host.limits import MAX_CONNECTIONS
+from raft_over_libp2p.raft.single_error import single_error
+
+
+@dataclass(frozen=True, slots=True)
+class RunningPeer:
+    """The parts of a running peer."""
+
+    stored: StoredPeer
+    backend: Backend
+    addresses: SwarmAddresses
+    events: Events
+    api: APIServer
+    pinning: APIServer
+
+
+@asynccontextmanager
+async def run_peer(
+    peer: StoredPeer,
+    api: APIServer,
+    pinning: APIServer,
+    *,
+    max_connections: int = MAX_CONNECTIONS,
+    store: ContentStore | AsyncContentStore | None = None,
+    allocator: Allocator | None = None,
+) -> AsyncIterator[RunningPeer]:
+    """Run ``peer`` until the block ends. A new peer joins its cluster in the background.
+
+    Raises:
+        ListenFailed, StorageError: the peer cannot start, or its disk has failed.
+        NodeError: no member added the peer.
+
+    """
+    config, own, events = peer.config, peer.identity.peer_id, Events()
+    if peer.previous_secret:
+        events.add(
+            "warning",
+            "daemon",
+            "peers with the previous cluster secret can connect, too. Remove "
+            "consensus.raft_node.previous_secret when all peers have the new one",
+        )
+    with single_error():
+        async with open_swarm(
+            peer.identity,
+            peer.secret,
+            previous_secret=peer.previous_secret,
+            max_connections=max_connections,
+        ) as swarm:
+            addresses = SwarmAddresses(swarm, peer.peerstore, config.cluster.peerstore)
+            async with (
+                Consensus.open(
+                    peer.first_voters,
+                    swarm.host,
+                    config.data_folder,
+                    config=config.consensus,
+                    dial=swarm.dial,
+                    addresses=addresses,
+                    member_file=member_file_of(config, str(own)),
+                    serves_rpc=False,
+                ) as consensus,
+                IPFSDaemon.open(config.ipfs)
+                if store is None
+                else StoreConnector.open_store(store, config.ipfs, own) as ipfs,
+            ):
+                member = Member(
+                    swarm, addresses, consensus, ipfs, config, peer.identity, events,
+                    allocator=allocator,
+                )  # fmt: skip
+                running = RunningPeer(peer, member.backend, addresses, events, api, pinning)
+                async with _serve(running, member, swarm):
+                    yield running
+
+
+@asynccontextmanager
+async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> AsyncIterator[None]:
+    config, backend = running.stored.config, running.backend
+    if config.api.is_enabled:
+        member.serve_http(running.api)
+    # Listen only now that every protocol is served: Go peers ask for the protocols once.
+    await swarm.listen([Multiaddr(address) for address in config.cluster.listen_multiaddrs])
+    running.addresses.own = own_addresses(
+        config.cluster.announce_multiaddrs, map(str, swarm.listen_addrs)
+    )
+    swarm.advertise(map(Multiaddr, running.addresses.own))
+    async with trio.open_nursery() as background:
+        async with trio.open_nursery() as serving:
+            api_stop = trio.Event()
+            await serving.start(running.api.run, build_app(backend), api_stop)
+            service = build_pinning_service(backend.pins, config.pinning_service)
+            await serving.start(running.pinning.run, service, api_stop)
+            background.start_soon(member.run)
+            if not backend.consensus.peers():
+                background.start_soon(_join, running, swarm)
+            yield
+            backend.watches.close_all()
+            api_stop.set()
+        background.cancel_scope.cancel()
+
+
+async def _join(running: RunningPeer, swarm: PeerSwarm) -> None:
+    config, consensus = running.stored.config, running.backend.consensus
+    own = {*running.addresses.own, *own_addresses((), map(str, swarm.listen_addrs))}
+    for member in config.join_multiaddrs:
+        if split_peer_address(member)[1] in own:
+            raise ConfigError(
+                config.folder.service_json,
+                "consensus.raft_node.join_multiaddresses",
+                f"{member} is this peer itself, not a member of the cluster. Use the address that "
+                "a member's daemon prints: raft-node init --force --join ADDRESS",
+            )
+    members = list(config.join_multiaddrs)
+    if consensus.status().has_lost_state:  # The member that first added it may be gone.
+        members += running.stored.peerstore.without(str(consensus.peer_id)).lines()
+    joiner = Joiner(
+        swarm,
+        running.backend.rpc,
+        list(dict.fromkeys(members)),
+        running.addresses.own,
+        consensus.status,
+        partial(running.events.add, "info", "member"),
+        consensus.raft.confirm_removal,
+    )
+    await (joiner.join() if config.join_multiaddrs else joiner.wait_for_removal())

@@ -1,0 +1,72 @@
+"""Reads what a peer needs from its folder before it starts."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from keys.cluster_secret import ClusterSecret
+from keys.identity import Identity
+from keys.peer_id import PeerID
+from node.config import Folder, NodeConfig
+from node.errors import FolderError
+from node.maintenance.lost_state import check_for_loss
+from node.swarm.addresses import Peerstore
+from raft_over_libp2p.errors import StorageError
+from raft_over_libp2p.storage.filesystem import RealFileSystem
+
+
+@dataclass(frozen=True, slots=True)
+class StoredPeer:
+    """The settings, the identity and the known addresses of the peer in a folder."""
+
+    config: NodeConfig
+    identity: Identity
+    peerstore: Peerstore
+
+    @staticmethod
+    def read(config: NodeConfig) -> StoredPeer:
+        """Read the other files of the folder of ``config``.
+
+        Raises:
+            FolderError, ConfigError: the peer runs already, or must not start with these files.
+
+        """
+        folder = config.folder
+        identity = folder.load_identity()
+        folder.check_not_go(config.data_folder)
+        check_not_running(folder)
+        own = str(identity.peer_id)
+        configured = Peerstore.of(config.cluster.peer_addresses, source=folder.service_json)
+        stored = Peerstore.read(config.cluster.peerstore)
+        check_for_loss(config, own, stored)
+        # Without a configured address of this peer: only the log may set that one.
+        return StoredPeer(config, identity, configured.without(own).merged(stored))
+
+    @property
+    def secret(self) -> ClusterSecret | None:
+        return _secret_of(self.config.cluster.secret_hex)
+
+    @property
+    def previous_secret(self) -> ClusterSecret | None:
+        return _secret_of(self.config.cluster.previous_secret_hex)
+
+    @property
+    def first_voters(self) -> list[PeerID] | None:
+        """The voters with which a new peer founds a cluster; None if it joins one."""
+        config = self.config
+        return list(map(PeerID.parse, config.init_peerset)) if config.is_bootstrapped else None
+
+
+def _secret_of(secret_hex: str) -> ClusterSecret | None:
+    return ClusterSecret.from_hex(secret_hex) if secret_hex else None
+
+
+def check_not_running(folder: Folder) -> None:
+    """Report a running peer before its ports are reported as taken.
+
+    The data folder takes the same lock later and keeps it, so a race here does no harm.
+    """
+    try:
+        RealFileSystem().lock(str(folder.path / "cluster.lock"), across_programs=True).close()
+    except StorageError as error:
+        raise FolderError(str(error)) from error

@@ -1,0 +1,230 @@
+"""The tracker on a program's own store. The content simulation also has members with a store."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from random import Random
+
+import pytest
+import trio
+
+from node import AsyncContentStore, ContentStore
+from node.api.store import check_store
+from node.errors import IPFSError
+from node.ipfs.store import StoreConnector
+from node.tracker.interface import TrackerStatus
+from node.tracker.tracker import IPFSTracker
+from pinstate import PinMode, PinState, cid_text
+from tests.node import fake_ipfs
+from tests.node.embedding.peers import SetStore
+from tests.node.tracker_rig import (
+    CONFIG,
+    OTHER,
+    OWN,
+    FakeConsensus,
+    FakeHolders,
+    Peer,
+    cid,
+    on_other_peer,
+    pin,
+)
+
+WITHOUT_KUBO = replace(fake_ipfs.CONFIG, node_multiaddr="")
+
+
+def text(name: object) -> str:
+    return cid_text(cid(name))
+
+
+@dataclass
+class SlowStore(AsyncContentStore):
+    cids: set[str] = field(default_factory=set)
+    delays_s: dict[str, float] = field(default_factory=dict)
+    broken: set[str] = field(default_factory=set)
+    busy: set[str] = field(default_factory=set)
+    overlaps: int = 0
+    calls: int = 0
+
+    async def pin(self, cid: str) -> None:
+        await self._work(cid)
+        self.cids.add(cid)
+
+    async def unpin(self, cid: str) -> None:
+        await self._work(cid)
+        self.cids.discard(cid)
+
+    async def _work(self, cid: str) -> None:
+        self.calls += 1
+        self.overlaps += cid in self.busy
+        self.busy.add(cid)
+        await trio.sleep(self.delays_s.get(cid, 0))
+        self.busy.discard(cid)
+        if cid in self.broken:
+            raise OSError("no space left on device")
+
+    async def list(self) -> set[str]:
+        return {*self.cids, ".DS_Store"}
+
+    async def free_bytes(self) -> int:
+        return 1000
+
+
+@asynccontextmanager
+async def running(folder: Path, store: SlowStore) -> AsyncIterator[Peer]:
+    async with (
+        StoreConnector.open_store(store, WITHOUT_KUBO, OWN) as connector,
+        trio.open_nursery() as nursery,
+    ):
+        consensus, holders = FakeConsensus(PinState()), FakeHolders()
+        consensus.is_ready.set()
+        tracker = IPFSTracker(
+            consensus, connector, CONFIG, peername="a", record=folder / "pins", inline=True
+        )
+        tracker.rely_on(holders)
+        peer = Peer(consensus, None, tracker, holders)
+        nursery.start_soon(peer.run)
+        await peer.until_idle()
+        yield peer
+        nursery.cancel_scope.cancel()
+
+
+async def settle(peer: Peer) -> None:
+    await trio.sleep(1)
+    await peer.until_idle()
+
+
+async def test_store_keeps_what_it_had_and_loses_what_the_cluster_added(
+    tmp_path: Path, autojump_clock
+) -> None:
+    store = SlowStore({text("own")})
+    pins = pin("own"), pin("added"), pin("direct", mode=PinMode.DIRECT, max_depth=0)
+    async with running(tmp_path, store) as peer:
+        peer.consensus.pin(*pins)
+        await settle(peer)
+        assert [TrackerStatus.PINNED] * 3 == list((await peer.statuses()).values())
+        peer.consensus.unpin(*pins)
+        await settle(peer)
+
+    assert {text("own")} == store.cids
+
+
+async def test_store_keeps_a_moved_pin_until_the_new_holder_has_it(
+    tmp_path: Path, autojump_clock
+) -> None:
+    store = SlowStore()
+    async with running(tmp_path, store) as peer:
+        peer.consensus.pin(pin(1))
+        await settle(peer)
+        peer.holders.lacking.add(OTHER.multihash)
+        peer.consensus.pin(on_other_peer(pin(1)))
+        await trio.sleep(300)
+        assert {text(1)} == store.cids
+        peer.holders.lacking.clear()
+        await settle(peer)
+        assert set() == store.cids
+
+
+async def test_status_shows_an_error_of_the_store_and_lost_content(
+    tmp_path: Path, autojump_clock
+) -> None:
+    store = SlowStore(broken={text("fails")})
+    async with running(tmp_path, store) as peer:
+        peer.consensus.pin(pin("fails"), pin("lost"))
+        failed = await peer.until_failed("fails")
+        await trio.sleep(1)
+        store.cids.clear()
+
+        assert "the store failed: OSError: no space left on device" == failed.error
+        assert TrackerStatus.UNEXPECTEDLY_UNPINNED == await peer.status("lost")
+
+
+async def test_pins_that_hang_delay_no_other_pin_and_are_reported(
+    tmp_path: Path, autojump_clock
+) -> None:
+    store = SlowStore(delays_s={text(number): math.inf for number in range(30)})
+    async with running(tmp_path, store) as peer:
+        peer.consensus.pin(*map(pin, range(30)))
+        await trio.sleep(20)
+        peer.consensus.pin(pin("quick"))
+        await trio.sleep(5)
+        assert {text("quick")} == store.cids
+        await trio.sleep(300)
+
+        assert (30, "the store has not finished the pin in 120 s, and still tries") == (
+            peer.tracker.failures
+        )
+        assert 31 == store.calls
+
+
+async def test_content_is_no_copy_while_an_overdue_unpin_goes_on(
+    tmp_path: Path, autojump_clock
+) -> None:
+    store = SlowStore()
+    async with running(tmp_path, store) as peer:
+        peer.consensus.pin(pin(1))
+        await settle(peer)
+        store.delays_s[text(1)] = WITHOUT_KUBO.unpin_timeout_s + 50
+        peer.consensus.unpin(pin(1))
+        await peer.until_failed(1)
+        store.delays_s.clear()
+        peer.consensus.pin(pin(1))
+        await trio.sleep(1)
+
+        assert TrackerStatus.PINNING == await peer.status(1)
+        await settle(peer)
+        assert {text(1)} == store.cids
+
+
+@pytest.mark.parametrize("seed", range(8))
+async def test_store_ends_equal_to_the_pinset_whatever_interrupts_its_calls(
+    tmp_path: Path, autojump_clock, seed: int
+) -> None:
+    rng, store = Random(seed), SlowStore()
+    async with running(tmp_path, store) as peer:
+        for _ in range(40):
+            name = rng.randrange(3)
+            store.delays_s[text(name)] = rng.choice([0, 0.3, 3, 10])
+            rng.choice([peer.consensus.pin, peer.consensus.unpin])(pin(name))
+            await trio.sleep(rng.choice([0, 0.1, 1, 5]))
+            listed = (await peer.statuses()).get(cid(name))
+            if TrackerStatus.PINNED in {listed, await peer.status(name)}:
+                assert text(name) in store.cids - store.busy
+        await settle(peer)
+        await trio.sleep(10)
+
+        assert {each.cid_text for each in peer.consensus.pins.list()} == store.cids
+        assert 0 == store.overlaps
+
+
+async def test_stores_at_one_location_count_as_one_daemon() -> None:
+    async def id_of(location: str, member) -> str:
+        store = SetStore()
+        store.location = location
+        async with StoreConnector.open_store(store, WITHOUT_KUBO, member) as connector:
+            return (await connector.identity()).id
+
+    assert await id_of("s3://a", OWN) == await id_of("s3://a", OTHER) != await id_of("s3://b", OWN)
+    assert await id_of("", OWN) != await id_of("", OTHER)
+
+
+async def test_list_of_paths_is_an_error_and_not_an_empty_store() -> None:
+    store = SetStore()
+    store.cids = {Path(text(1))}
+    async with StoreConnector.open_store(store, WITHOUT_KUBO, OWN) as connector:
+        with pytest.raises(IPFSError, match="must return CIDs as str"):
+            await anext(connector.pins(PinMode.RECURSIVE))
+
+
+def test_store_whose_calls_would_never_be_awaited_is_refused() -> None:
+    class Mixed(SetStore):
+        async def pin(self, cid: str) -> None:
+            pass
+
+    with pytest.raises(TypeError, match=r"Mixed\.pin must be defined with def"):
+        check_store(Mixed())
+    with pytest.raises(TypeError, match="instance of a subclass"):
+        check_store(ContentStore)
