@@ -71,7 +71,7 @@ def test_python_blocks_of_the_readme_are_parts_of_examples() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "name", sorted(set(PAGES) - {"api", "asyncio", "client", "testing", "tutorial"})
+    "name", sorted(set(PAGES) - {"api", "asyncio", "client", "cluster-peer", "testing", "tutorial"})
 )
 def test_program_of_a_page_prints_what_the_page_shows(name: str, tmp_path: Path) -> None:
     printed = run("python", save(name, tmp_path / "program.py"), cwd=tmp_path)

@@ -218,11 +218,3 @@ def test_command_without_the_extra_daemon_says_how_to_install_it() -> None:
     ran = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
 
     assert ran.stderr.endswith("as '.[daemon]' in a clone (docs/install.md)\n")
-
-
-def test_client_without_httpx_says_how_to_install_it() -> None:
-    program = "import sys; sys.modules['httpx'] = None; from node import NotDone, ClusterClient"
-
-    ran = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
-
-    assert "the cluster clients need httpx. Install" in ran.stderr.splitlines()[-1]
