@@ -748,6 +748,37 @@ paths:
             application/json:
               schema: {$ref: "#/components/schemas/RaftStatus"}
         default: {$ref: "#/components/responses/Other"}
+  /raft/watch:
+    get:
+      operationId: watch
+      tags: [Monitoring]
+      summary: Follow the pins, their status, the members and the leader
+      description: |
+        Python only. The answer consists of server-sent events, each with a name in `event` and JSON in `data`. The
+        first two name the leader and the members. Then come the pins and removals that this peer applies, in the order
+        of the log. After 10 s without an event, the daemon sends a comment.
+
+        A watch cannot be resumed. To keep a copy of the pinset, begin the watch first, and then read `/allocations`.
+      responses:
+        "200":
+          description: The events, until the client closes the connection or the daemon stops.
+          headers:
+            Cache-Control: {$ref: "#/components/headers/Cache-Control"}
+            X-Accel-Buffering: {$ref: "#/components/headers/X-Accel-Buffering"}
+          content:
+            text/event-stream:
+              x-itemSchema:
+                oneOf:
+                  - {$ref: "#/components/schemas/PinAdded"}
+                  - {$ref: "#/components/schemas/PinRemoved"}
+                  - {$ref: "#/components/schemas/StatusChanged"}
+                  - {$ref: "#/components/schemas/MembersChanged"}
+                  - {$ref: "#/components/schemas/LeaderChanged"}
+                  - {$ref: "#/components/schemas/EventsMissed"}
+        "503":
+          $ref: "#/components/responses/Unavailable"
+          description: This peer has too many open watches, or is stopping.
+        default: {$ref: "#/components/responses/Other"}
   /raft/history:
     get:
       operationId: getHistory
@@ -970,7 +1001,7 @@ components:
       in: query
       description: >-
         `local` reads the copy of this peer, and needs no quorum. `linearizable` includes every write that was
-        acknowledged before.
+        acknowledged before. It fails with 503 if the leader is a Go peer.
       schema: {enum: [local, linearizable], default: local}
     name:
       name: name
@@ -1090,6 +1121,10 @@ components:
     X-Chunked-Output:
       description: Marks a streamed answer, as IPFS Cluster does.
       schema: {const: "1"}
+    X-Accel-Buffering:
+      description: Tells a proxy such as nginx to pass events on at once.
+      required: true
+      schema: {const: "no"}
     Cache-Control:
       description: The answer must not be taken from a cache unchecked.
       schema: {const: no-cache}
@@ -1684,6 +1719,83 @@ components:
         mode: {enum: [probe, replicate, snapshot, backing-off, null], description: How the leader sends entries to it.}
         snapshot_bytes_sent: {type: integer}
         snapshot_bytes_total: {type: integer, description: "The size of the snapshot that is being sent to it, or 0."}
+    PinAdded:
+      description: A pin was committed. It may replace an earlier pin of its CID.
+      type: object
+      required: [event, data]
+      properties:
+        event: {const: pin_added}
+        data: {$ref: "#/components/schemas/Pin"}
+    PinRemoved:
+      description: The removal of a pin was committed.
+      type: object
+      required: [event, data]
+      properties:
+        event: {const: pin_removed}
+        data:
+          type: object
+          required: [cid]
+          properties:
+            cid: {type: string}
+    StatusChanged:
+      description: The members report a new status for a CID. A status that lasts only briefly may have no event.
+      type: object
+      required: [event, data]
+      properties:
+        event: {const: status_changed}
+        data:
+          type: object
+          required: [cid, name, peer_map]
+          properties:
+            cid: {type: string}
+            name: {type: string}
+            peer_map:
+              description: By the peer ID of the member.
+              type: object
+              additionalProperties: {$ref: "#/components/schemas/ShortPeerStatus"}
+    MembersChanged:
+      description: The cluster has these members now.
+      type: object
+      required: [event, data]
+      properties:
+        event: {const: members_changed}
+        data:
+          type: object
+          required: [peer_ids]
+          properties:
+            peer_ids: {type: array, items: {type: string}}
+    LeaderChanged:
+      description: This peer knows a new leader, or none.
+      type: object
+      required: [event, data]
+      properties:
+        event: {const: leader_changed}
+        data:
+          type: object
+          required: [peer_id]
+          properties:
+            peer_id: {type: [string, "null"]}
+    EventsMissed:
+      description: Events were lost. A client that keeps a copy of the pins must read them again.
+      type: object
+      required: [event, data]
+      properties:
+        event: {const: events_missed}
+        data:
+          type: object
+          required: [reason]
+          properties:
+            reason: {type: string}
+    ShortPeerStatus:
+      description: The fields of a [PeerStatus](#peerstatus) that an event has.
+      type: object
+      required: [status, peername, error, attempt_count, ipfs_peer_id]
+      properties:
+        status: {type: string}
+        peername: {type: string}
+        error: {type: string}
+        attempt_count: {type: integer}
+        ipfs_peer_id: {type: string, description: It is empty if it is not known.}
     History:
       description: Samples of the writes of this peer.
       type: object

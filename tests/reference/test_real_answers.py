@@ -6,7 +6,9 @@ import http.client
 import json
 import signal
 import sys
+import time
 from collections.abc import AsyncGenerator
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -15,6 +17,7 @@ import pytest
 import trio
 
 from keys.identity import Identity
+from node.api.events import EventsMissed, event_to_json
 from node.content.pinset_check import Difference
 from node.content.progress import Progress
 from node.http.rest import check, health, moves
@@ -26,13 +29,14 @@ from raft_over_libp2p.errors import NoLeader
 from tests.node.fake_ipfs import PEER_IDS, Answer, FakeIPFS, Query, Refused
 from tests.reference.caller import Caller
 from tests.reference.conformance import PINNING, REST, TYPED_BODIES, Conformance, named
-from tests.system.daemons import Daemon, made_peers
+from tests.system.daemons import PATIENCE_S, Daemon, made_peers
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
 
 A, B, C, D, LOST, BROKEN = (cid_text(raw_sha256_cid(bytes([n]))) for n in range(6))
 STRANGER: Final = Identity(bytes(32)).peer_id
 ORIGIN: Final = f"/ip4/127.0.0.1/tcp/1/p2p/{PEER_IDS[1]}"
+WATCH: Final = "GET /raft/watch"
 USER: Final = ("ann", "secret")
 
 ONLY_IN_ANSWERS: Final = {"max_depth", "reference", "timestamp", "pin_update"}
@@ -87,7 +91,9 @@ def _call_every_route(folder: Path, ipfs: tuple[str, ...]) -> None:
             pinning = Caller(PINNING, pinning_http, query_log)
             _alone(rest, first)
             _add_member(rest, second)
-            _pins(rest, first)
+            with rest.stream(WATCH) as watch:
+                _pins(rest, first)
+                _read_events(rest, watch)
             _lists_of_pins(rest)
             _uploads(rest)
             _statuses(rest)
@@ -169,6 +175,15 @@ def _pins(rest: Caller, first: Daemon) -> None:
     rest("DELETE /pins/{cid}", B, status=404)
     rest("GET /raft/snapshot")
     rest("GET /raft/snapshot", params={"consistency": "any"}, status=400)
+
+
+def _read_events(rest: Caller, watch: httpx.Response) -> None:
+    wanted = {"leader_changed", "members_changed", "pin_added", "pin_removed", "status_changed"}
+    body, deadline = b"", time.monotonic() + PATIENCE_S
+    with closing(watch.iter_bytes()) as pieces:
+        while wanted - {each["event"] for each in rest.conformance.check(WATCH, watch, body)}:
+            assert time.monotonic() < deadline, body
+            body += next(pieces)
 
 
 def _lists_of_pins(rest: Caller) -> None:
@@ -320,9 +335,11 @@ async def _rare_answers(conformance: Conformance) -> None:
     shard = Pin(cid=parse_cid(A), type=PinType.SHARD, reference=parse_cid(B))
     garbage = PeerGarbage(peer=STRANGER, removed=[RemovedBlock(cid=b"", error="it is locked")])
     _, [failure] = [lines async for lines in moves._lines(failing_round(), moves._to_json)]
+    event, data = event_to_json(EventsMissed("the watch was read too slowly"))
     for name, value in {
         "Difference": check._to_json(STRANGER, Difference(shard, shard, ("name",))),
         "PeerGarbage": health._garbage_to_json(garbage),
         "RoundFailure": failure,
+        "EventsMissed": {"event": event, "data": data},
     }.items():
         conformance.check_value(named(name), json.loads(json.dumps(value)))
