@@ -32,7 +32,7 @@ from node.rpc.peer_description import (
 from node.rpc.peer_report import ContentReport, PeerReport, encode_report
 from node.rpc.pin_status import encode_status
 from node.rpc.server import RpcServer
-from node.rpc.wire import decode_bytes
+from node.rpc.wire import EMPTY_STRUCT, decode_bytes
 from node.swarm.addresses import SwarmAddresses, own_addresses
 from node.swarm.plain_host import PlainHost
 from pinstate import go_msgpack
@@ -69,6 +69,7 @@ class BareMember:
             methods.PIN_TRACKER_STATUS: self._status,
             methods.PIN_TRACKER_RECOVER: self._status,
             methods.RECOVER_LOCAL: self._status,
+            methods.SET_DRAINING: _set_draining,
             methods.SWARM_PEERS: _call_without_ipfs,
             methods.REPO_STAT: _call_without_ipfs,
             methods.REPO_GC_LOCAL: _call_without_ipfs,
@@ -150,6 +151,10 @@ class BareMember:
 
 def _status_of(pin: Pin) -> int:
     return _SHARDED if pin.type == PinType.META else _REMOTE
+
+
+async def _set_draining(_caller: PeerID, _argument: bytes) -> bytes:
+    return EMPTY_STRUCT  # This peer gets no pins in any case.
 
 
 async def _call_without_ipfs(_caller: PeerID, _argument: bytes) -> bytes:

@@ -44,6 +44,8 @@ WAIT_FOR_SYNC: Final = ServiceID("Consensus", "WaitForSync")
 """Return when the called peer has a leader, is no learner, and has caught up."""
 PINSET: Final = ServiceID("Consensus", "Pinset")
 """Stream all pins, once the called peer has applied the log index in the argument."""
+SET_DRAINING: Final = ServiceID("Cluster", "SetDraining")
+"""Stop or resume the allocation of new pins to the called peer."""
 PEER_REPORT: Final = ServiceID("Cluster", "Report")
 """Return what only the called peer knows: its disk and, on the leader, the election and the members."""
 
