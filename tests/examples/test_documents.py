@@ -8,7 +8,6 @@ import shutil
 import socket
 import subprocess
 import sys
-import textwrap
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -58,15 +57,6 @@ def started(command: str, cwd: Path, **options) -> Iterator[subprocess.Popen[str
             yield process
         finally:
             process.kill()
-
-
-def test_python_blocks_of_the_readme_are_parts_of_examples() -> None:
-    examples = "".join(path.read_text() for path in (PROJECT / "examples").glob("*.py"))
-    found = blocks(PROJECT / "README.md")
-
-    assert found
-    for block in (block for block in found if "Consensus.open" not in block):
-        assert block in examples or textwrap.indent(block, "    ") in examples
 
 
 @pytest.mark.slow

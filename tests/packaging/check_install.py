@@ -145,6 +145,8 @@ def test_installed_library_imports_in_the_environment_of_a_program(user: User, c
     user.run("sh", "-ec", f'uv venv; . .venv/bin/activate; cd "$0"; {install}', str(clone))
     shutil.rmtree(clone)
 
-    found = user.run(".venv/bin/python", "-c", "import node, starlette; print(node.__file__)")
+    found = user.run(
+        ".venv/bin/python", "-c", "import node; node.ClusterClient; print(node.__file__)"
+    )
 
     assert Path(found).is_relative_to(user.home / ".venv")
