@@ -84,7 +84,8 @@ class BareMember:
         return RpcServer(
             member_methods(consensus, self._host, self._addresses, self._describe)
             | {str(name): method for name, method in calls.items()},
-            policy_of(consensus),
+            # A program may run on a public host, where anybody could otherwise become a voter.
+            policy_of(consensus, may_join=self._host.is_private),
             member_streams(consensus) | {str(name): method for name, method in streams.items()},
         )
 

@@ -263,11 +263,6 @@ class Consensus:
         server = BareMember(self, host, addresses, client).server()
         self._at_stop.enter_context(streams.serving_by_default(PROTOCOL_ID, server.handle))
         self._tasks.start_soon(keep_learning_addresses, self, addresses, client)
-        if not host.is_private:
-            logger.warning(
-                "every peer that can connect to this host may add itself to the cluster; unless "
-                "the host is in a private network, give it a secret, or pass serves_rpc=False"
-            )
 
     # -- status
 

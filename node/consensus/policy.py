@@ -30,8 +30,11 @@ _OPEN: Final = frozenset({CLUSTER_ID, CLUSTER_ID_STREAM, CLUSTER_VERSION, WAIT_F
 """Every peer may call these; the other methods need a trusted peer."""
 
 
-def policy_of(consensus: ServedConsensus) -> Authorise:
-    """Return the function that authorises calls to the peer of ``consensus``."""
+def policy_of(consensus: ServedConsensus, *, may_join: bool = True) -> Authorise:
+    """Return the function that authorises calls to the peer of ``consensus``.
+
+    Without ``may_join``, only a trusted peer can add itself.
+    """
 
     def authorise(caller: PeerID, service_id: ServiceID, argument: bytes) -> bool:
         return (
@@ -39,7 +42,7 @@ def policy_of(consensus: ServedConsensus) -> Authorise:
             or consensus.is_trusted(caller)
             # A peer without a cluster does not know yet which member will add it.
             or (service_id == CONNECT_TO and not consensus.peers())
-            or _peer_to_add(service_id, argument) == caller.multihash
+            or (may_join and _peer_to_add(service_id, argument) == caller.multihash)
         )
 
     return authorise

@@ -219,14 +219,20 @@ async def test_handler_that_the_program_gives_to_the_host_itself_is_used(pair: P
 
 
 @pytest.mark.parametrize("secret", [None, ClusterSecret(bytes(32))])
-async def test_consensus_warns_that_anybody_may_join_on_a_host_without_a_secret(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture, secret: ClusterSecret | None
+async def test_stranger_may_add_itself_only_on_a_host_with_a_secret(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, secret: ClusterSecret | None
 ) -> None:
+    monkeypatch.setattr("node.consensus.services.SERVED_S", 0.1)
     async with (
-        open_swarm(Identity.generate(), secret) as swarm,
-        Consensus.open(None, swarm.host, tmp_path / "raft"),
+        open_swarm(Identity.generate(), secret, [ANY]) as served,
+        open_swarm(Identity.generate(), secret, [ANY]) as calling,
     ):
-        assert (secret is None) == ("may add itself to the cluster" in caplog.text)
+        pair = Pair(served, calling, tmp_path)
+        async with pair.open(is_trusted=False, first=[]):
+            with pytest.raises(RemoteError) as refused:  # The stranger runs no Raft server.
+                await pair.call(methods.ADD_PEER, encode_bytes(calling.peer_id.multihash))
+
+    assert (secret is None) == (refused.value.error_type is ErrorType.AUTHORISATION)
 
 
 @asynccontextmanager
