@@ -119,10 +119,13 @@ class Duties:
     def _live_members(self) -> frozenset[bytes]:
         """Return the members that respond."""
         members = {peer.multihash for peer in self._consensus.peers()}
-        silent = {peer.multihash for peer in self._monitor.silent_peers()}
+        silent = self._monitor.silent_peers()
+        # A member that runs only ``Consensus`` votes and answers calls, but publishes no ping.
+        missing = [peer for peer in silent if not self._directory.latest(peer).ipfs.error]
         # Without a majority nothing could be committed. So the metrics are lost, not the members.
-        is_plausible = 2 * len(silent) < len(members)
-        return frozenset(members - silent if is_plausible else members)
+        if 2 * len(missing) >= len(members):
+            return frozenset(members)
+        return frozenset(members - {peer.multihash for peer in silent})
 
     def _responsibility(self, live: frozenset[bytes], since: float, now: int | None) -> _IsDue:
         """Return a function that finds the pins that this peer must remove or re-allocate ``now``.

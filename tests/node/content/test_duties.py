@@ -170,6 +170,17 @@ async def test_pins_of_two_silent_members_are_moved(autojump_clock) -> None:
     assert dict.fromkeys(cids, (OWN_ID,)) == _holders(member)
 
 
+async def test_voter_without_metrics_does_not_keep_pins_on_a_dead_member(autojump_clock) -> None:
+    member = Member()
+    member.monitor.silent = {OTHER, THIRD}
+    member.directory.ipfs[THIRD] = IPFSDescription(error="this peer has no IPFS daemon")
+
+    async with _duties(member, _held_by(OTHER_ID, CIDS[0])):
+        await trio.sleep(SYNC_S + 20)
+
+    assert {CIDS[0]: (OWN_ID,)} == _holders(member)
+
+
 async def test_member_that_hears_nobody_moves_no_pins(autojump_clock) -> None:
     member = Member()
 
