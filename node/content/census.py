@@ -17,6 +17,7 @@ import trio
 from msgspec.structs import replace
 
 from keys.peer_id import PeerID
+from node.consensus.interface import pinset_of
 from node.content.census_round import CensusRound
 from node.content.copy_counts import CopyCounts, decode_counts, encode_counts
 from node.content.member_trackers import SILENCE_PER_PIN_S, MemberTrackers
@@ -27,7 +28,7 @@ from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID
 from node.tracker.interface import PinTracker
 from pinstate.log_op import LogOpType
 from pinstate.state import PinState
-from raft_over_libp2p.errors import NoState, ProposalRefused, RaftError
+from raft_over_libp2p.errors import ProposalRefused, RaftError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -139,10 +140,7 @@ class Census:
         return counts
 
     def _state(self) -> PinState:
-        try:
-            return self._consensus.state()
-        except NoState:
-            return PinState()
+        return pinset_of(self._consensus)
 
     def _is_due(self) -> bool:
         counts = self.counts

@@ -6,17 +6,15 @@ Such a member publishes no metrics but its ping, so neither Go nor Python peers 
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
 
 from keys.peer_id import PeerID
 from node import limits
 from node.rpc.client import RemoteError, RpcClient
+from node.rpc.methods import SET_DRAINING
 from node.rpc.server import Method
-from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID
+from node.rpc.wire import EMPTY_STRUCT, ErrorType
 from pinstate import go_msgpack
 from raft_over_libp2p.errors import StorageError
-
-SET_DRAINING: Final = ServiceID("Cluster", "SetDraining")
 
 
 class Intake:
