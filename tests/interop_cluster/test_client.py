@@ -6,12 +6,23 @@ import asyncio
 import signal
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from node import AsyncClusterClient, ClusterClient, NotDone, NotFound, Unsupported
-from pinstate import PinMode
+from node import (
+    AsyncClusterClient,
+    ClusterClient,
+    EventsMissed,
+    LeaderChanged,
+    MembersChanged,
+    NotDone,
+    NotFound,
+    PinAdded,
+    Unsupported,
+)
+from pinstate import Pin, PinMode
 from tests.examples.test_documents import PAGES, blocks, run, save
 from tests.interop_cluster.cluster import Cluster, Member, open_cluster
 
@@ -46,7 +57,19 @@ def test_clients_work_at_python_and_go_daemons_and_fail_over(
             with pytest.raises(Unsupported, match="Go peer"):
                 call()
 
-    asyncio.run(_change_members(python, go, third))
+    third.daemon.wait_until(lambda _: True)
+    with (
+        ClusterClient(go.daemon.url, python.daemon.url, third.daemon.url) as client,
+        closing(client.watch()) as events,
+    ):
+        assert [LeaderChanged, MembersChanged] == [type(next(events)) for _ in range(2)]
+        added = asyncio.run(_change_members(python, go, third))
+        assert added.cid == next(e.pin.cid for e in events if isinstance(e, PinAdded))
+
+        python.daemon.stop()
+        next(event for event in events if isinstance(event, EventsMissed))
+        members = next(e.peer_ids for e in events if isinstance(e, MembersChanged))
+        assert {python.peer_id, third.peer_id} == set(members)
 
 
 def _change_and_read_pins(
@@ -82,8 +105,7 @@ def _change_and_read_pins(
         client.add(b"cut", timeout_s=1e-9)
 
 
-async def _change_members(python: Member, go: Member, third: Member) -> None:
-    third.daemon.wait_until(lambda _: True)
+async def _change_members(python: Member, go: Member, third: Member) -> Pin:
     async with AsyncClusterClient(go.daemon.url, python.daemon.url) as client:
         assert third.peer_id == (await client.add_peer(third.daemon.multiaddr)).id
 
@@ -97,3 +119,4 @@ async def _change_members(python: Member, go: Member, third: Member) -> None:
         assert [pin.cid] == [each.cid async for each in client.pins()]
         assert {python.peer_id, third.peer_id} == {peer.id for peer in await client.peers()}
         assert third.peer_id == await client.transfer_leadership(third.peer_id)
+    return pin
