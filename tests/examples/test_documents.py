@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pkgutil
 import re
 import shutil
 import socket
@@ -15,6 +16,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from tests.compatibility.interface import PACKAGES
 from tests.system.daemons import free_ports
 
 PROJECT = Path(__file__).parents[2]
@@ -164,4 +166,9 @@ def test_checker_infers_operations_and_results_and_accepts_every_page(
 def test_documentation_builds_without_broken_links(tmp_path: Path) -> None:
     run("sphinx-build", "--quiet", "--fail-on-warning", "-c", "docs", ".", tmp_path, cwd=PROJECT)
 
-    assert "raft_over_libp2p.Raft.propose" in (tmp_path / "docs/embedding/api.html").read_text()
+    page = (tmp_path / "docs/embedding/api.html").read_text()
+    described = {path.rpartition(".")[2] for path in re.findall(r'<dt [^>]*id="([\w.]+)"', page)}
+    exported = {name for package in PACKAGES for name in pkgutil.resolve_name(package).__all__}
+
+    assert "raft_over_libp2p.Raft.propose" in page
+    assert set() == exported - described

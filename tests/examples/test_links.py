@@ -13,8 +13,8 @@ import pytest
 ROOT: Final = Path(__file__).parents[2]
 PAGES: Final = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
 _FOLDERS: Final = (
-    "benchmarks", "docs", "examples", "keys", "node", "packaging", "pinstate", "raft_over_libp2p",
-    "requirements", "tests",
+    "benchmarks", "docgen", "docs", "examples", "keys", "node", "packaging", "pinstate",
+    "raft_over_libp2p", "requirements", "tests",
 )  # fmt: skip
 _FENCED: Final = re.compile(r"^```.*?^```", re.DOTALL | re.MULTILINE)
 _LINK: Final = re.compile(r"\]\((?!\w+:)([^)\s]+)\)")

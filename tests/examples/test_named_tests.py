@@ -160,6 +160,7 @@ API: Final = _table("hashicorp/raft's API")
 @pytest.mark.parametrize(
     "title",
     [
+        "Peers and clients in a program",
         "Features of hashicorp/raft",
         "Features beyond hashicorp/raft",
         "What is refused",
