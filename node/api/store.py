@@ -13,11 +13,9 @@ class ContentStore(ABC):
     The member decides when to pin and unpin, retries failed calls, and reports their status. It calls
     these methods in several threads at once, but never pins or unpins one CID in two of them. Any
     exception counts as a failure of that call, and its text appears in the status of the pin.
-    """
 
-    location: str = ""
-    """Names the storage if several members share it, for example a bucket. Members with the same
-    location count as one copy, and none of them unpins content that moves to another of them."""
+    Each member needs storage of its own. Otherwise a move between two members deletes the only copy.
+    """
 
     @abstractmethod
     def pin(self, cid: str) -> None:
@@ -49,9 +47,6 @@ class AsyncContentStore(ABC):
 
     Running calls are cancelled when the peer stops.
     """
-
-    location: str = ""
-    """As in :class:`ContentStore`."""
 
     @abstractmethod
     async def pin(self, cid: str) -> None:

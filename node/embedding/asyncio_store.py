@@ -18,7 +18,6 @@ class AsyncioStore(AsyncContentStore):
     """Runs each call of ``store`` as a task of ``loop``."""
 
     def __init__(self, store: AsyncContentStore, loop: asyncio.AbstractEventLoop) -> None:
-        self.location = store.location
         self._store = store
         self._loop = loop
 

@@ -10,7 +10,6 @@ The tracker then treats the store like a daemon, with the same rules. Invariants
 
 from __future__ import annotations
 
-import hashlib
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
@@ -44,7 +43,6 @@ CLOSE_S: Final = 5.0
 """For running pins and unpins to end when the peer stops."""
 _PROGRESS_S: Final = 0.5
 _MAX_ERROR_CHARS: Final = 500
-_SHA2_256_PREFIX: Final = b"\x12\x20"
 
 
 @dataclass(slots=True)
@@ -88,8 +86,8 @@ class StoreConnector(IPFSDaemon):
         super().__init__(http, config)
         self.is_configured, self.tells_names = True, False
         self._store = _InThreads(store) if isinstance(store, ContentStore) else store
-        digest = hashlib.sha256(store.location.encode()).digest()
-        self._id = str(PeerID(_SHA2_256_PREFIX + digest) if store.location else own)
+        self._id = str(own)
+        """Members count copies by the IDs of IPFS daemons, and each store is a copy of its own."""
         self._calls = calls
         self._changes: dict[bytes, _Change] = {}
         self._places = {is_pin: trio.Semaphore(MAX_CHANGES) for is_pin in (True, False)}

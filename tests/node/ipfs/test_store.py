@@ -200,17 +200,6 @@ async def test_store_ends_equal_to_the_pinset_whatever_interrupts_its_calls(
         assert 0 == store.overlaps
 
 
-async def test_stores_at_one_location_count_as_one_daemon() -> None:
-    async def id_of(location: str, member) -> str:
-        store = SetStore()
-        store.location = location
-        async with StoreConnector.open_store(store, WITHOUT_KUBO, member) as connector:
-            return (await connector.identity()).id
-
-    assert await id_of("s3://a", OWN) == await id_of("s3://a", OTHER) != await id_of("s3://b", OWN)
-    assert await id_of("", OWN) != await id_of("", OTHER)
-
-
 async def test_list_of_paths_is_an_error_and_not_an_empty_store() -> None:
     store = SetStore()
     store.cids = {Path(text(1))}
