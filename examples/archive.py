@@ -9,6 +9,7 @@ import subprocess
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from fastapi import FastAPI, HTTPException
 
@@ -19,11 +20,10 @@ CARS = Path("cars")
 
 class Archive(ContentStore):
     def pin(self, cid: str) -> None:
-        part = CARS / f"{cid}.part"
-        with part.open("wb") as file:
+        with TemporaryDirectory(dir=CARS) as folder, Path(folder, "part").open("wb") as file:
             subprocess.run(["ipfs", "dag", "export", cid], stdout=file, check=True, timeout=600)
-        subprocess.run(["sync", part], check=True)
-        part.replace(CARS / f"{cid}.car")
+            os.fsync(file)
+            Path(file.name).replace(CARS / f"{cid}.car")
         subprocess.run(["sync", CARS], check=True)
 
     def unpin(self, cid: str) -> None:

@@ -39,8 +39,10 @@ MAX_CHANGES: Final = 64
 """Pins that run in a store at the same time. The same number of unpins may run beside them."""
 MAX_QUESTIONS: Final = 16
 """Other calls that run in the threads of a ``ContentStore`` at the same time."""
-CLOSE_S: Final = 5.0
-"""For running pins and unpins to end when the peer stops."""
+LAST_PIN_S: Final = 5.0
+"""For running pins to end when the peer stops."""
+LAST_UNPIN_S: Final = 60.0
+"""The same for unpins. An unpin that outlives its peer could delete what the next peer has pinned."""
 _PROGRESS_S: Final = 0.5
 _MAX_ERROR_CHARS: Final = 500
 
@@ -51,6 +53,7 @@ class _Change:
 
     is_pin: bool
     ended: trio.Event = field(default_factory=trio.Event)
+    scope: trio.CancelScope = field(default_factory=lambda: trio.CancelScope(shield=True))
     error: str = "the peer has stopped"
 
 
@@ -70,9 +73,9 @@ class StoreConnector(IPFSDaemon):
             connector = cls(http, config, store, own, calls)
             try:
                 yield connector
-                await connector._wait_for_changes()
             finally:
-                calls.cancel_scope.cancel()
+                for change in connector._changes.values():
+                    change.scope.relative_deadline = LAST_PIN_S if change.is_pin else LAST_UNPIN_S
                 http.close()
 
     def __init__(
@@ -139,22 +142,17 @@ class StoreConnector(IPFSDaemon):
 
     async def _run(self, cid: bytes, change: _Change) -> None:
         try:
-            with _as_ipfs_error():
+            with change.scope, _as_ipfs_error():
                 await (self._store.pin if change.is_pin else self._store.unpin)(cid_text(cid))
-            change.error = ""
+                change.error = ""
+            if change.error:
+                logger.warning("the peer stops, but the store still works on %s", cid_text(cid))
         except IPFSError as error:
             change.error = str(error)
         finally:
             del self._changes[cid]
             self._places[change.is_pin].release()
             change.ended.set()
-
-    async def _wait_for_changes(self) -> None:
-        with trio.move_on_after(CLOSE_S):
-            for change in list(self._changes.values()):
-                await change.ended.wait()
-        if self._changes:
-            logger.warning("%d calls of the store have not ended in time", len(self._changes))
 
     # -- questions
 

@@ -58,7 +58,7 @@ def test_blocking_peer_serves_threads_and_refuses_calls_after_its_block(tmp_path
 def test_asyncio_store_runs_in_the_program_s_loop_and_is_cancelled_at_the_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.ipfs.store.CLOSE_S", 0)
+    monkeypatch.setattr("node.ipfs.store.LAST_PIN_S", 0)
     loops, stored = set(), set()
     began, cancelled = asyncio.Event(), asyncio.Event()
 

@@ -200,6 +200,24 @@ async def test_store_ends_equal_to_the_pinset_whatever_interrupts_its_calls(
         assert 0 == store.overlaps
 
 
+@pytest.mark.parametrize("is_cancelled", [False, True])
+async def test_peer_that_stops_waits_for_a_running_unpin(
+    tmp_path: Path, autojump_clock, is_cancelled: bool
+) -> None:
+    store = SlowStore()
+    with trio.CancelScope() as scope:
+        async with running(tmp_path, store) as peer:
+            peer.consensus.pin(pin(1))
+            await settle(peer)
+            store.delays_s[text(1)] = 30
+            peer.consensus.unpin(pin(1))
+            await peer.until(lambda: store.busy)
+            if is_cancelled:
+                scope.cancel()
+
+    assert set() == store.cids
+
+
 async def test_list_of_paths_is_an_error_and_not_an_empty_store() -> None:
     store = SetStore()
     store.cids = {Path(text(1))}
