@@ -16,7 +16,7 @@ from node.api.allocator import Allocator
 from node.api.errors import Unavailable
 from node.api.pin_query import checked_seconds
 from node.api.store import AsyncContentStore, ContentStore, check_store
-from node.config import Folder
+from node.config import Folder, load_config
 from node.config.peer_multiaddr import split_peer_address
 from node.consensus import Consensus
 from node.embedding.local_cluster import LocalCluster
@@ -61,7 +61,7 @@ class ClusterPeer(LocalCluster):
         Args:
             folder: The peer's folder, as ``raft-node init`` creates it. It may be missing.
             listen: Multiaddrs for the other members. The default is ``/ip4/0.0.0.0/tcp/9096``.
-            join: Multiaddrs of members, each ending in a peer ID. A member ignores them.
+            join: Multiaddrs of members, each ending in a peer ID. A member only connects to them.
             secret: The cluster's secret, 64 hexadecimal digits. A new cluster gets a random one.
             ipfs: The multiaddr or URL of Kubo's API, or ``"none"``. The default is
                 ``/ip4/127.0.0.1/tcp/5001``, and none with a ``store``.
@@ -104,7 +104,9 @@ class ClusterPeer(LocalCluster):
             closing(APIServer.bind(stored.config.pinning_service)) as pinning,
         ):
             async with run_peer(stored, rest, pinning, store=store, allocator=allocator) as running:
-                await _take_part(running, join_timeout_s)
+                if join:
+                    _check_same_cluster(running)
+                await _wait_until_joined(running, join_timeout_s)
                 yield ClusterPeer(running, has_allocator=allocator is not None)
 
     def __init__(self, running: RunningPeer, *, has_allocator: bool) -> None:
@@ -123,24 +125,34 @@ class ClusterPeer(LocalCluster):
         return self._backend.consensus
 
 
-async def _take_part(running: RunningPeer, timeout_s: float) -> None:
-    """Wait until a peer that joins is in sync. A member does not wait, because the others may be down."""
-    config, consensus = running.stored.config, running.backend.consensus
-    if not config.join_multiaddrs:
+def _check_same_cluster(running: RunningPeer) -> None:
+    """Refuse ``join`` for a peer that has founded a cluster of one. It would stay alone unnoticed."""
+    config = running.stored.config
+    members = set(map(str, running.backend.consensus.peers()))
+    named = {split_peer_address(address)[0] for address in config.join_multiaddrs}
+    if not members or members & named:
         return
-    if members := set(map(str, consensus.peers())):
-        named = {split_peer_address(address)[0] for address in config.join_multiaddrs}
-        if not members & named and len(members) == 1:
-            raise FolderError(
-                f"the peer in {config.folder.path} is the only member of a cluster, and cannot join "
-                "another one. Leave out join=, or use a new folder."
-            )
-        if not members & named:
-            logger.warning("join= names no member of this peer's cluster, and is ignored")
+    if len(members) == 1 and load_config(config.folder, {}).is_bootstrapped:
+        raise FolderError(
+            f"the peer in {config.folder.path} has founded a cluster and is its only member, so it "
+            "cannot join another one. Leave out join= to go on with its pins."
+        )
+    logger.warning("join= names no member of this peer's cluster, and is ignored")
+
+
+async def _wait_until_joined(running: RunningPeer, timeout_s: float) -> None:
+    """Wait until a peer that joins is in sync. A voter does not wait, because the others may be down."""
+    consensus = running.backend.consensus
+    is_voter = str(consensus.peer_id) in consensus.raft.configuration().voters
+    if is_voter or not running.stored.config.join_multiaddrs:
         return
     try:
         await consensus.ready(timeout_s=timeout_s)
     except RaftError as error:
         reasons = (event.text for event in running.events.latest() if event.component == "member")
         reason = [str(error), *reasons][-1]
+        if consensus.peers() and consensus.peer_id not in consensus.peers():
+            reason += (
+                ". A removed peer does not ask to join: call add_peer on a member while it opens"
+            )
         raise Unavailable(f"this peer has not joined within {timeout_s:g} s: {reason}") from error

@@ -6,13 +6,14 @@ Each part stops after the parts that use it, so a request never reaches a stoppe
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 
 import trio
 from multiaddr import Multiaddr
 
+from keys.peer_id import PeerID
 from node.api.allocator import Allocator
 from node.api.store import AsyncContentStore, ContentStore
 from node.config.peer_multiaddr import split_peer_address
@@ -30,7 +31,7 @@ from node.member import Member
 from node.monitoring.events import Events
 from node.peers.join import Joiner
 from node.swarm.addresses import SwarmAddresses, own_addresses
-from raft_over_libp2p.host import PeerSwarm, open_swarm
+from raft_over_libp2p.host import DialFailed, PeerSwarm, open_swarm
 from raft_over_libp2p.host.limits import MAX_CONNECTIONS
 from raft_over_libp2p.raft.single_error import single_error
 
@@ -124,10 +125,20 @@ async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> Asyn
             background.start_soon(member.run)
             if not backend.consensus.peers():
                 background.start_soon(_join, running, swarm)
+            for peer_id, address in map(split_peer_address, config.join_multiaddrs):
+                if (peer := PeerID.parse(peer_id)) in backend.consensus.peers():
+                    background.start_soon(_try_to_connect, swarm, peer, address)
             yield
             backend.watches.close_all()
             api_stop.set()
         background.cancel_scope.cancel()
+
+
+async def _try_to_connect(swarm: PeerSwarm, member: PeerID, address: str) -> None:
+    """Connect to a member at a configured address, which may be newer than that in the log."""
+    with suppress(DialFailed):
+        if member != swarm.peer_id:
+            await swarm.connect(member, [Multiaddr(address)], is_remembered=False)
 
 
 async def _join(running: RunningPeer, swarm: PeerSwarm) -> None:

@@ -189,6 +189,24 @@ async def test_founder_that_is_told_to_join_does_not_stay_alone_silently(tmp_pat
                 pass
 
 
+async def test_members_open_again_on_new_ports_and_after_a_removal(tmp_path: Path) -> None:
+    async with AsyncExitStack() as stack:
+        await start_cluster(stack, tmp_path, local(), local())
+    async with AsyncExitStack() as stack:
+        first, second = await start_cluster(stack, tmp_path, local(), local())
+        await second.pin(cid(1))
+        await first.remove_peer(first.peer_id)
+
+    for join in ((), first.addresses):
+        async with ClusterPeer.open(tmp_path / "1", **local(join=join)) as last:
+            assert await last.get(cid(1))
+    with pytest.raises(Unavailable, match="call add_peer"):
+        async with ClusterPeer.open(
+            tmp_path / "0", **local(join=last.addresses, join_timeout_s=0.1)
+        ):
+            pass
+
+
 def test_asyncio_program_is_told_which_class_to_use(tmp_path: Path) -> None:
     async def main() -> None:
         async with ClusterPeer.open(tmp_path / "peer", **local()):
