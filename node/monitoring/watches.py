@@ -187,6 +187,8 @@ class Watches:
         raft, before = self._consensus.raft, self._known
         members = tuple(sorted(raft.configuration().ids))
         self._known = LeaderChanged(raft.leader()), MembersChanged(members)
+        if str(self._consensus.peer_id) not in members:
+            self._known += (EventsMissed("this peer is not a member, so it learns of no changes"),)
         self._publish([event for event in self._known if event not in before])
 
     # -- the pinset

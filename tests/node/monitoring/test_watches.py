@@ -38,7 +38,7 @@ class World:
         self.unfinished: dict[bytes, TrackerStatus] = {}
         self.questions = 0
         self.answer_s = 0.0
-        self._leader, self._members = "a", ("a",)
+        self._leader, self._members = "a", (str(OWN),)
         self._changed = trio.Event()
 
     def elect(self, leader: str | None, *members: str) -> None:
@@ -103,7 +103,7 @@ async def test_watch_follows_a_pin_until_it_is_stored_and_then_asks_no_more(auto
         events += await read(watch)
         asked = world.questions
 
-        assert [LeaderChanged("a"), MembersChanged(("a",)), PinAdded(added)] == events[:3]
+        assert [LeaderChanged("a"), MembersChanged((str(OWN),)), PinAdded(added)] == events[:3]
         assert ["pinning", "pinned"] == statuses(events)
         assert ([], asked) == (await read(watch), world.questions)
         assert events == [event_from_json(*event_to_json(event)) for event in events]
@@ -115,6 +115,15 @@ async def test_watch_finds_a_pin_that_failed_before_it_began(autojump_clock) -> 
         world.unfinished[cid(1)] = TrackerStatus.PIN_ERROR
 
         assert ["pin_error"] == statuses(await read(world.watches.open()))
+
+
+async def test_watch_of_a_removed_peer_says_that_it_misses_events(autojump_clock) -> None:
+    async with running() as world:
+        earlier = world.watches.open()
+        world.elect(None, "b")
+
+        for watch in (earlier, world.watches.open()):
+            assert "not a member" in (await read(watch))[-1].reason
 
 
 async def test_dropped_watch_causes_no_work(autojump_clock) -> None:
@@ -192,7 +201,7 @@ async def test_copy_that_follows_a_watch_ends_equal_to_the_peer(
         steps = [
             *[lambda: consensus.pin(pin(rng.randrange(8)))] * 4,
             *[lambda: consensus.unpin(pin(rng.randrange(8)))] * 3,
-            lambda: world.elect(rng.choice(["a", "b", None]), *"abc"[: rng.randint(1, 3)]),
+            lambda: world.elect(rng.choice(["a", "b", None]), str(OWN), *"bc"[: rng.randint(0, 2)]),
             lambda: mirrors.append(Mirror(world)),
             lambda: mirrors and mirrors.pop(0).watch.close(),
             install_snapshot,
