@@ -97,7 +97,11 @@ class LocalCluster(Cluster):
             peer: 0 if peer.multihash in able else self._metrics_due.get(peer, now + METRICS_S)
             for peer in members
         }
-        awaited = {peer.multihash for peer, due in self._metrics_due.items() if now < due}
+        awaited = {
+            peer.multihash
+            for peer, due in self._metrics_due.items()
+            if now < due and not self._backend.directory.latest(peer).ipfs.error
+        }
         is_short = len(able) < pin.replication_factor_min <= len(members)
         needed = awaited if is_short or self._has_allocator else pin.user_allocations or ()
         return not awaited.isdisjoint(needed)

@@ -64,15 +64,22 @@ async def test_members_store_move_and_remove_content_and_a_watch_reports_it(tmp_
         assert [second.peer_id] == [peer.id for peer in await second.peers()]
 
 
-async def test_allocator_chooses_the_holder_by_its_tags(tmp_path: Path) -> None:
+async def test_allocator_chooses_the_holder_by_its_tags(tmp_path: Path, monkeypatch) -> None:
+    # A wait for the metrics of the member without content would exceed the test's timeout.
+    monkeypatch.setattr("node.embedding.local_cluster.METRICS_S", 600)
+
     def cold_only(_pin, candidates):
         return [each for each in candidates if each.tags.get("tier") == "cold"]
 
     stores = [SetStore(), SetStore()]
     cold = {"informer.tags.tags": {"group": "default", "tier": "cold"}}
     async with AsyncExitStack() as stack:
-        first, _ = await start_cluster(
-            stack, tmp_path, local(stores[0], allocator=cold_only), local(stores[1], settings=cold)
+        first, *_ = await start_cluster(
+            stack,
+            tmp_path,
+            local(stores[0], allocator=cold_only),
+            local(stores[1], settings=cold),
+            local() | {"store": None, "ipfs": "none"},
         )
         for number in range(5):
             await first.pin(cid(number), replication=1, wait=True)
