@@ -5,7 +5,7 @@ Each part stops after the parts that use it, so a request never reaches a stoppe
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -31,6 +31,7 @@ from node.member import Member
 from node.monitoring.events import Events
 from node.peers.join import Joiner
 from node.swarm.addresses import SwarmAddresses, own_addresses
+from node.tracker.record import has_entries
 from raft_over_libp2p.host import DialFailed, PeerSwarm, open_swarm
 from raft_over_libp2p.host.limits import MAX_CONNECTIONS
 from raft_over_libp2p.raft.single_error import single_error
@@ -66,13 +67,8 @@ async def run_peer(
 
     """
     config, own, events = peer.config, peer.identity.peer_id, Events()
-    if peer.previous_secret:
-        events.add(
-            "warning",
-            "daemon",
-            "peers with the previous cluster secret can connect, too. Remove "
-            "consensus.raft_node.previous_secret when all peers have the new one",
-        )
+    for warning in _warnings(peer, has_store=store is not None):
+        events.add("warning", "daemon", warning)
     with single_error():
         async with open_swarm(
             peer.identity,
@@ -103,6 +99,21 @@ async def run_peer(
                 running = RunningPeer(peer, member.backend, addresses, events, api, pinning)
                 async with _serve(running, member, swarm):
                     yield running
+
+
+def _warnings(peer: StoredPeer, *, has_store: bool) -> Iterator[str]:
+    if peer.previous_secret:
+        yield (
+            "peers with the previous cluster secret can connect, too. Remove "
+            "consensus.raft_node.previous_secret when all peers have the new one"
+        )
+    folder = peer.config.folder
+    if has_entries(folder.ipfs_pins if has_store else folder.store_pins):
+        place = "on its IPFS daemon" if has_store else "in the store of a program"
+        yield (
+            f"this peer has pinned content {place}, but keeps no pins there now. That content counts "
+            "as no copy, and stays there when its pins are removed"
+        )
 
 
 @asynccontextmanager

@@ -6,7 +6,7 @@ import errno
 import logging
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
@@ -281,6 +281,15 @@ class PinRecord:
                 self._writer.execute("UPDATE history SET applied_index = ?", (applied_index,))
         except sqlite3.Error as error:
             transaction.error = error
+
+
+def has_entries(path: Path) -> bool:
+    """Tell whether a record that is not in use exists at ``path``, and lists any pin."""
+    with suppress(sqlite3.Error):
+        if path.exists():
+            with closing(sqlite3.connect(path)) as record:
+                return bool(record.execute("SELECT 1 FROM pins LIMIT 1").fetchall())
+    return False
 
 
 def _storage_error(what: str, cause: Exception) -> StorageError:

@@ -152,6 +152,7 @@ async def test_daemon_and_program_open_the_same_folder_in_turn(tmp_path: Path) -
             async with ClusterPeer.open(folder, store=store):
                 pass
         assert cid(1) == json.loads(daemon.command("pin", "ls", "--json").stdout)["cid"]
+        assert "has pinned content in the store of a program" in daemon.said()
         assert 0 == daemon.command("pin", "add", cid(2)).returncode
     finally:
         assert 0 == daemon.stop()
