@@ -89,6 +89,7 @@ def test_service_with_its_own_store_and_an_embedded_peer_are_members_beside_go(
                 join=[go.daemon.multiaddr],
                 secret=secret_of(cluster),
                 ipfs=spare.kubo.api_multiaddr,
+                settings={"cluster.mdns_interval": "0s"},
             ) as peer,
             closing(peer.watch()) as events,
         ):
