@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 
+import trio
+
 from node.content.replacing import successor_of
 from pinstate.cid import cid_text
 from pinstate.pin import Pin
@@ -83,6 +85,12 @@ def _copies(cluster: Cluster, pin: Pin) -> int:
 
 
 async def _check_status(cluster: Cluster, asked: Machine) -> None:
+    began_at = trio.current_time()
+
+    def is_retrying(machine: Machine, pin: Pin) -> bool:
+        """A store's call fails, unlike Kubo's search. The pin has no error while the call is repeated."""
+        return machine.fetched_until.get(pin.cid, 0) >= began_at
+
     listed, failed = await _statuses(asked, "/pins"), await _statuses(asked, "/pins?filter=error")
     pins = {pin.cid_text: pin for pin in cluster.pinset.state.list()}
     members = {machine.peer.multihash for machine in cluster.machines}
@@ -90,13 +98,17 @@ async def _check_status(cluster: Cluster, asked: Machine) -> None:
         violated("status is true", f"{asked} lists {sorted(listed)} instead of {sorted(pins)}")
     for text, pin in pins.items():
         has_lost_holder = not members.issuperset(pin.allocations or ())
-        if (text in failed) != (has_lost_holder or not _copies(cluster, pin)):
+        is_failed = has_lost_holder or not _copies(cluster, pin)
+        may_be_absent = any(is_retrying(machine, pin) for machine in cluster.machines)
+        if (text in failed) != is_failed and not (is_failed and may_be_absent):
             violated(
                 "status is true", f"{asked} lists the errors {failed.get(text)} for {describe(pin)}"
             )
         for statuses in (listed[text], (await _statuses(asked, f"/pins/{text}"))[text]):
             for machine in cluster.machines:
                 expected = {"pinned"} if stores(machine, pin) else _ERRORS
+                if is_retrying(machine, pin):
+                    expected |= {"pinning"}
                 if statuses.get(str(machine.peer)) not in (
                     expected if is_allocated(machine, pin) else {"remote"}
                 ):

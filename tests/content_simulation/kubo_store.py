@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import math
+
+import trio
+
 from node.api.store import AsyncContentStore
 from node.ipfs.daemon import IPFSDaemon
 from pinstate.cid import cid_text, parse_cid
@@ -9,12 +13,17 @@ from pinstate.pin import PinMode
 
 
 class KuboStore(AsyncContentStore):
-    def __init__(self, ipfs: IPFSDaemon) -> None:
+    def __init__(self, ipfs: IPFSDaemon, fetched_until: dict[bytes, float]) -> None:
         self._ipfs = ipfs
+        self._fetched_until = fetched_until
 
     async def pin(self, cid: str) -> None:
-        if not await self.has(cid):
-            await self._ipfs.pin(parse_cid(cid), max_depth=-1)
+        self._fetched_until[parse_cid(cid)] = math.inf
+        try:
+            if not await self.has(cid):
+                await self._ipfs.pin(parse_cid(cid), max_depth=-1)
+        finally:
+            self._fetched_until[parse_cid(cid)] = trio.current_time()
 
     async def unpin(self, cid: str) -> None:
         await self._ipfs.unpin(parse_cid(cid))

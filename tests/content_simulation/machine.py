@@ -101,7 +101,8 @@ class Process:
         async with trio.open_nursery() as nursery:
             await trio.lowlevel.checkpoint()
             if machine.has_store:
-                store = KuboStore(IPFSDaemon(self._kubo, replace(config.ipfs, pin_timeout_s=5)))
+                impatient = IPFSDaemon(self._kubo, replace(config.ipfs, pin_timeout_s=5))
+                store = KuboStore(impatient, machine.fetched_until)
                 ipfs = StoreConnector(self._kubo, config.ipfs, store, machine.peer, nursery)
             member = self.member = Member(
                 swarm, host, consensus, ipfs, config, machine.identity, Events(), tracker=tracker
@@ -157,6 +158,8 @@ class Machine:
         self.peer = self.identity.peer_id
         self.is_go = profile.has_go_holder and number == profile.size
         self.has_store = profile.has_store and number == 1
+        self.fetched_until: dict[bytes, float] = {}
+        """When the last pin of each CID in its store ended; infinite while it runs."""
         self.kubo = KuboModel(number, lambda: cluster.rng.random() ** 2 * profile.kubo_s)
         self.clock_offset_s = 0.0
         self.founders: list[PeerID] | None = [i.peer_id for i in IDENTITIES[: profile.size]]
