@@ -99,8 +99,8 @@ class Consensus:
         It does not wait for a leader; :meth:`ready` does. ``host`` stays open.
 
         Go and Python daemons can add this peer, and write while it leads. They see a member that
-        stores no content. As at a daemon, every peer that can connect to ``host`` may add itself
-        to the cluster, so give ``host`` the cluster's secret.
+        stores no content. If ``host`` has a cluster secret, a peer with that secret may add
+        itself, as at a daemon. On another host, only a peer in ``trusted_peers`` may do that.
 
         Args:
             cluster_peers: the first voters of a new cluster, this peer included. Give every first
