@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from node.errors import IPFSError
-from node.ipfs.daemon import IPFSDaemon, _http_client
+from node.ipfs.daemon import IPFSDaemon, http_client
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from tests.chaos.namespaces import missing_for_namespaces
 from tests.content_simulation.blocks import ADD_OPTIONS, CHUNK_BYTES, MULTIPART, multipart, split
@@ -27,7 +27,7 @@ class API:
     def __init__(self, kubo: Kubo | KuboModel) -> None:
         self._kubo = kubo
         self.client = (
-            _http_client(kubo.api_multiaddr) if isinstance(kubo, Kubo) else KuboClient(kubo)
+            http_client(kubo.api_multiaddr) if isinstance(kubo, Kubo) else KuboClient(kubo)
         )
         self.daemon = IPFSDaemon(self.client, CONFIG)
 
