@@ -134,7 +134,7 @@ class Cluster(ABC):
         body = await self._upload_of(content, deadline, has_hidden=hidden)
         root = await self._add(query, body, self._left_s(deadline))
         with _after_commit(Pin.of(parse_cid(root), name=name, metadata=metadata), "added"):
-            pin = await self._read_back(root, deadline)
+            pin = await self._read_back(root, query, deadline)
         if wait:
             await self._wait_until_pinned(pin, deadline)
         return pin
@@ -303,15 +303,17 @@ class Cluster(ABC):
             )
         return Upload(parts, self._run_blocking, check_time)
 
-    async def _read_back(self, cid: str, deadline: float) -> Pin:
-        """Return a pin that was just committed. A Go follower may need a moment to apply it."""
+    async def _read_back(self, cid: str, query: Mapping[str, str], deadline: float) -> Pin:
+        """Return a pin that was just committed. A Go follower may list none, or an earlier one, at first."""
         deadline = min(deadline, self._now() + LAG_S)
         pause_s = FIRST_POLL_S
-        while (pin := await self._find(cid, self._poll_s(deadline), is_local=False)) is None:
+        while True:
+            pin = await self._find(cid, self._poll_s(deadline), is_local=False)
+            if pin is not None and _has_options(pin, query):
+                return pin
             if self._now() >= deadline:
-                raise ClusterError("the peer does not list it; it lags, or the pin was removed")
+                raise ClusterError("the peer does not list it; it lags, or the pin was changed")
             pause_s = await self._waiter(deadline).pause(pause_s, deadline)
-        return pin
 
     async def _wait_until_pinned(self, pin: Pin, deadline: float) -> None:
         with _after_commit(pin, "added"):
@@ -407,6 +409,18 @@ class Cluster(ABC):
     @abstractmethod
     async def _run_blocking(self, call: Callable[[], _T]) -> _T:
         """Return the result of ``call``, which reads files. A read of a pipe may block for ever."""
+
+
+def _has_options(pin: Pin, query: Mapping[str, str]) -> bool:
+    """Tell whether ``pin`` has the name, the replication factors and the metadata that ``query`` gives."""
+    stored = {
+        "name": pin.name,
+        "replication-min": str(pin.replication_factor_min),
+        "replication-max": str(pin.replication_factor_max),
+        **{f"meta-{key}": value for key, value in (pin.metadata or {}).items()},
+    }
+    compared = (key for key in query if key in stored or key.startswith("meta-"))
+    return all(stored.get(key, "") == query[key] for key in compared)
 
 
 @contextmanager

@@ -8,6 +8,8 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Final
 
+from msgspec.structs import replace
+
 from node import limits
 from node.api.errors import ClusterError
 from node.api.results import PeerStatus, PinStatus
@@ -64,6 +66,8 @@ class Waiter:
         pause_s = FIRST_POLL_S
         while True:
             status = await self.status(cid)
+            if (minimum or 0) < 0:
+                status = _for_everywhere(status)
             states = [peer.status for peer in status.holders.values()]
             needed = max(least, min(limit, len(states)) if limit and limit > 0 else len(states))
             if states.count("pinned") >= needed or set(states) == {"sharded"}:
@@ -153,6 +157,20 @@ class Waiter:
             for peer_id, peer in (listed.get(cid) or await self.status(cid)).peers.items()
             if peer.status != "unpinned" or peer.error
         ]
+
+
+def _for_everywhere(status: PinStatus) -> PinStatus:
+    """Count as ``unpinned`` each member with an IPFS daemon that is ``remote`` for a pin on all members.
+
+    A Go daemon reports that while it, or the member, still has the earlier pin of the CID.
+    """
+    peers = {
+        peer_id: replace(peer, status="unpinned")
+        if peer.status == "remote" and peer.ipfs_id
+        else peer
+        for peer_id, peer in status.peers.items()
+    }
+    return replace(status, peers=peers)
 
 
 def _may_still_unpin(peer: PeerStatus, waited_s: float) -> bool:

@@ -24,6 +24,8 @@ class MemoryCluster(Cluster):
     poll: Callable[[], PinStatus] = lambda: status_of("pinned")
     read_error: Exception | None = None
     applied_at_s: float = 0.0
+    earlier: Pin | None = None
+    """What the peer lists until ``applied_at_s``."""
     clock_s: float = 0.0
     stored: dict[str, Pin] = field(default_factory=dict)
     calls: list[tuple[object, ...]] = field(default_factory=list)
@@ -33,7 +35,10 @@ class MemoryCluster(Cluster):
     async def _pin(self, path, query, timeout_s):
         self.calls.append((path, query, timeout_s))
         minimum = int(query.get("replication-min", -1))
-        self.stored[CID] = Pin.of(parse_cid(CID), replication_factor_min=minimum)
+        maximum = int(query.get("replication-max", -1))
+        self.stored[CID] = Pin.of(
+            parse_cid(CID), replication_factor_min=minimum, replication_factor_max=maximum
+        )
         return self.stored[CID]
 
     async def _unpin(self, path, timeout_s):
@@ -49,9 +54,10 @@ class MemoryCluster(Cluster):
         self.calls.append((cid, query, timeout_s))
         if self.read_error:
             raise self.read_error
-        if cid not in self.stored or self.clock_s < self.applied_at_s:
+        pin = self.earlier if self.clock_s < self.applied_at_s else self.stored.get(cid)
+        if pin is None:
             raise NotFound("no such pin")
-        return self.stored[cid]
+        return pin
 
     async def _pins(self, query, timeout_s):
         for cid in self.stored:

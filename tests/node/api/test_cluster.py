@@ -13,7 +13,9 @@ import pytest
 from node.api.blocking import BlockingCluster
 from node.api.cluster import Cluster
 from node.api.errors import InvalidRequest, NotDone, OutcomeUnknown, Unavailable, WaitFailed
-from pinstate.pin import PinMode
+from node.api.results import PeerStatus, PinStatus
+from pinstate.cid import parse_cid
+from pinstate.pin import Pin, PinMode
 from tests.node.api.memory_cluster import CID, MemoryCluster, status_of
 
 PEER = "12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA"
@@ -109,8 +111,21 @@ async def test_unpin_wait_fails_if_a_member_keeps_the_content() -> None:
         await cluster.unpin(CID, wait=True)
 
 
-async def test_add_returns_the_pin_once_a_lagging_peer_has_applied_it() -> None:
-    cluster = MemoryCluster(applied_at_s=3)
+async def test_wait_for_all_members_includes_one_that_knows_only_the_earlier_pin() -> None:
+    peers = {
+        "holder": PeerStatus(status="pinned", ipfs_id="a"),
+        "lagging": PeerStatus(status="remote", ipfs_id="b"),
+        "without IPFS": PeerStatus(status="remote"),
+    }
+    cluster = MemoryCluster(lambda: PinStatus(cid=CID, peers=peers))
+
+    with pytest.raises(WaitFailed, match="pinned on 1 of 2 peers"):
+        await cluster.pin(CID, replication=-1, wait=True)
+
+
+@pytest.mark.parametrize("earlier", [None, Pin.of(parse_cid(CID), replication_factor_min=1)])
+async def test_add_returns_the_pin_once_a_lagging_peer_has_applied_it(earlier: Pin | None) -> None:
+    cluster = MemoryCluster(applied_at_s=3, earlier=earlier)
 
     pin = await cluster.add(b"some content", replication=2)
 
