@@ -56,7 +56,7 @@ def recover_command(options: Options, *, cids: tuple[str, ...], local: bool) -> 
     status.
     """
     params = {"local": "true"} if local else {}
-    with options.client() as client:
+    with options.client(is_local=local) as client:
         if cids:
             found: Iterable[dict[str, Any]] = (
                 client.change("POST", f"{_cid_path(cid)}/recover", params) for cid in cids

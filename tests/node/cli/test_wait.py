@@ -157,3 +157,9 @@ def test_list_of_statuses_may_take_as_long_as_the_daemon_asks(
     run("--host", daemon.url, "pin", command)
 
     assert given["timeout_s"] > limits.SURVEY_S
+
+
+def test_local_recover_is_not_sent_to_another_peer(run: Run, daemon: FakeDaemon) -> None:
+    ran = run("--host", f"{daemon.url},{daemon.url}/other", "pin", "recover", "--local")
+
+    assert (2, True) == (ran.code, "--host" in ran.err)
