@@ -67,6 +67,7 @@ def replaced_by(replacement: str) -> Iterator[None]:
         ("raft_over_libp2p.raft", "StateMachine", "raft_over_libp2p"),
         ("raft_over_libp2p.raft.server", "Raft", "raft_over_libp2p"),
         ("raft_over_libp2p.wire", "encode_entry", "raft_over_libp2p.wire.log_entry"),
+        ("node.addresses", "SwarmAddresses", "node.swarm.addresses"),
         ("node.rpc.services", "consensus_methods", "node.consensus.services"),
     ],
 )
