@@ -136,7 +136,7 @@ def test_installed_command_runs_a_peer_without_the_clone(
     user.run(program, "pin", "add", _CID)
     status = user.run(program, "status")
 
-    assert re.search(r"\b1 pin\b", status), status
+    assert re.search(r"^pins +1$", status, re.MULTILINE), status
     assert daemon.stop() == 0
 
 
