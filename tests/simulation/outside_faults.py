@@ -71,7 +71,7 @@ EXPORT_WITHOUT_TERM = fault_of(
 )
 ADDRESS_CHANGES_THE_CONFIGURATION = fault_of(
     "applying an address changes the configuration",
-    "membership:ClusterMembership._apply_address",
+    "consensus.membership:ClusterMembership._apply_address",
     "        self._addresses.remember(peer, multiaddr)\n",
     "        self._addresses.remember(peer, multiaddr)\n"
     "        raft = self._oplog().raft\n"
