@@ -81,10 +81,6 @@ class Watch:
         self.is_closed = True
         self._arrived.set()
 
-    async def aclose(self) -> None:
-        """Do as :meth:`close`, for ``contextlib.aclosing``."""
-        self.close()
-
     def __aiter__(self) -> Self:
         return self
 
