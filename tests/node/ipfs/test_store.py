@@ -218,6 +218,19 @@ async def test_peer_that_stops_waits_for_a_running_unpin(
     assert set() == store.cids
 
 
+async def test_store_that_does_not_answer_is_an_error_and_not_an_empty_store(
+    autojump_clock,
+) -> None:
+    class Hanging(SlowStore):
+        async def list(self) -> set[str]:
+            await trio.sleep_forever()
+
+    async with StoreConnector.open_store(Hanging(), WITHOUT_KUBO, OWN) as connector:
+        for question in (connector.held(cid(1)), anext(connector.pins(PinMode.RECURSIVE))):
+            with pytest.raises(IPFSError, match="did not answer within 300 s"):
+                await question
+
+
 async def test_list_of_paths_is_an_error_and_not_an_empty_store() -> None:
     store = SetStore()
     store.cids = {Path(text(1))}
