@@ -10,7 +10,7 @@ import base58
 from raft_over_libp2p.types import ServerID
 
 _MAX_TEXT_CHARS: Final = 256
-"""The longest peer ID, in base16, has 93 characters."""
+"""Longer texts are refused before they are decoded. A valid peer ID has at most 93 characters."""
 _CID_PREFIX: Final = b"\x01\x72"
 """CIDv1 with the multicodec libp2p-key."""
 _DIGEST_BYTES: Final = {0x00: range(1, 43), 0x12: (32,)}

@@ -61,7 +61,7 @@ Event: TypeAlias = (
 
 
 def event_to_json(event: Event) -> tuple[str, dict[str, Any]]:
-    """Return the name and the data of the server-sent event."""
+    """Return the fields ``event`` and ``data`` with which ``GET /raft/watch`` sends ``event``."""
     match event:
         case PinAdded(pin):
             return "pin_added", pin_to_json(pin)

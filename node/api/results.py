@@ -63,7 +63,7 @@ class IPFSInfo(Struct, frozen=True, kw_only=True):
 
 
 class PeerInfo(Struct, frozen=True, kw_only=True):
-    """One member, as it describes itself."""
+    """The ID, name and addresses that a cluster member reports."""
 
     id: str
     peername: str = ""

@@ -145,7 +145,7 @@ def _secret_location(config: NodeConfig, environ: Mapping[str, str]) -> str | No
 
 
 def _reloader(running: RunningPeer, read: Callable[[], NodeConfig], log: LogOutput) -> Reloader:
-    """Return what reloads the configuration of the running peer."""
+    """Return the ``Reloader`` that applies changes of service.json to the running peer."""
     backend = running.backend
 
     def build_api(config: APIConfig) -> ASGIApp:

@@ -95,7 +95,7 @@ class StoreConnector(IPFSDaemon):
         self._changes: dict[bytes, _Change] = {}
         self._places = {is_pin: trio.Semaphore(MAX_CHANGES) for is_pin in (True, False)}
         self._unsure: list[set[bytes]] = []
-        """For each running question, the CIDs that were being changed at any time since its start."""
+        """For each running ``has`` or ``list``, the CIDs with a pin or unpin that overlaps the call."""
 
     # -- changes
 
@@ -118,7 +118,7 @@ class StoreConnector(IPFSDaemon):
         return f"the store has not finished the pin in {self.pin_timeout_s:g} s, and still tries"
 
     async def _change(self, cid: bytes, *, is_pin: bool, tick: Callable[[], None]) -> None:
-        """Run a change, or wait for the same one if it runs already. Call ``tick`` meanwhile."""
+        """Pin or unpin ``cid``, or join that call if it runs already. Call ``tick`` while waiting."""
         change = None
         while change is None or not change.ended.is_set() or change.is_pin != is_pin:
             with trio.move_on_after(_PROGRESS_S) as waiting:
