@@ -20,9 +20,12 @@ from tests.node.embedding.peers import cid
 async def test_change_that_hangs_has_an_unknown_outcome_and_a_read_is_unavailable(
     autojump_clock, method: str, error: type[Exception]
 ) -> None:
+    async def hang(*_: object, **__: object) -> None:
+        await trio.sleep_forever()
+
     backend = MagicMock()
     backend.config.replication = ReplicationFactors()
-    setattr(backend.pins, method, lambda *_, **__: trio.sleep_forever())
+    setattr(backend.pins, method, hang)
     began = trio.current_time()
 
     with pytest.raises(error, match="within 5 s"):
