@@ -30,7 +30,7 @@ from node.rpc.peer_description import (
     encode_description,
 )
 from node.rpc.peer_report import ContentReport, PeerReport, encode_report
-from node.rpc.pin_status import encode_status
+from node.rpc.pin_status import TrackerStatus, encode_status
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, decode_bytes
 from node.swarm.addresses import SwarmAddresses, own_addresses
@@ -40,10 +40,8 @@ from pinstate.cid import check_cid_bytes
 from pinstate.pin import Pin, PinType
 
 _NO_IPFS: Final = "this peer has no IPFS daemon (it only takes part in the consensus)"
-# The numbers of ``node.tracker.interface.TrackerStatus``.
-_UNPINNED: Final = 128
-_REMOTE: Final = 256
-_SHARDED: Final = 2048
+_OF_A_PIN: Final = TrackerStatus.REMOTE | TrackerStatus.SHARDED
+"""The statuses that ``_status_of`` returns."""
 
 
 class BareMember:
@@ -128,30 +126,30 @@ class BareMember:
         check_cid_bytes(cid)
         pin = pinset_of(self._consensus).get(cid)
         if pin is None:
-            return self._encode(Pin(cid=cid), _UNPINNED)
+            return self._encode(Pin(cid=cid), TrackerStatus.UNPINNED)
         return self._encode(pin, _status_of(pin))
 
     async def _status_all(
         self, _caller: PeerID, arguments: AsyncIterator[bytes]
     ) -> AsyncIterator[bytes]:
         argument = await anext(arguments, go_msgpack.NIL)
-        wanted = go_msgpack.read_int(go_msgpack.unpack_first(argument)) or _REMOTE | _SHARDED
-        if wanted & (_REMOTE | _SHARDED):
+        wanted = go_msgpack.read_int(go_msgpack.unpack_first(argument)) or _OF_A_PIN
+        if wanted & _OF_A_PIN:
             for count, pin in enumerate(pinset_of(self._consensus).unordered(), 1):
-                if status := _status_of(pin) & wanted:
+                if (status := _status_of(pin)) & wanted:
                     yield self._encode(pin, status)
                 if count % limits.TRACKER_CHUNK_PINS == 0:
                     await trio.lowlevel.checkpoint()
 
-    def _encode(self, pin: Pin, status: int) -> bytes:
+    def _encode(self, pin: Pin, status: TrackerStatus) -> bytes:
         # Members read this peer's clock from the status of a CID that is not pinned.
         since = pin.timestamp or time.time_ns()
         fields = b"\xa2st" + go_msgpack.pack_int(status), b"\xa2ts" + go_msgpack.pack_time(since)
         return encode_status(pin.cid, pin, self._consensus.peer_id, fields)
 
 
-def _status_of(pin: Pin) -> int:
-    return _SHARDED if pin.type == PinType.META else _REMOTE
+def _status_of(pin: Pin) -> TrackerStatus:
+    return TrackerStatus.SHARDED if pin.type == PinType.META else TrackerStatus.REMOTE
 
 
 async def _set_draining(_caller: PeerID, _argument: bytes) -> bytes:

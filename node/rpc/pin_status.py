@@ -1,4 +1,4 @@
-"""Encodes the part of a status (``api.PinInfo`` in IPFS Cluster) that describes the pin.
+"""The parts of a status (``api.PinInfo`` in IPFS Cluster) that also a peer without a tracker sends.
 
 ``node.tracker.pin_info`` has the whole message.
 """
@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from enum import IntFlag
 from typing import TypeVar
 
 from keys.peer_id import PeerID
@@ -13,6 +14,29 @@ from pinstate import go_msgpack
 from pinstate.pin import Pin
 
 _T = TypeVar("_T")
+
+
+class TrackerStatus(IntFlag):
+    """What a peer does about a CID. The numbers are those of IPFS Cluster, one bit each.
+
+    The names in lower case are those of IPFS Cluster's API.
+    """
+
+    CLUSTER_ERROR = 2
+    """The status is not known: the peer or its IPFS daemon does not answer."""
+    PIN_ERROR = 4
+    UNPIN_ERROR = 8
+    PINNED = 16
+    PINNING = 32
+    UNPINNING = 64
+    UNPINNED = 128
+    REMOTE = 256
+    """The content is allocated to other peers."""
+    PIN_QUEUED = 512
+    UNPIN_QUEUED = 1024
+    SHARDED = 2048
+    UNEXPECTEDLY_UNPINNED = 4096
+    """The IPFS daemon does not hold the pin, although nobody removed it from the cluster."""
 
 
 def encode_status(cid: bytes, pin: Pin, peer: PeerID, fields_of_peer: Iterable[bytes]) -> bytes:

@@ -9,35 +9,11 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
-from enum import IntFlag
 from typing import Final, Protocol
 
 from keys.peer_id import PeerID
+from node.rpc.pin_status import TrackerStatus as TrackerStatus  # noqa: PLC0414 - re-exported
 from pinstate.pin import Pin
-
-
-class TrackerStatus(IntFlag):
-    """What a peer does about a CID. The numbers are those of IPFS Cluster, one bit each.
-
-    The names in lower case are those of IPFS Cluster's API.
-    """
-
-    CLUSTER_ERROR = 2
-    """The status is not known: the peer or its IPFS daemon does not answer."""
-    PIN_ERROR = 4
-    UNPIN_ERROR = 8
-    PINNED = 16
-    PINNING = 32
-    UNPINNING = 64
-    UNPINNED = 128
-    REMOTE = 256
-    """The content is allocated to other peers."""
-    PIN_QUEUED = 512
-    UNPIN_QUEUED = 1024
-    SHARDED = 2048
-    UNEXPECTEDLY_UNPINNED = 4096
-    """The IPFS daemon does not hold the pin, although nobody removed it from the cluster."""
-
 
 ANY_ERROR: Final = TrackerStatus.CLUSTER_ERROR | TrackerStatus.PIN_ERROR | TrackerStatus.UNPIN_ERROR
 """The filter ``error`` of IPFS Cluster's API."""
