@@ -197,6 +197,22 @@ async def test_founder_that_is_told_to_join_does_not_stay_alone_silently(tmp_pat
                 pass
 
 
+async def test_member_that_is_told_to_join_another_cluster_warns_and_stays_in_its_own(
+    tmp_path: Path, caplog
+) -> None:
+    async with AsyncExitStack() as stack:
+        (stranger,) = await start_cluster(stack, tmp_path / "other", local())
+        (first,) = await start_cluster(stack, tmp_path, local())
+        async with ClusterPeer.open(
+            tmp_path / "1", **local(join=first.addresses, secret=first.secret)
+        ):
+            assert "names no member" not in caplog.text
+
+        async with ClusterPeer.open(tmp_path / "1", **local(join=stranger.addresses)) as second:
+            assert "join= names no member of this peer's cluster" in caplog.text
+            assert {first.peer_id, second.peer_id} == set(map(str, second.consensus.peers()))
+
+
 async def test_members_open_again_on_new_ports_and_after_a_removal(tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
         await start_cluster(stack, tmp_path, local(), local())
