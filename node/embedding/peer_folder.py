@@ -142,7 +142,7 @@ def _create(
 def _replace_secret(config: NodeConfig, secret_hex: str) -> None:
     """Correct the secret of a peer that could not join with the old one."""
     folder = config.folder
-    check_not_running(folder)
+    check_not_running(config)
     has_log = config.data_folder.exists() and not is_fresh(folder, config.data_folder)
     if has_log or folder.member_file.exists():
         raise FolderError(

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from dataclasses import dataclass
 
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.config import Folder, NodeConfig
+from node.config import NodeConfig
 from node.errors import FolderError
 from node.maintenance.lost_state import check_for_loss
 from node.swarm.addresses import Peerstore
@@ -34,7 +35,7 @@ class StoredPeer:
         folder = config.folder
         identity = folder.load_identity()
         folder.check_not_go(config.data_folder)
-        check_not_running(folder)
+        check_not_running(config)
         own = str(identity.peer_id)
         configured = Peerstore.of(config.cluster.peer_addresses, source=folder.service_json)
         stored = Peerstore.read(config.cluster.peerstore)
@@ -61,12 +62,19 @@ def _secret_of(secret_hex: str) -> ClusterSecret | None:
     return ClusterSecret.from_hex(secret_hex) if secret_hex else None
 
 
-def check_not_running(folder: Folder) -> None:
+def check_not_running(config: NodeConfig) -> None:
     """Report a running peer before its ports are reported as taken.
 
-    The data folder takes the same lock later and keeps it, so a race here does no harm.
+    The data folder takes the same locks later and keeps them, so a peer that starts after this check
+    is refused there.
     """
+    fs, own_lock = RealFileSystem(), f"{config.data_folder}/LOCK"
     try:
-        RealFileSystem().lock(str(folder.path / "cluster.lock"), across_programs=True).close()
+        with ExitStack() as held:
+            # Only LOCK detects a peer in this process. If there is one, closing cluster.lock here
+            # would release that peer's POSIX lock, which keeps Go's commands out of the folder.
+            if fs.exists(own_lock):
+                held.callback(fs.lock(own_lock).close)
+            fs.lock(f"{config.folder.path}/cluster.lock", across_programs=True).close()
     except StorageError as error:
         raise FolderError(str(error)) from error
