@@ -758,6 +758,8 @@ paths:
         first two name the leader and the members. Then come the pins and removals that this peer applies, in the order
         of the log. After 10 s without an event, the daemon sends a comment.
 
+        A peer that is not a member answers with 503, and ends its watches when it learns of its removal.
+
         A watch cannot be resumed. To keep a copy of the pinset, begin the watch first, and then read `/allocations`.
       responses:
         "200":

@@ -3,7 +3,8 @@
 Invariants:
 
 1. A watch gets each pin and unpin that this peer applies after the watch began, in the order of the log.
-   If it misses any, it gets ``EventsMissed`` in their place.
+   If it misses any, it gets ``EventsMissed`` in their place. It also gets that for the entries that a
+   restarted peer applies again from its own log: a program may have acted on them before.
 2. The last ``LeaderChanged`` and ``MembersChanged`` of a watch are what this peer knows.
 3. A watch that is not read delays nothing, and takes limited memory. Without a watch, no work is done.
 
@@ -54,6 +55,7 @@ MAX_FOLLOWED_PINS: Final = 4096
 """Unfinished pins and unpins whose status is asked for."""
 SURVEY_EVERY_S: Final = 30.0
 """How often the members are asked for running and failed pins that are not followed yet."""
+NOT_A_MEMBER: Final = EventsMissed("this peer is not a member, so it learns of no changes")
 _IDLE_CHECK_S: Final = 1.0
 _UNFINISHED: Final = TrackerStatus.PINNING | TrackerStatus.PIN_ERROR | TrackerStatus.UNPIN_ERROR
 _STORED: Final = frozenset({"pinned", "sharded"})
@@ -111,6 +113,13 @@ class Watches:
         """The last reported status of each unfinished CID."""
         self._backlog = Backlog()
         self._is_overrun = False
+        self._is_replaying = False
+        """Whether the next change may have entries that were in the log before this peer started."""
+
+    @property
+    def is_member(self) -> bool:
+        """Whether this peer is in the latest configuration that it knows."""
+        return str(self._consensus.peer_id) in self._consensus.raft.configuration().ids
 
     def open(self) -> Watch:
         """Begin a watch. Its first events name the leader and the members. To end it, close or drop it.
@@ -128,8 +137,7 @@ class Watches:
             self._changes = self._consensus.changes()
             self._changes.take()  # The first change is the current pinset.
             self._is_wanted.set()
-        elif change := self._changes.take():
-            self._report_change(change)
+        self._report_applied()
         watch = Watch(self._known)
         self._watches.add(watch)
         return watch
@@ -177,14 +185,16 @@ class Watches:
         with suppress(ProposalRefused):  # This peer is shut down.
             while True:
                 self._report_raft()
+                if self._is_replaying:  # The last old entries may change no pin.
+                    self._report_applied()
                 await self._consensus.raft.changed()
 
     def _report_raft(self) -> None:
         raft, before = self._consensus.raft, self._known
         members = tuple(sorted(raft.configuration().ids))
         self._known = LeaderChanged(raft.leader()), MembersChanged(members)
-        if str(self._consensus.peer_id) not in members:
-            self._known += (EventsMissed("this peer is not a member, so it learns of no changes"),)
+        if not self.is_member:
+            self._known += (NOT_A_MEMBER,)
         self._publish([event for event in self._known if event not in before])
 
     # -- the pinset
@@ -194,13 +204,26 @@ class Watches:
             async for change in self._changes:
                 self._report_change(change)
 
+    def _report_applied(self) -> None:
+        """Report now what this peer has applied since the last report."""
+        if self._changes is not None and (change := self._changes.take()):
+            self._report_change(change)
+        self._is_replaying = self._has_old_entries_to_apply()
+
     def _report_change(self, change: Change[PinState, LogOp]) -> None:
-        if change.ops is None:
+        if self._is_replaying:
+            self._is_replaying = self._has_old_entries_to_apply()
+            self._publish([EventsMissed("this peer has applied its log again after a restart")])
+        elif change.ops is None:
             self._publish(
                 [EventsMissed("this peer has applied a snapshot, or many changes at once")]
             )
         else:
             self._publish(self._events_of(change.ops))
+
+    def _has_old_entries_to_apply(self) -> bool:
+        # The first entry is a configuration, which a founder writes before it starts.
+        return max(1, self._consensus.raft.applied_index) < self._consensus.history().opened_index
 
     def _events_of(self, ops: Iterable[LogOp]) -> Iterator[Event]:
         for op in ops:
@@ -243,8 +266,7 @@ class Watches:
             pin = self._pins.find(cid)
             status = pin_status_of(await self._pins.status(cid))
             await trio.lowlevel.checkpoint_if_cancelled()
-            if self._changes is not None and (change := self._changes.take()):
-                self._report_change(change)  # A status never comes before the event of its pin.
+            self._report_applied()  # A status never comes before the event of its pin.
             if self._pins.find(cid) != pin:
                 return
             if status != self._followed[cid]:

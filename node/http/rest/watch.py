@@ -15,7 +15,8 @@ from starlette.types import Receive, Scope, Send
 
 from node.api.events import Event, EventsMissed, event_to_json
 from node.http.backend import Backend
-from node.monitoring.watches import Watch
+from node.monitoring.watches import NOT_A_MEMBER, Watch
+from raft_over_libp2p.errors import ProposalRefused
 
 KEEP_ALIVE_S: Final = 10.0
 """After this time without an event, a comment shows the client that the peer still runs."""
@@ -36,6 +37,8 @@ class WatchHandlers:
         return [Route("/raft/watch", self._watch, methods=["GET"])]
 
     async def _watch(self, request: Request) -> Response | _EventStream:
+        if not self._watches.is_member:
+            raise ProposalRefused(NOT_A_MEMBER.reason)
         if request.method == "HEAD":
             return Response(media_type="text/event-stream")
         return _EventStream(self._watches.open())
@@ -56,6 +59,8 @@ class _EventStream:
         """Return the next event or a comment, or nothing at the end of the watch."""
         with trio.move_on_after(KEEP_ALIVE_S):
             event = await anext(self.watch, None)
+            if event == NOT_A_MEMBER:  # The end of the stream makes a client go to another daemon.
+                self.watch.close()
             return b"" if event is None else _encode(event)
         return b":\n\n"
 

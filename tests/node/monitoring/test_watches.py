@@ -36,6 +36,7 @@ class World:
         self.consensus = FakeConsensus(raft=self)
         self.watches = Watches(self.consensus, self)
         self.unfinished: dict[bytes, TrackerStatus] = {}
+        self.applied_index = self.consensus.history().opened_index
         self.questions = 0
         self.answer_s = 0.0
         self._leader, self._members = "a", (str(OWN),)
@@ -124,6 +125,34 @@ async def test_watch_of_a_removed_peer_says_that_it_misses_events(autojump_clock
 
         for watch in (earlier, world.watches.open()):
             assert "not a member" in (await read(watch))[-1].reason
+
+
+async def test_entries_that_are_applied_again_after_a_restart_are_a_gap(autojump_clock) -> None:
+    async with running() as world:
+        world.applied_index -= 2
+        watch, new = world.watches.open(), pin(2)
+        for apply in (world.consensus.pin, world.consensus.unpin):
+            world.applied_index += 1
+            apply(pin(1))
+            await trio.sleep(1)
+        world.consensus.pin(new)
+        events = await read(watch)
+
+    assert [EventsMissed, EventsMissed] == list(map(type, events[2:4]))
+    assert PinAdded(new) == events[4]
+
+
+async def test_old_entries_without_pins_are_no_gap(autojump_clock) -> None:
+    async with running() as world:
+        world.applied_index -= 1
+        watch, new = world.watches.open(), pin(1)
+        await trio.sleep(1)
+        world.applied_index += 1
+        world.elect("a")
+        await trio.sleep(1)
+        world.consensus.pin(new)
+
+        assert PinAdded(new) == (await read(watch))[2]
 
 
 async def test_dropped_watch_causes_no_work(autojump_clock) -> None:
