@@ -198,9 +198,22 @@ class Cluster(ABC):
                 return
 
     async def status(self, cid: str, *, timeout_s: float | None = None) -> PinStatus:
-        """Ask the members what they do about a CID. It is ``unpinned`` if the pinset lacks it."""
+        """Ask the members what they do about a CID. It is ``unpinned`` if the pinset lacks it.
+
+        Raises:
+            Unavailable: no member reports the pin, and no leader confirms that the pinset lacks it.
+
+        """
+        cid, deadline = checked_cid(cid), self._now() + self._call_s(timeout_s)
         with _reading():
-            return await self._status(checked_cid(cid), self._call_s(timeout_s))
+            status = await self._status(cid, self._call_s(timeout_s))
+            states = {peer.status for peer in status.peers.values()} - {"cluster_error"}
+            # A peer that has just started, or that lags, does not know the pin yet.
+            if states == {"unpinned"} and await self._find(
+                cid, self._left_s(deadline), is_local=False
+            ):
+                return await self._status(cid, self._left_s(deadline))
+            return status
 
     async def peers(self, *, timeout_s: float | None = None) -> list[PeerInfo]:
         """Return all members. A member that does not answer has an ``error``."""

@@ -154,6 +154,23 @@ async def test_reads_ask_the_leader_unless_they_are_local() -> None:
     assert [{"consistency": "linearizable"}, {}] == [query for _, query, _ in cluster.calls]
 
 
+@pytest.mark.parametrize(
+    ("states", "needs_leader"),
+    [
+        (("unpinned", "cluster_error"), True),
+        (("unpinned", "pinned"), False),
+        (("cluster_error",), False),
+    ],
+)
+async def test_status_needs_a_leader_only_to_say_that_a_cid_is_not_pinned(
+    states: tuple[str, ...], needs_leader: bool
+) -> None:
+    cluster = MemoryCluster(poll=lambda: status_of(*states))
+
+    assert status_of(*states) == await cluster.status(CID)
+    assert [{"consistency": "linearizable"}] * needs_leader == [call[1] for call in cluster.calls]
+
+
 async def test_read_that_gets_no_answer_is_unavailable() -> None:
     cluster = MemoryCluster(read_error=OutcomeUnknown("no quorum"))
     await cluster.pin(CID)

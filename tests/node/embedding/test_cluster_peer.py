@@ -6,6 +6,7 @@ import asyncio
 import gc
 import json
 import resource
+import shutil
 import signal
 import sys
 from contextlib import AsyncExitStack, aclosing
@@ -148,7 +149,7 @@ async def test_daemon_and_program_open_the_same_folder_in_turn(tmp_path: Path) -
     daemon.start()
     try:
         daemon.wait_until(lambda status: status["leader"])
-        with pytest.raises(FolderError, match=r"cluster\.lock"):
+        with pytest.raises(FolderError, match="raft/LOCK is locked"):
             async with ClusterPeer.open(folder, store=store):
                 pass
         assert cid(1) == json.loads(daemon.command("pin", "ls", "--json").stdout)["cid"]
@@ -159,6 +160,46 @@ async def test_daemon_and_program_open_the_same_folder_in_turn(tmp_path: Path) -
     async with ClusterPeer.open(folder, store=store) as again:
         assert peer.peer_id == again.peer_id
         assert {cid(1), cid(2)} == {pin.cid_text async for pin in again.pins()}
+
+
+async def test_refused_second_peer_leaves_the_folder_locked_against_go(tmp_path: Path) -> None:
+    lock_as_go = (
+        "import fcntl, sys; fcntl.lockf(open(sys.argv[1], 'w'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
+    )
+    command = [sys.executable, "-c", lock_as_go, tmp_path / "cluster.lock"]
+    async with ClusterPeer.open(tmp_path, **local()):
+        for secret in (None, "0f" * 32):
+            with pytest.raises(FolderError, match="is running on this folder"):
+                async with ClusterPeer.open(tmp_path, **local(secret=secret)):
+                    pass
+        tried = await trio.run_process(command, check=False, capture_stderr=True)
+
+    assert b"BlockingIOError" in tried.stderr
+
+
+async def test_peer_reports_nothing_from_the_log_that_it_replays_after_a_crash(
+    tmp_path: Path,
+) -> None:
+    async with ClusterPeer.open(tmp_path / "running", **local()) as peer:
+        await peer.pin(cid(1))
+        await peer.unpin(cid(1))
+        await peer.pin(cid(1), wait=True)
+        # This copy lacks the snapshot that a peer takes when it stops.
+        shutil.copytree(tmp_path / "running" / "raft", tmp_path / "raft")
+    shutil.rmtree(tmp_path / "running" / "raft")
+    (tmp_path / "raft").rename(tmp_path / "running" / "raft")
+
+    async with (
+        ClusterPeer.open(tmp_path / "running", **local()) as peer,
+        aclosing(peer.watch()) as events,
+    ):
+        await anext(events)
+        assert "unpinned" != (await peer.status(cid(1))).peers[peer.peer_id].status
+        await peer.pin(cid(2))
+        while not isinstance(first := await anext(events), PinAdded | PinRemoved):
+            pass
+
+    assert cid(2) == first.pin.cid_text
 
 
 async def test_error_of_the_block_is_raised_as_it_is_and_frees_the_folder(tmp_path: Path) -> None:
