@@ -222,12 +222,13 @@ def _trust(api: APIConfig) -> SSLContext | None:
 def _sync_warner() -> Callable[[Response], None]:
     """Return a function that warns of the first response from a peer that is not in sync."""
     from node.cli.console import warn
+    from node.client.daemons import is_out_of_sync
 
     has_warned = False
 
     def check(response: Response) -> None:
         nonlocal has_warned
-        if response.headers.get("X-Raft-In-Sync") == "false" and not has_warned:
+        if is_out_of_sync(response) and not has_warned:
             has_warned = True
             warn("the peer is not in sync, so its pins may be out of date; see `raft-node status`")
 

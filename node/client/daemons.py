@@ -9,9 +9,10 @@ The failover keeps these invariants:
 3. A read goes to the next daemon after any failure except a definite answer, such as "not found".
 4. No request goes to the next daemon after an item of its answer was yielded, or after an upload has
    opened a pipe.
-5. A call tries each daemon at most once. Each daemon but the last gets a part of the remaining time, so
-   that one without a leader leaves time for the others.
+5. Each daemon but the last gets a part of the remaining time, so that one without a leader leaves time
+   for the others. A call tries each daemon at most once, except as in 7.
 6. The next call begins with the daemon that answered, or with the one after a daemon that broke off.
+7. A read prefers a daemon that is in sync. It returns to one that is not only if all others fail.
 """
 
 from __future__ import annotations
@@ -72,6 +73,15 @@ class Call:
     """The message with which a Go daemon refuses the call, because it lacks the feature."""
 
 
+class _NotInSync(Unavailable):
+    """A daemon answered from a pinset that may be old."""
+
+
+def is_out_of_sync(response: httpx.Response) -> bool:
+    """Tell whether the daemon has answered from a pinset that may be old."""
+    return bool(response.headers.get("X-Raft-In-Sync") == "false")
+
+
 def pin_path(item: str) -> str:
     """Return the API's path for a CID, or for an IPFS path such as ``/ipns/example.org/a``."""
     return f"/pins{quote(item)}" if item.startswith("/") else f"/pins/{quote(item, safe='')}"
@@ -129,14 +139,15 @@ class Daemons:
         self, call: Call, read: Callable[[Answer], AsyncGenerator[_T, None]]
     ) -> AsyncGenerator[_T, None]:
         """Yield what ``read`` finds in the first successful answer."""
-        count, first = len(self.urls), self._first
+        count = len(self.urls)
+        order = [(self._first + number) % count for number in range(count)]
         left_s, deadline = call.timeout_s, self.transport.now() + call.timeout_s
         failures: dict[str, ClusterError] = {}
-        for number in range(first, first + count):
-            index, has_yielded = number % count, False
-            attempt = self._ask(
-                self.urls[index], call, read, left_s, is_last=number == first + count - 1
-            )
+        while order:
+            index, has_yielded = order.pop(0), False
+            url = self.urls[index]
+            needs_sync = call.method == "GET" and bool(order) and url not in failures
+            attempt = self._ask(url, call, read, left_s, is_last=not order, needs_sync=needs_sync)
             try:
                 async with aclosing(attempt):
                     async for item in attempt:
@@ -148,7 +159,9 @@ class Daemons:
                     self._first = (index + 1) % count
                 if has_yielded or (call.method != "GET" and not isinstance(error, NotDone)):
                     raise
-                failures[self.urls[index]] = error
+                failures[url] = error
+                if isinstance(error, _NotInSync):
+                    order.append(index)
             else:
                 self._first = index
                 return
@@ -165,6 +178,7 @@ class Daemons:
         left_s: float,
         *,
         is_last: bool,
+        needs_sync: bool,
     ) -> AsyncGenerator[_T, None]:
         """Send ``call`` to one daemon."""
         if self._is_closed:
@@ -190,6 +204,8 @@ class Daemons:
             request.stream = _UploadStream(call.body, limit_read)
         try:
             async with self.transport.send(request, wait_s) as (response, chunks):
+                if needs_sync and is_out_of_sync(response):
+                    raise _NotInSync(f"the daemon at {url} is not in sync")
                 self._on_response(response)
                 limit_read()
                 answer = Answer(

@@ -21,7 +21,7 @@ IN_DOUBT = ("reset", "hangs", "unknown", "go_error", "proxy_error", "later_outco
 """The daemon applies the change or not, and the client cannot know which."""
 BROKEN = ("cut", "stalls", "garbage")
 """The daemon applies the change, but its answer is useless."""
-FAULTS = (*NOT_DONE, *IN_DOUBT, *BROKEN, "invalid")
+FAULTS = (*NOT_DONE, *IN_DOUBT, *BROKEN, "invalid", "out_of_sync")
 
 _ERRORS = {
     "no_leader": (503, {"message": "no leader", "outcome": "no-leader"}),
@@ -62,7 +62,9 @@ class World:
             self.clock_s += timeouts["connect"]
             raise httpx.ConnectTimeout("")
         body = b"".join(request.stream)
-        is_applied = fault in {"", *BROKEN} or (fault in IN_DOUBT and self.dice.random() < 0.5)
+        is_applied = fault in {"", "out_of_sync", *BROKEN} or (
+            fault in IN_DOUBT and self.dice.random() < 0.5
+        )
         if is_applied and request.method != "GET":
             self.applied.append(body)
         if fault == "reset":
@@ -75,10 +77,11 @@ class World:
             raise httpx.ReadTimeout("")
         status, error = _ERRORS.get(fault, (200, None))
         data = json.dumps(error).encode() if error else _success(request)
+        headers = {"X-Raft-In-Sync": "false"} if fault == "out_of_sync" else {}
         self.open_responses += 1
         try:
             async with aclosing(self._chunks(data, fault, timeouts)) as chunks:
-                yield httpx.Response(status), chunks
+                yield httpx.Response(status, headers=headers), chunks
         finally:
             self.open_responses -= 1
 

@@ -124,6 +124,20 @@ def test_read_skips_failing_daemons_within_its_timeout(fault: str) -> None:
     assert world.clock_s < TIMEOUT_S
 
 
+@pytest.mark.parametrize(
+    ("others", "hosts"),
+    [("", "ab"), ("refused", "abca"), ("hangs", "abca"), ("out_of_sync", "abca")],
+)
+def test_read_returns_to_a_daemon_that_is_not_in_sync_only_if_the_others_fail(
+    others: str, hosts: str
+) -> None:
+    world = with_faults(a="out_of_sync", b=others, c=others)
+
+    assert CIDS[0] == run_now(client_of(world).status(CIDS[0])).cid
+    assert list(hosts) == [host for host, _ in world.attempts]
+    assert world.clock_s < TIMEOUT_S
+
+
 def test_error_names_each_daemon_and_is_that_of_one_that_answered() -> None:
     client = client_of(with_faults(a="refused", b="no_leader", c="refused"))
 
