@@ -30,7 +30,7 @@ class Archive(ContentStore):
         (CARS / f"{cid}.car").unlink(missing_ok=True)
 
     def list(self) -> list[str]:
-        return [path.stem for path in CARS.glob("*.car")]
+        return [path.stem for path in CARS.iterdir() if path.suffix == ".car"]
 
     def free_bytes(self) -> int:
         return shutil.disk_usage(CARS).free
