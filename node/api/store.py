@@ -35,7 +35,7 @@ class ContentStore(ABC):
 
     @abstractmethod
     def free_bytes(self) -> int:
-        """Return the space for new content. A member without space gets no new pins."""
+        """Return the space for new content. With none, the member gets only the pins for all members."""
 
     def has(self, cid: str) -> bool:
         """Tell whether :meth:`list` contains ``cid``. A large store needs a faster method of its own."""
