@@ -7,7 +7,7 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-all docs reference check lint format types imports simulate simulate-server simulate-content mutants model crash-images interop interop-cluster chaos fuzz bench bench-embedding install-check picture lock clean
+.PHONY: run test test-all docs reference check lint format types imports simulate simulate-server simulate-content mutants model crash-images go-peers interop interop-cluster chaos fuzz bench bench-embedding install-check picture lock clean
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
@@ -78,6 +78,10 @@ mutants: $(VENV)/.dev
 IMAGES ?= 100000
 crash-images: $(VENV)/.dev
 	@$(BIN)/python -m tests.storage --images $(IMAGES) $(ARGS)
+
+# The Go programs of the tests. A test that finds its program missing builds it, too. Needs go.
+go-peers:
+	@$(PYTHON) -m tests.interop.go_build
 
 # Clusters of Go and Python peers; the last line counts the cases. FULL=1: all of the matrix. Needs go.
 interop: $(VENV)/.dev

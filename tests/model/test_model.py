@@ -7,11 +7,13 @@ from tests.model.bounds import BOUNDS, FAULTS, Bound, check
 pytestmark = [pytest.mark.tlc, pytest.mark.slow, pytest.mark.timeout(600)]
 
 _CHEAP = [bound for bound in BOUNDS if bound.is_cheap]
+_WORKERS = 1
+"""Other tests use the other cores, and a second worker of TLC needs more processor time in total."""
 
 
 @pytest.mark.parametrize("bound", _CHEAP, ids=lambda bound: bound.name.replace(" ", "-"))
 def test_the_model_breaks_no_invariant(bound: Bound) -> None:
-    verdict = check(bound)
+    verdict = check(bound, workers=_WORKERS)
 
     assert (True, "", "") == (verdict.is_complete, verdict.violated, verdict.error)
     assert bound.states in {0, verdict.states}
@@ -23,4 +25,4 @@ def test_the_model_breaks_no_invariant(bound: Bound) -> None:
     ids=lambda bound: bound.fault.replace(" ", "-"),
 )
 def test_a_seeded_fault_of_the_model_is_found(bound: Bound) -> None:
-    assert bound.caught_by == check(bound).violated
+    assert bound.caught_by == check(bound, workers=_WORKERS).violated
