@@ -208,12 +208,11 @@ class Cluster(ABC):
         with _reading():
             status = await self._status(cid, self._call_s(timeout_s))
             states = {peer.status for peer in status.peers.values()} - {"cluster_error"}
-            # A peer that has just started, or that lags, does not know the pin yet.
-            if states == {"unpinned"} and await self._find(
-                cid, self._left_s(deadline), is_local=False
-            ):
-                return await self._status(cid, self._left_s(deadline))
-            return status
+            if states != {"unpinned"}:
+                return status
+            # A peer that has just started, or that lags, may not know the pin yet.
+            pin = await self._find(cid, self._left_s(deadline), is_local=False)
+            return status if pin is None else await self._status(cid, self._left_s(deadline))
 
     async def peers(self, *, timeout_s: float | None = None) -> list[PeerInfo]:
         """Return all members. A member that does not answer has an ``error``."""

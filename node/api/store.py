@@ -35,7 +35,7 @@ class ContentStore(ABC):
 
     @abstractmethod
     def free_bytes(self) -> int:
-        """Return the space for new content. With none, the member gets only the pins for all members."""
+        """Return the space for new content. A full member still gets the pins that are for all members."""
 
     def has(self, cid: str) -> bool:
         """Tell whether :meth:`list` contains ``cid``. A large store needs a faster method of its own."""

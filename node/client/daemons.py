@@ -12,7 +12,7 @@ The failover keeps these invariants:
 5. Each daemon but the last gets a part of the remaining time, so that one without a leader leaves time
    for the others. A call tries each daemon at most once, except as in 7.
 6. The next call begins with the daemon that answered, or with the one after a daemon that broke off.
-7. A read prefers a daemon that is in sync. It returns to one that is not only if all others fail.
+7. A read passes over a daemon that says that it is not in sync, and returns there if all others fail.
 """
 
 from __future__ import annotations

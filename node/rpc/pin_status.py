@@ -1,4 +1,4 @@
-"""The parts of a status (``api.PinInfo`` in IPFS Cluster) that also a peer without a tracker sends.
+"""The parts of a status (``api.PinInfo`` in IPFS Cluster) that peers with and without a tracker share.
 
 ``node.tracker.pin_info`` has the whole message.
 """
