@@ -85,13 +85,20 @@ async def agree(peers: Sequence[PeerProcess]) -> list[PeerProcess]:
 
 async def led_by(language: Language, peers: Sequence[PeerProcess]) -> list[PeerProcess]:
     """Make a peer of ``language`` the leader. Return the leader, then the other peers."""
+    return await led_by_one_of([peer for peer in peers if language_of(peer) == language], peers)
+
+
+async def led_by_one_of(
+    heirs: Sequence[PeerProcess], peers: Sequence[PeerProcess]
+) -> list[PeerProcess]:
+    """Make one of ``heirs`` the leader of ``peers``. Return the leader, then the other peers."""
     for _ in range(_TRANSFERS):
         leader, *others = await agree(peers)
-        if language_of(leader) == language:
+        if leader in heirs:
             return [leader, *others]
-        heir = next(peer for peer in others if language_of(peer) == language)
-        await leader.ask("transfer", peer=heir.id)
-    raise AssertionError(f"no {language} peer came to lead in {_TRANSFERS} transfers")
+        await leader.ask("transfer", peer=heirs[0].id)
+    names = [peer.name for peer in heirs]
+    raise AssertionError(f"none of {names} came to lead in {_TRANSFERS} transfers")
 
 
 async def await_applied(peers: Sequence[PeerProcess], index: int) -> None:

@@ -25,7 +25,7 @@ from raft_over_libp2p.storage.go.bolt_writer import write_bolt_file
 from raft_over_libp2p.storage.go.raft_db import uint64_key
 from raft_over_libp2p.types import LogEntry, ServerID
 from tests.interop.bolt_program import Generation, build_bolt, check_file, run_bolt
-from tests.interop.cluster import Language, agree, await_applied
+from tests.interop.cluster import Language, agree, await_applied, led_by_one_of
 from tests.interop.peer_process import (
     PeerError,
     PeerOptions,
@@ -181,8 +181,10 @@ async def test_a_peer_of_a_go_cluster_is_taken_over_and_given_back(
 
     # Without the third peer, every majority needs the migrated peer.
     await go3.kill()
-    await agree([go1, ours])
-    await _pin(ours, _CIDS[2], "with Python's vote")
+    # Go leads last: a Python leader transfers its leadership when it stops, and gets one more entry.
+    for leader, name in ((ours, "by Python"), (go1, "with Python's vote")):
+        await led_by_one_of([leader], [go1, ours])
+        await _pin(ours, _CIDS[2], name)
     await go3.start()
     held = await _same_pinset(everyone)
     assert {_CIDS[0], _CIDS[1], _CIDS[2]} == set(held)
