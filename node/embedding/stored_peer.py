@@ -65,8 +65,8 @@ def _secret_of(secret_hex: str) -> ClusterSecret | None:
 def check_not_running(config: NodeConfig) -> None:
     """Report a running peer before its ports are reported as taken.
 
-    The data folder takes the same locks later and keeps them, so a peer that starts after this check
-    is refused there.
+    This check releases the locks at once, and serves only to give a clear error. ``DataFolder.open``
+    takes them again and holds them, which is what keeps a second peer out.
     """
     fs, own_lock = RealFileSystem(), f"{config.data_folder}/LOCK"
     try:

@@ -118,7 +118,11 @@ class StoreConnector(IPFSDaemon):
         return f"the store has not finished the pin in {self.pin_timeout_s:g} s, and still tries"
 
     async def _change(self, cid: bytes, *, is_pin: bool, tick: Callable[[], None]) -> None:
-        """Pin or unpin ``cid``, or join that call if it runs already. Call ``tick`` while waiting."""
+        """Pin or unpin ``cid`` in the store, and wait for the result.
+
+        If the store already runs the same operation on ``cid``, wait for that one and start no other.
+        ``tick`` is called every ``_PROGRESS_S`` seconds of the wait, so that the caller can report it.
+        """
         change = None
         while change is None or not change.ended.is_set() or change.is_pin != is_pin:
             with trio.move_on_after(_PROGRESS_S) as waiting:

@@ -3,8 +3,8 @@
 Invariants:
 
 1. A watch gets each pin and unpin that this peer applies after the watch began, in the order of the log.
-   If it misses any, it gets ``EventsMissed`` in their place. It also gets that for the entries that a
-   restarted peer applies again from its own log: a program may have acted on them before.
+   ``EventsMissed`` stands in for changes that the watch cannot deliver. It also stands in for the log
+   entries that a peer replays after a crash, because a program may have handled those before the crash.
 2. The last ``LeaderChanged`` and ``MembersChanged`` of a watch are what this peer knows.
 3. A watch that is not read delays nothing, and takes limited memory. Without a watch, no work is done.
 
@@ -114,7 +114,7 @@ class Watches:
         self._backlog = Backlog()
         self._is_overrun = False
         self._is_replaying = False
-        """Whether the next change may have entries that were in the log before this peer started."""
+        """True until the watches have passed the log entries that this peer replays after a restart."""
 
     @property
     def is_member(self) -> bool:

@@ -31,12 +31,12 @@ class TrackerStatus(IntFlag):
     UNPINNING = 64
     UNPINNED = 128
     REMOTE = 256
-    """The content is allocated to other peers."""
+    """The CID is in the pinset, but other members store its content and this peer does not have to."""
     PIN_QUEUED = 512
     UNPIN_QUEUED = 1024
     SHARDED = 2048
     UNEXPECTEDLY_UNPINNED = 4096
-    """The IPFS daemon does not hold the pin, although nobody removed it from the cluster."""
+    """The pinset says that this peer must store the CID, but its IPFS daemon has no pin of it."""
 
 
 def encode_status(cid: bytes, pin: Pin, peer: PeerID, fields_of_peer: Iterable[bytes]) -> bytes:

@@ -181,7 +181,8 @@ async def test_a_peer_of_a_go_cluster_is_taken_over_and_given_back(
 
     # Without the third peer, every majority needs the migrated peer.
     await go3.kill()
-    # Go leads last: a Python leader transfers its leadership when it stops, and gets one more entry.
+    # The Go peer must lead at the end. If the Python peer led, it would transfer the leadership on
+    # shutdown, and the new leader's no-op entry would change the last index that is compared below.
     for leader, name in ((ours, "by Python"), (go1, "with Python's vote")):
         await led_by_one_of([leader], [go1, ours])
         await _pin(ours, _CIDS[2], name)
