@@ -13,6 +13,8 @@ MAX_DIAGNOSTIC_CHARS: Final = 128
 """Maximum length of a bad value in an error message."""
 MAX_RECORD_BYTES: Final = 2 * MIB
 """Maximum size of one record of a snapshot. A log entry, and so a pin, has at most 1 MiB."""
+PAGE_PINS: Final = 256
+"""Pins in one page of a pinset. Decoding them all takes about 2 ms."""
 SNAPSHOT_CHUNK_BYTES: Final = 256 * KIB
 """Size of the chunks in which a snapshot is written."""
 UNPACK_SLICE_BYTES: Final = 64 * KIB

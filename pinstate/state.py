@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from rpds import HashTrieMap
 
-from pinstate.limits import SNAPSHOT_CHUNK_BYTES
+from pinstate.limits import PAGE_PINS, SNAPSHOT_CHUNK_BYTES
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
 from pinstate.pin_protobuf import decode_pin, encode_pin, read_outline
@@ -55,6 +55,15 @@ class PinState:
         """Return the pin of ``cid``, or None."""
         value = self._pins.get(cid)
         return None if value is None else decode_pin(value, cid)
+
+    def pages(self) -> Iterator[Sequence[tuple[bytes, bytes]]]:
+        """Yield the CID and the protobuf form of all pins, in the order of :meth:`list`.
+
+        A page has 1 to ``PAGE_PINS`` pins, so a task can let others run after each one.
+        """
+        cids = sorted(self._pins)
+        for start in range(0, len(cids), PAGE_PINS):
+            yield [(cid, self._pins[cid]) for cid in cids[start : start + PAGE_PINS]]
 
     def list(self) -> Iterator[Pin]:
         """Yield all pins in the order of their CID bytes."""

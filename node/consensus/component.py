@@ -22,12 +22,15 @@ from node.consensus import conditional
 from node.consensus.bare_member import BareMember
 from node.consensus.forwarding import Forwarder, call_to_commit
 from node.consensus.history import History, history_of
+from node.consensus.interface import pinset_of
 from node.consensus.member_addresses import keep_learning_addresses
 from node.consensus.membership import ClusterMembership
 from node.consensus.readiness import Readiness
 from node.consensus.unstored_pins import UnstoredPins
 from node.consensus.write_groups import WriteGroups
 from node.consensus_config import ConsensusConfig
+from node.pinset.scanning import ScanningIndex
+from node.pinset.search import PinIndex
 from node.rpc.client import RpcClient
 from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import NoAddresses, Peerstore, SwarmAddresses
@@ -394,6 +397,14 @@ class Consensus:
 
         """
         return self._running_oplog().log_head()
+
+    @property
+    def index(self) -> PinIndex:
+        """Searches in this peer's pinset.
+
+        :meta private:
+        """
+        return ScanningIndex(partial(pinset_of, self))
 
     def changes(self) -> Changes[PinState, LogOp]:
         """Subscribe to the operations that this peer applies.

@@ -17,6 +17,8 @@ from pinstate.pin import Pin
 
 ANY_ERROR: Final = TrackerStatus.CLUSTER_ERROR | TrackerStatus.PIN_ERROR | TrackerStatus.UNPIN_ERROR
 """The filter ``error`` of IPFS Cluster's API."""
+USUAL: Final = TrackerStatus.PINNED | TrackerStatus.REMOTE | TrackerStatus.SHARDED
+"""The statuses that follow from a pin alone, if nothing is left to do for it."""
 QUEUED: Final = TrackerStatus.PIN_QUEUED | TrackerStatus.UNPIN_QUEUED
 """The filter ``queued`` of IPFS Cluster's API."""
 

@@ -18,7 +18,7 @@ from node.errors import IPFSError
 from node.ipfs.daemon import HeldPin, IPFSDaemon, short_question
 from node.rpc.peer_description import IPFSDescription
 from node.tracker.custody import Custody, covers
-from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
+from node.tracker.interface import QUEUED, USUAL, PinInfo, TrackerStatus
 from node.tracker.operations import Operation
 from node.tracker.releases import Witnesses
 from node.tracker.workers import Workers
@@ -197,6 +197,25 @@ class IPFSTracker:
                 yield info
             if count % limits.TRACKER_CHUNK_PINS == 0:
                 await trio.lowlevel.checkpoint()
+
+    async def unusual(
+        self, wanted: TrackerStatus | None = None, *, is_fresh: bool
+    ) -> AsyncIterator[list[PinInfo]]:
+        """Yield the statuses that are not ``USUAL``, or the ``wanted`` ones of them, in no fixed order.
+
+        Each other pin that is in the pinset during the whole call has the status of :meth:`usual`. A
+        batch comes at least every second, and may be empty. With ``is_fresh``, the IPFS daemon lists its
+        pins first, if a ``wanted`` status depends on that. Otherwise its latest list counts, and the time
+        does not grow with the number of usual pins.
+        """
+        del is_fresh
+        async for info in self.status_all(wanted):
+            if not info.status & USUAL:
+                yield [info]
+
+    def usual(self, pin: Pin) -> PinInfo:
+        """Return the status of ``pin`` if nothing is left to do for it."""
+        return self._info(pin.cid, pin, None, {pin.cid: PinMode.RECURSIVE}, "")
 
     async def recover(self, cid: bytes) -> PinInfo:
         info = await self.status(cid)

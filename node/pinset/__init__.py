@@ -1,0 +1,1 @@
+"""The pinset of a peer in a database, and searches in it."""

@@ -1,0 +1,109 @@
+"""What a search asks for, and the interface that answers it."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Mapping
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple, Protocol
+
+from pinstate.pin import Pin
+
+NAME_KEY_BYTES: Final = 96
+"""The part of a name that the index holds, and by which a search for a prefix is ordered."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PinSearch:
+    """Conditions that a pin must all meet. The defaults admit every pin."""
+
+    name: str | None = None
+    name_prefix: str = ""
+    name_part: str = ""
+    """Text anywhere in the name. No index finds it, so alone it takes a scan of the pinset."""
+    ignores_case: bool = False
+    """Applies to the three conditions on the name."""
+    metadata: Mapping[str, str] = field(default_factory=dict)
+    holder: bytes | None = None
+    """The multihash of a peer. It holds the pins that are allocated to it, and those for all peers."""
+    allocated_to: bytes | None = None
+    """As ``holder``, but without the pins for all peers."""
+    types: frozenset[int] | None = None
+    expired_at: int | None = None
+    """A time as in ``Pin``. Admits the pins that have an expiry up to it."""
+    before_ms: int | None = None
+    """Admits the pins whose ``Hit.created_ms`` is lower."""
+    after_ms: int | None = None
+    """Admits the pins whose ``Hit.created_ms`` is higher."""
+
+    def admits(self, hit: Hit) -> bool:
+        """Tell whether ``hit`` meets all conditions."""
+        pin = hit.pin
+        metadata, allocations = pin.metadata or {}, pin.allocations or ()
+        return (
+            self._admits_name(pin.name)
+            and all(metadata.get(key) == value for key, value in self.metadata.items())
+            and (self.holder is None or pin.is_everywhere or self.holder in allocations)
+            and (self.allocated_to is None or self.allocated_to in allocations)
+            and (self.types is None or pin.type in self.types)
+            and (self.expired_at is None or 0 < (pin.expire_at or 0) <= self.expired_at)
+            and (self.before_ms is None or hit.created_ms < self.before_ms)
+            and (self.after_ms is None or hit.created_ms > self.after_ms)
+        )
+
+    def _admits_name(self, name: str) -> bool:
+        fold = str.casefold if self.ignores_case else str
+        name = fold(name)
+        return (
+            (self.name is None or name == fold(self.name))
+            and name.startswith(fold(self.name_prefix))
+            and fold(self.name_part) in name
+        )
+
+
+class Hit(NamedTuple):
+    """A pin that a search found."""
+
+    pin: Pin
+    created_ms: int
+    """When this peer got the pin, in milliseconds since 1970. No other pin on this peer has the value."""
+
+    @property
+    def place(self) -> Place:
+        """Where a search continues after this hit."""
+        return Place(name_key(self.pin.name), self.created_ms)
+
+
+class Place(NamedTuple):
+    """A place in the results of a search. It stays valid if its pin is removed."""
+
+    name_key: bytes
+    created_ms: int
+
+
+def name_key(name: str) -> bytes:
+    """Return ``name`` as the index holds it."""
+    return name.casefold().encode("utf-8", "surrogatepass")[:NAME_KEY_BYTES]
+
+
+class PinIndex(Protocol):
+    """Searches in this peer's pinset. They see all operations that it had applied when they began.
+
+    A search is no snapshot: a pin that changes meanwhile may be found in either version, or not at all.
+    The methods let other tasks run between two pages. They raise ``StorageError``.
+    """
+
+    def find(self, search: PinSearch, after: Place | None = None) -> AsyncGenerator[list[Hit]]:
+        """Yield the hits in pages that are not empty, newest first.
+
+        A search with ``name_prefix`` is in the order of :func:`name_key`, and then oldest first. One with
+        ``expired_at`` has no fixed order, and takes no ``after``.
+        """
+        ...
+
+    async def count(self, search: PinSearch) -> int:
+        """Return the number of hits."""
+        ...
+
+    async def get(self, cid: bytes) -> Hit | None:
+        """Return the pin of ``cid``, or None."""
+        ...
