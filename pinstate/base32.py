@@ -6,6 +6,7 @@ treat the data as one large integer.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final
 
@@ -23,13 +24,30 @@ def encode(data: bytes) -> bytes:
     """Return the digits of ``data`` in upper case."""
     count, spare_bits = divmod(8 * len(data) + _DIGIT_BITS - 1, _DIGIT_BITS)
     number = int.from_bytes(data) << (_DIGIT_BITS - 1 - spare_bits)
-    for mask, shift in _spreading_steps(count.bit_length()):
+    return _spread(number, count, _spreading_steps(count.bit_length()))
+
+
+def encode_page(items: Sequence[bytes], prefix: str) -> list[str]:
+    """Return ``prefix`` and the digits in lower case for each of ``items``, which have one length above 0."""
+    count, spare_bits = divmod(8 * len(items[0]) + _DIGIT_BITS - 1, _DIGIT_BITS)
+    levels = count.bit_length()
+    width = 2**levels
+    # Each item begins in its own part of the number, so only the last steps are needed.
+    number = int.from_bytes(bytes(width - len(items[0])).join(items))
+    steps = _spreading_steps(levels + (len(items) - 1).bit_length())[-levels:]
+    size = width * len(items)
+    text = _spread(number << (_DIGIT_BITS - 1 - spare_bits), size, steps).decode().lower()
+    return [prefix + text[end - count : end] for end in range(width, size + 1, width)]
+
+
+def _spread(number: int, count: int, steps: list[tuple[int, int]]) -> bytes:
+    for mask, shift in steps:
         upper = number & mask
         number ^= upper ^ (upper << shift)
     return number.to_bytes(count).translate(_DIGIT_OF_VALUE)
 
 
-@lru_cache(maxsize=8)
+@lru_cache(maxsize=16)
 def _spreading_steps(levels: int) -> list[tuple[int, int]]:
     """Return the masks and shifts that give each of ``2**levels`` digits a byte of its own.
 

@@ -14,13 +14,13 @@ import base64
 import hashlib
 import re
 import string
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 import base58
 
-from pinstate import base32
-from pinstate.limits import MAX_CID_TEXT_CHARS, MAX_DIAGNOSTIC_CHARS
+from pinstate import base32, base58_pages
+from pinstate.limits import MAX_CID_TEXT_CHARS, MAX_DIAGNOSTIC_CHARS, PAGE_PINS
 
 _V0_PREFIX: Final = b"\x12\x20"
 _V0_BYTES: Final = 34
@@ -30,6 +30,8 @@ _RAW_IDENTITY_PREFIX: Final = b"\x01\x55\x00"
 _USUAL_V1: Final = re.compile(rb"\x01[\0-\x7f]\x12\x20.{32}", re.DOTALL)
 """A codec of one byte, and sha2-256."""
 _MAX_VARINT_BYTES: Final = 9
+_USUAL_V1_BYTES: Final = range(36, 40)
+"""With a hash of 32 bytes, and varints of up to three bytes more than the shortest."""
 
 
 class InvalidCid(ValueError):
@@ -60,8 +62,33 @@ def cid_text(cid: bytes) -> str:
     The bytes are not checked. The undefined CID becomes ``b``, as in Go.
     """
     if len(cid) == _V0_BYTES and cid.startswith(_V0_PREFIX):
-        return base58.b58encode(cid).decode("ascii")
+        return base58_pages.encode_page([cid], _V0_TEXT_CHARS)[0]
     return "b" + _base32_of(cid).lower()
+
+
+def cid_texts(cids: Sequence[bytes]) -> list[str]:
+    """Return :func:`cid_text` of each CID. CIDs of one length are encoded together, which is faster."""
+    texts: list[str] = []
+    for start in range(0, len(cids), PAGE_PINS):
+        page = cids[start : start + PAGE_PINS]
+        sizes = set(map(len, page))
+        if len(sizes) == 1:
+            texts += _texts_of_one_size(page)
+        else:
+            by_size = {
+                size: iter(_texts_of_one_size([cid for cid in page if len(cid) == size]))
+                for size in sizes
+            }
+            texts += [next(by_size[len(cid)]) for cid in page]
+    return texts
+
+
+def _texts_of_one_size(cids: Sequence[bytes]) -> list[str]:
+    if len(cids[0]) in _USUAL_V1_BYTES:
+        return base32.encode_page(cids, "b")
+    if len(cids[0]) == _V0_BYTES and min(cids)[:2] == max(cids)[:2] == _V0_PREFIX:
+        return base58_pages.encode_page(cids, _V0_TEXT_CHARS)
+    return [cid_text(cid) for cid in cids]
 
 
 def raw_sha256_cid(content: bytes) -> bytes:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import base64
 import contextlib
 import hashlib
+import random
+from collections.abc import Callable
 
 import base58
 import pytest
@@ -17,6 +19,7 @@ from pinstate.cid import (
     check_multihash,
     cid_of_datastore_key,
     cid_text,
+    cid_texts,
     identity_multiaddr_cid,
     multiaddr_of_identity_cid,
     parse_cid,
@@ -181,3 +184,31 @@ def test_malformed_multihash_is_rejected(multihash: bytes) -> None:
 
 def test_valid_multihash_is_accepted() -> None:
     check_multihash(b"\x12\x20" + hashlib.sha256(b"").digest())
+
+
+def _reference_text(cid: bytes) -> str:
+    if len(cid) == 34 and cid.startswith(b"\x12\x20"):
+        return base58.b58encode(cid).decode()
+    return "b" + base64.b32encode(cid).decode().lower().rstrip("=")
+
+
+@pytest.mark.parametrize("count", [0, 1, 2, 255, 256, 257, 700])
+def test_the_texts_of_many_cids_are_those_of_each(count: int) -> None:
+    rng = random.Random(count)
+    lowest = int.from_bytes(b"\x12\x20" + bytes(32))
+
+    def near_a_carry() -> bytes:
+        unit = 58 ** rng.randrange(1, 42)
+        multiple = (lowest + 2**255 + rng.getrandbits(250)) // unit * unit
+        return int(multiple - rng.randrange(2)).to_bytes(34)
+
+    kinds: list[Callable[[], bytes]] = [
+        lambda: b"\x12\x20" + rng.choice([rng.randbytes(32), bytes(32), b"\xff" * 32]),
+        near_a_carry,
+        lambda: b"\x01\x55\x12\x20" + rng.randbytes(32),
+        lambda: rng.randbytes(rng.randrange(32, 42)),
+        lambda: rng.randbytes(rng.randrange(80)),
+    ]
+    for mixture in (*([kind] for kind in kinds), kinds):
+        cids = [rng.choice(mixture)() for _ in range(count)]
+        assert cid_texts(cids) == [_reference_text(cid) for cid in cids]
