@@ -222,8 +222,6 @@ QUICK_MOVE_S: Final = 1.0
 """For a request to drop the surplus holders of its pin. Otherwise the duties do it."""
 HANDOVER_TURN_S: Final = 0.5
 """From one member's first attempt to finish a move to that of the next one."""
-MAX_WATCHED_HANDOVERS: Final = 100_000
-"""Unfinished moves that a member keeps in memory, at about 300 bytes each."""
 CLOCK_TOLERANCE_S: Final = 10.0
 """Clocks that differ by less agree. It exceeds ``CONFIRM_S``, which limits the error of a reading."""
 CLOCK_CHECK_S: Final = 10.0

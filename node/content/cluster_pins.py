@@ -212,7 +212,8 @@ class ClusterPins(ClusterStatus):
 
     async def _unpin_sharded(self, root: Pin, deadline: float) -> None:
         await self._sync(deadline)
-        for removed, pin in enumerate([*await parts_of(root, self._state(), self._ipfs), root]):
+        parts = await parts_of(root, self._state(), self._consensus.index, self._ipfs)
+        for removed, pin in enumerate([*parts, root]):
             try:
                 await self._consensus.log_unpin(pin, timeout_s=deadline - trio.current_time())
             except RaftError as error:

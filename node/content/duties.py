@@ -5,6 +5,7 @@ pin when it expires. If re-pinning is enabled, it also replaces holders that do 
 were removed from the cluster. If it does not do this in time, the next nearest member does it instead.
 So a member that cannot do it, such as one with an earlier version, does not block anything.
 The time is that of a majority (``Clocks``), and each write depends on the pin being unchanged.
+The indexes of the pinset find these pins, so a search takes no time in a healthy cluster.
 
 Every member retries failed pins, and keeps its IPFS daemon connected to those of the other members.
 """
@@ -13,7 +14,8 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import aclosing
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
@@ -21,12 +23,15 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.config.settings import ClusterConfig
+from node.consensus.interface import pinset_of
 from node.content.allocation import NotEnoughPeers, nearest_peers
 from node.content.cluster_pins import ClusterPins
 from node.content.handovers import Handovers
+from node.content.pinset_watch import PinsetWatch
 from node.content.shards import parts_of
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
+from node.pinset.search import PinSearch
 from node.tracker.interface import PinTracker
 from pinstate.cid import cid_text
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
@@ -39,7 +44,14 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-_IsDue: TypeAlias = Callable[[Pin], bool]
+RETRY_PAUSE_FACTOR: Final = 100
+"""The pause after a retry of all failed pins is at least this many times its duration. For that retry, the
+IPFS daemon lists all its pins."""
+_LISTED_PIN_S: Final = 0.0001
+"""The most that one pin adds to that duration."""
+
+_Duty: TypeAlias = Callable[[frozenset[bytes], float], Awaitable[bool]]
+"""Takes the live members, and for how many seconds they have been the same. Tells whether all is done."""
 _EXPIRES_WITH_ROOT: Final = frozenset({PinType.SHARD, PinType.CLUSTER_DAG})
 _FAILED: Final = "could not be moved or removed yet"
 
@@ -65,11 +77,16 @@ class Duties:
         self._ipfs = ipfs
         self._config = config
         self._handovers = Handovers(consensus, pins)
+        self._watch = PinsetWatch(consensus, self._handovers, config.state_sync_interval_s)
 
     async def run(self) -> None:
         """Do all duties until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._check_pins)
+            # Each of the two can take hours in a large pinset, so neither waits for the other.
+            nursery.start_soon(self._repeat, self._remove_expired)
+            if not self._config.disable_repinning:
+                nursery.start_soon(self._repeat, self._replace_lost)
+            nursery.start_soon(self._watch.run)
             nursery.start_soon(self._handovers.run)
             nursery.start_soon(self._pins.clocks.run)
             nursery.start_soon(self._retry_pins)
@@ -86,30 +103,30 @@ class Duties:
 
         """
         if not self._config.disable_repinning:
-            leaving = peer.multihash
-            await self._search(lambda pin: leaving in (pin.allocations or ()), None, {leaving})
+            await self._pins.latest_state()
+            search = PinSearch(allocated_to=peer.multihash)
+            await self._search(search, lambda _: True, leaving={peer.multihash})
 
     # -- expired pins and lost holders
 
-    async def _check_pins(self) -> None:
-        """Check all pins regularly, and soon after a member is lost, removed or added."""
+    async def _repeat(self, duty: _Duty) -> None:
+        """Do ``duty`` regularly, and soon after the start and after a member is lost, removed or added."""
         interval_s = self._config.state_sync_interval_s
-        live, since = self._live_members(), trio.current_time()
-        due_at = trio.current_time() + interval_s
+        live, lost = self._live_members(), set[bytes]()
+        due_at = since = trio.current_time()
         while True:
             await trio.sleep(min(interval_s, limits.LIVE_MEMBERS_CHECK_S))
             latest = self._live_members()
             if latest != live:
                 live, since = latest, trio.current_time()
-            elif trio.current_time() < due_at and not self._handovers.needs_search:
+            elif trio.current_time() < due_at and lost >= self._lost_holders(live):
                 continue
-            self._handovers.needs_search = False
+            lost = self._lost_holders(live)
             try:
                 # Sync first. A peer that lags may have an old configuration with a single voter,
                 # whose clock would then count as the majority.
                 await self._pins.latest_state()
-                now = await self._pins.clocks.agreed_time()
-                is_done = await self._search(self._responsibility(live, since, now), now, set())
+                is_done = await duty(live, trio.current_time() - since)
             except (RaftError, ValueError) as error:
                 logger.debug("the pins were not checked: %s", error)
                 is_done = False
@@ -127,44 +144,60 @@ class Duties:
             return frozenset(members)
         return frozenset(members - {peer.multihash for peer in silent})
 
-    def _responsibility(self, live: frozenset[bytes], since: float, now: int | None) -> _IsDue:
-        """Return a function that finds the pins that this peer must remove or re-allocate ``now``.
+    def _lost_holders(self, live: frozenset[bytes]) -> set[bytes]:
+        """Return the silent members, and the former members that pins may still be allocated to."""
+        return self._watch.holders.union(peer.multihash for peer in self._consensus.peers()) - live
 
-        ``live`` members have been the same ``since`` that time of trio's clock.
-        """
-        own, lost_s = self._consensus.peer_id.multihash, trio.current_time() - since
-        patience_s = 2 * self._config.state_sync_interval_s
+    async def _remove_expired(self, live: frozenset[bytes], _unchanged_s: float) -> bool:
+        now = await self._pins.clocks.agreed_time()
+        if now is None:
+            return True
 
         def is_due(pin: Pin) -> bool:
             expired_s = _expired_s(pin, now)
-            if not expired_s and not self._lost(pin, live):
+            return expired_s > 0 and self._is_responsible(pin, live, expired_s)
+
+        await (
+            self._pins.latest_state()
+        )  # A user may have extended a pin while the clocks were read.
+        return await self._search(PinSearch(expired_at=now), is_due, now=now)
+
+    async def _replace_lost(self, live: frozenset[bytes], unchanged_s: float) -> bool:
+        def is_due(pin: Pin) -> bool:
+            return self._is_responsible(pin, live, unchanged_s)
+
+        is_done = True
+        for holder in sorted(self._lost_holders(live)):
+            if self._live_members() != live:
                 return False
-            return (
-                own in nearest_peers(pin.cid, live)[: 1 + int((expired_s or lost_s) / patience_s)]
-            )
+            is_done &= await self._search(PinSearch(allocated_to=holder), is_due)
+        return is_done
 
-        return is_due
+    def _is_responsible(self, pin: Pin, live: frozenset[bytes], overdue_s: float) -> bool:
+        """Tell whether this peer must care for a ``pin`` that has needed it for ``overdue_s``."""
+        turns = 1 + int(overdue_s / (2 * self._config.state_sync_interval_s))
+        return self._consensus.peer_id.multihash in nearest_peers(pin.cid, live)[:turns]
 
-    def _lost(self, pin: Pin, live: frozenset[bytes]) -> set[bytes]:
-        """Return the holders to replace."""
-        return set() if self._config.disable_repinning else set(pin.allocations or ()) - live
-
-    async def _search(self, is_due: _IsDue, now: int | None, leaving: set[bytes]) -> bool:
-        """Remove or re-allocate pins, slowly enough for other operations. Tell whether all is done."""
+    async def _search(
+        self,
+        search: PinSearch,
+        is_due: Callable[[Pin], bool],
+        *,
+        now: int | None = None,
+        leaving: Collection[bytes] = (),
+    ) -> bool:
+        """Remove or re-allocate hits, slowly enough for other operations. Tell whether all is done."""
         results: Counter[str] = Counter()
-        live, state, due = self._live_members(), await self._pins.latest_state(), []
-        for count, pin in enumerate(state.unordered(), 1):
-            self._handovers.notice(pin)
-            if is_due(pin):
-                due.append(pin)
-            if due and (len(due) == limits.DUTIES_BATCH_PINS or count == len(state)):
-                if self._live_members() != live:
-                    return False  # Other pins are due now.
-                await self._settle(due, live - leaving, now, results)
-                await trio.sleep(limits.DUTIES_PAUSE_S)
-                due = []
-            elif count % limits.MAX_STREAM_CHUNK_PINS == 0:
-                await trio.lowlevel.checkpoint()
+        live = self._live_members()
+        async with aclosing(self._consensus.index.find(search)) as pages:
+            async for page in pages:
+                due = [hit.pin for hit in page if is_due(hit.pin)]
+                for start in range(0, len(due), limits.DUTIES_BATCH_PINS):
+                    if self._live_members() != live:
+                        return False  # Other pins are due now.
+                    batch = due[start : start + limits.DUTIES_BATCH_PINS]
+                    await self._settle(batch, live.difference(leaving), now, results)
+                    await trio.sleep(limits.DUTIES_PAUSE_S)
         if results:
             logger.info("pins: %s", ", ".join(f"{n} {result}" for result, n in results.items()))
         return _FAILED not in results
@@ -177,7 +210,7 @@ class Duties:
         for pin in pins:
             try:
                 if not _expired_s(pin, now):
-                    new = moves.plan(pin, excluded=self._lost(pin, live), fill=False)
+                    new = moves.plan(pin, excluded=set(pin.allocations or ()) - live, fill=False)
                     changes += [] if new == pin else [(pin, new)]
                 elif pin.type != PinType.META or await self._remove_parts(pin, now or 0):
                     changes.append((pin, None))
@@ -195,7 +228,7 @@ class Duties:
         state = await self._pins.latest_state()
         if state.get(root.cid) != root:
             return False
-        parts = await parts_of(root, state, self._ipfs)
+        parts = await parts_of(root, state, self._consensus.index, self._ipfs)
         # Go writes the root last. So a later part belongs to an upload that is under way.
         if any(
             (part.timestamp or 0) > (root.timestamp or 0) and not 0 < (part.expire_at or 0) < now
@@ -210,11 +243,16 @@ class Duties:
     # -- failed pins, and IPFS daemons
 
     async def _retry_pins(self) -> None:
+        took_s = 0.0
         while True:
-            await trio.sleep(self._config.pin_recover_interval_s)
+            await trio.sleep(max(self._config.pin_recover_interval_s, RETRY_PAUSE_FACTOR * took_s))
+            started, took_s = trio.current_time(), 0.0
             try:
                 async for info in self._tracker.recover_all():
                     logger.debug("retrying %s", cid_text(info.cid))
+                # A small pinset is slow only by chance, which must not delay the next retry.
+                most_s = len(pinset_of(self._consensus)) * _LISTED_PIN_S
+                took_s = min(trio.current_time() - started, most_s)
             except (IPFSError, RaftError) as error:
                 logger.debug("failed pins are not retried: %s", error)
 

@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -18,47 +17,44 @@ from node.content.cluster_pins import ClusterPins
 from node.content.moves import has_surplus
 from node.content.replacing import successor_of
 from node.tracker.backlog import Backlog
-from pinstate.log_op import LogOpType
 from pinstate.pin import Pin
 from pinstate.state import PinState
-from raft_over_libp2p.errors import ProposalRefused, RaftError
+from raft_over_libp2p.errors import RaftError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
 
 logger = logging.getLogger(__name__)
 
+MAX_WATCHED_HANDOVERS: Final = 20_000
+"""Unfinished handovers that a member keeps in memory, at about 300 bytes each."""
+
 
 class Handovers:
     """The pins that have surplus holders or a successor."""
 
     def __init__(self, consensus: Consensus, pins: ClusterPins) -> None:
-        self.needs_search = False
-        """Set if changes were missed. The owner then passes all pins to :meth:`notice`."""
         self._consensus = consensus
         self._pins = pins
         self._backlog = Backlog()
 
     async def run(self) -> None:
-        """Follow the pinset until cancelled."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._backlog.run, self._finish, limits.DUTIES_BATCH_PINS)
-            with suppress(ProposalRefused):  # This peer is shut down.
-                async for change in self._consensus.changes():
-                    self.needs_search |= change.ops is None
-                    for op in change.ops or ():
-                        if op.type == LogOpType.PIN:
-                            self.notice(op.subject)
+        """Finish the watched handovers until cancelled."""
+        await self._backlog.run(self.finish, limits.DUTIES_BATCH_PINS)
 
-    def notice(self, pin: Pin) -> None:
-        """Watch ``pin`` if it is being handed over. If too many are, a later search finds it."""
-        if _is_open(pin) and len(self._backlog) < limits.MAX_WATCHED_HANDOVERS:
+    def notice(self, pin: Pin) -> bool:
+        """Watch ``pin`` if it is being handed over. Return False if too many are watched already."""
+        if _is_open(pin):
+            if len(self._backlog) >= MAX_WATCHED_HANDOVERS:
+                return pin.cid in self._backlog
             own = self._consensus.peer_id.multihash
             members = {own, *(peer.multihash for peer in self._consensus.peers())}
             turn = 1 + nearest_peers(pin.cid, members).index(own)
             self._backlog.add(pin.cid, after_s=turn * limits.HANDOVER_TURN_S)
+        return True
 
-    async def _finish(self, cids: list[bytes]) -> None:
+    async def finish(self, cids: list[bytes]) -> None:
+        """Finish those handovers of ``cids`` whose new content is stored, and pause."""
         try:
             state = await self._pins.latest_state()
             pins = [pin for pin in map(state.get, cids) if pin and _is_open(pin)]

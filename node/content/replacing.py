@@ -26,6 +26,11 @@ def unmarked(pin: Pin) -> Pin:
     return pin.replace(metadata={k: v for k, v in pin.metadata.items() if k != _KEY} or None)
 
 
+def may_be_marked(value: bytes) -> bool:
+    """Tell whether the protobuf form of a pin can have the mark. This is faster than decoding it."""
+    return _KEY.encode() in value
+
+
 def successor_of(pin: Pin) -> bytes | None:
     """Return the CID that replaces ``pin``, if it has the mark."""
     mark = pin.metadata.get(_KEY) if pin.metadata else None

@@ -8,12 +8,15 @@ indirect: its root links to blocks without a pin, and these link to the shards.
 from __future__ import annotations
 
 import re
-from collections.abc import Container
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from node.errors import IPFSError, IPFSUnavailable
+from node.pinset.search import PinIndex, PinSearch
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
@@ -25,33 +28,35 @@ MAX_LINKS: Final = 5984
 """Links in one block of a cluster DAG (``sharding.MaxLinks`` in IPFS Cluster)."""
 READ_BLOCK_S: Final = 10.0
 """How long the IPFS daemon may search for a block of a cluster DAG."""
-_BATCH_PINS: Final = 500
-"""Pins that are decoded before other tasks run."""
 _SHARD_NAME: Final = re.compile(r"(?P<file>.*)-shard-(?P<number>[0-9]{1,18})", re.DOTALL)
 
 
-async def parts_of(meta_pin: Pin, state: PinState, ipfs: IPFSDaemon) -> list[Pin]:
+async def parts_of(meta_pin: Pin, state: PinState, index: PinIndex, ipfs: IPFSDaemon) -> list[Pin]:
     """Return the pins of ``state`` that only the file of ``meta_pin`` needs: shards, then cluster DAG.
 
     Remove them in this order, and ``meta_pin`` last. Then a removal that was interrupted can be
     repeated. A file that was added with several shard sizes has a cluster DAG for each.
 
-    This reads the whole pinset, because no pin says which other files contain a shard.
+    This reads the cluster DAGs of all files, because no pin says which other files contain a shard.
 
     Raises:
         IPFSError: the cluster DAG of this or another file cannot be read.
 
     """
-    dags, indirect_names = await _find_cluster_dags(state)
-    own = [dag for dag in dags if dag.reference == meta_pin.cid or dag.cid == meta_pin.reference]
+    own: dict[bytes, Pin] = {}
+    async with aclosing(_cluster_dags(index)) as dags:
+        async for dag in dags:
+            if dag.reference == meta_pin.cid or dag.cid == meta_pin.reference:
+                own[dag.cid] = dag
     shards: dict[bytes, Pin] = {}
-    for dag in own:
-        shards |= await _shards_of(dag, state, ipfs, indirect_names)
-    for dag in dags:
-        if shards and dag not in own:
-            for shared in await _shards_of(dag, state, ipfs, indirect_names):
-                shards.pop(shared, None)
-    return [*sorted(shards.values(), key=lambda shard: _place_of(shard)[1]), *own]
+    for dag in own.values():
+        shards |= await _shards_of(dag, state, index, ipfs)
+    async with aclosing(_cluster_dags(index)) as dags:
+        async for dag in dags:
+            if shards and dag.cid not in own:
+                for shared in await _shards_of(dag, state, index, ipfs):
+                    shards.pop(shared, None)
+    return [*sorted(shards.values(), key=lambda shard: _place_of(shard)[1]), *own.values()]
 
 
 async def needed_parts(meta_pin: Pin, state: PinState, ipfs: IPFSDaemon) -> list[bytes]:
@@ -66,22 +71,37 @@ async def needed_parts(meta_pin: Pin, state: PinState, ipfs: IPFSDaemon) -> list
     dag = state.get(meta_pin.reference or b"")
     if dag is None:
         return [meta_pin.reference or meta_pin.cid]
-    return [*await _linked_shards(dag, state, ipfs, may_be_indirect=True), dag.cid]
+    return [*await _linked_shards(dag, state, ipfs), dag.cid]
 
 
-async def _find_cluster_dags(state: PinState) -> tuple[list[Pin], set[str]]:
-    """Return the pins of all cluster DAGs, and the names of those that are known to be indirect."""
-    dags, indirect_names = [], set()
-    for count, pin in enumerate(state.unordered()):
-        if count % _BATCH_PINS == 0:
-            await trio.lowlevel.checkpoint()
-        if pin.type == PinType.CLUSTER_DAG:
-            dags.append(pin)
-        elif pin.type == PinType.SHARD:
-            file, number = _place_of(pin)
-            if number >= MAX_LINKS:
-                indirect_names.add(f"{file}-clusterDAG")
-    return dags, indirect_names
+async def _cluster_dags(index: PinIndex) -> AsyncGenerator[Pin]:
+    """Yield the pin of each cluster DAG at least once.
+
+    A search misses a pin that is written meanwhile, for example by a move. The shards of that file would
+    seem unneeded. So further searches look for newer pins, until there are none.
+    """
+    newest_ms: int | None = None
+    while True:
+        search = PinSearch(types=frozenset({PinType.CLUSTER_DAG}), after_ms=newest_ms)
+        async with aclosing(index.find(search)) as pages:
+            async for page in pages:
+                for hit in page:
+                    newest_ms = max(hit.created_ms, newest_ms or hit.created_ms)
+                    yield hit.pin
+        if newest_ms == search.after_ms:
+            return
+
+
+async def _is_known_indirect(dag: Pin, index: PinIndex) -> bool:
+    """Tell whether the file of ``dag`` has a shard whose number a direct cluster DAG cannot have."""
+    file = dag.name.removesuffix("-clusterDAG")
+    search = PinSearch(name_prefix=f"{file}-shard-", types=frozenset({PinType.SHARD}))
+    async with aclosing(index.find(search)) as pages:
+        async for page in pages:
+            places = (_place_of(hit.pin) for hit in page)
+            if any(name == file and number >= MAX_LINKS for name, number in places):
+                return True
+    return False
 
 
 def _place_of(shard: Pin) -> tuple[str, int]:
@@ -91,19 +111,24 @@ def _place_of(shard: Pin) -> tuple[str, int]:
 
 
 async def _shards_of(
-    dag: Pin, state: PinState, ipfs: IPFSDaemon, indirect_names: Container[str]
+    dag: Pin, state: PinState, index: PinIndex, ipfs: IPFSDaemon
 ) -> dict[bytes, Pin]:
-    cids = await _linked_shards(dag, state, ipfs, may_be_indirect=dag.name in indirect_names)
+    cids = await _linked_shards(dag, state, ipfs, partial(_is_known_indirect, dag, index))
     return {pin.cid: pin for pin in map(state.get, cids) if pin and pin.type == PinType.SHARD}
 
 
 async def _linked_shards(
-    dag: Pin, state: PinState, ipfs: IPFSDaemon, *, may_be_indirect: bool
+    dag: Pin,
+    state: PinState,
+    ipfs: IPFSDaemon,
+    is_indirect: Callable[[], Awaitable[bool]] | None = None,
 ) -> list[bytes]:
+    """Return the CIDs of the shards. Without ``is_indirect``, any cluster DAG may be indirect."""
     links = await _links_of(dag.cid, dag, ipfs, is_needed=True)
     if any(link in state for link in links):
         return links
     # Either the DAG is indirect, or all its shards were removed, and their blocks may be gone.
+    may_be_indirect = is_indirect is None or await is_indirect()
     return [
         cid for link in links for cid in await _links_of(link, dag, ipfs, is_needed=may_be_indirect)
     ]

@@ -30,6 +30,7 @@ from node.monitoring.events import Events
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import Election
 from node.monitoring.write_history import WriteHistory
+from node.pinset.scanning import ScanningIndex
 from node.rpc.client import CallNotSent
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -92,6 +93,10 @@ class FakeConsensus:
             applied_index=self.applied,
             wait_applied=wait_applied,
         )
+
+    @property
+    def index(self) -> ScanningIndex:
+        return ScanningIndex(lambda: self.pins)
 
     async def log_pin(self, pin: Pin, *, timeout_s: float | None = None) -> None:
         self._log(LogOp.pin(pin), timeout_s)

@@ -11,6 +11,7 @@ import trio
 from node.content import shards
 from node.content.shards import needed_parts, parts_of
 from node.errors import IPFSError
+from node.pinset.scanning import ScanningIndex
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
@@ -55,7 +56,8 @@ class Files:
         return self.blocks[block]
 
     async def parts(self, meta: Pin) -> list[Pin]:
-        return await parts_of(meta, PinState(self.pins.values()), self)
+        state = PinState(self.pins.values())
+        return await parts_of(meta, state, ScanningIndex(lambda: state), self)
 
 
 @pytest.fixture
