@@ -42,6 +42,9 @@ class ScanningIndex:
     async def get(self, cid: bytes) -> Hit | None:
         return next((hit for hit in await self._oldest_first() if hit.pin.cid == cid), None)
 
+    async def allocated_peers(self) -> set[bytes]:
+        return {peer for hit in await self._oldest_first() for peer in hit.pin.allocations or ()}
+
     async def _oldest_first(self) -> list[Hit]:
         pins = []
         for page in self._state().pages():

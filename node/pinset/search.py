@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
-from pinstate.pin import Pin
+from pinstate.pin import Pin, PinType
 
 NAME_KEY_BYTES: Final = 96
 """The part of a name that the index holds, and by which a search for a prefix is ordered."""
@@ -23,10 +23,14 @@ class PinSearch:
     ignores_case: bool = False
     """Applies to the three conditions on the name."""
     metadata: Mapping[str, str] = field(default_factory=dict)
+    metadata_key: str | None = None
+    """Admits the pins that have this key in their metadata, with any value. The order is not fixed."""
     holder: bytes | None = None
     """The multihash of a peer. It holds the pins that are allocated to it, and those for all peers."""
     allocated_to: bytes | None = None
     """As ``holder``, but without the pins for all peers."""
+    lacks_holders: bool = False
+    """Admits only the pins for which :func:`lacks_holders` is true."""
     types: frozenset[int] | None = None
     expired_at: int | None = None
     """A time as in ``Pin``. Admits the pins that have an expiry up to it."""
@@ -42,6 +46,8 @@ class PinSearch:
         return (
             self._admits_name(pin.name)
             and all(metadata.get(key) == value for key, value in self.metadata.items())
+            and (self.metadata_key is None or self.metadata_key in metadata)
+            and (not self.lacks_holders or lacks_holders(pin))
             and (self.holder is None or pin.is_everywhere or self.holder in allocations)
             and (self.allocated_to is None or self.allocated_to in allocations)
             and (self.types is None or pin.type in self.types)
@@ -80,6 +86,14 @@ class Place(NamedTuple):
     created_ms: int
 
 
+def lacks_holders(pin: Pin) -> bool:
+    """Tell whether ``pin`` needs allocations, and has none or fewer than its minimum."""
+    needed = max(1, pin.replication_factor_min)
+    return (
+        pin.type != PinType.META and not pin.is_everywhere and len(pin.allocations or ()) < needed
+    )
+
+
 def name_key(name: str) -> bytes:
     """Return ``name`` as the index holds it."""
     return name.casefold().encode("utf-8", "surrogatepass")[:NAME_KEY_BYTES]
@@ -106,4 +120,8 @@ class PinIndex(Protocol):
 
     async def get(self, cid: bytes) -> Hit | None:
         """Return the pin of ``cid``, or None."""
+        ...
+
+    async def allocated_peers(self) -> set[bytes]:
+        """Return the multihashes of the peers to which pins are allocated. It may name further peers."""
         ...
