@@ -88,6 +88,8 @@ MAX_REQUEST_WAIT_S: Final = 1.0
 MAX_PENDING_READS: Final = 8192
 MAX_APPLY_BATCH_ENTRIES: Final = 1024
 """Entries applied in one turn of the driver, which keeps a turn far below 50 ms."""
+ROOM_CHECK_S: Final = 0.01
+"""Delay before a state machine that has no room for entries is asked again."""
 MAX_OBSERVATIONS_QUEUED: Final = 256
 """Events queued per observer. Further ones are dropped and counted."""
 MAX_CHANGE_OPS: Final = 4096

@@ -16,8 +16,9 @@ from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.interfaces import Random
 from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.errors import InconsistentState, NoState, ProposalRefused
+from raft_over_libp2p.raft.driver import Driver, run_driver
 from raft_over_libp2p.raft.raft import Raft
-from raft_over_libp2p.raft.state_machine import OpCodec
+from raft_over_libp2p.raft.state_machine import BytesCodec, OpCodec, PersistentFSM
 from raft_over_libp2p.storage.interface import Stores
 from raft_over_libp2p.transport.interface import Transport
 from raft_over_libp2p.types import Index, LogEntry
@@ -149,6 +150,10 @@ class OpFSM(Generic[StateT, OpT]):
         self._publish(None)
 
 
+class PersistentOpFSM(OpFSM[StateT, OpT], PersistentFSM[StateT, StateT]):
+    """The base of an ``OpFSM`` that stores its state by itself."""
+
+
 class OpLog(Generic[StateT, OpT]):
     """A replicated log of operations and the resulting state. Create one with :meth:`open`."""
 
@@ -185,6 +190,30 @@ class OpLog(Generic[StateT, OpT]):
             check=check or (lambda data: codec.encode(codec.decode(data))),
         ) as raft:
             yield cls(raft, fsm, codec)
+
+    @classmethod
+    @asynccontextmanager
+    async def open_persistent(
+        cls,
+        *,
+        folder: Stores,
+        transport: Transport,
+        fsm: PersistentOpFSM[StateT, OpT],
+        codec: OpCodec[OpT],
+        config: RaftConfig,
+        sync_inline: bool,
+        check: Callable[[bytes], object],
+    ) -> AsyncIterator[OpLog[StateT, OpT]]:
+        """As :meth:`open`, with a state machine that has opened its own copy of the state.
+
+        :meta private:
+        """
+        driver = Driver(
+            folder, transport, fsm, config, BytesCodec(),
+            sync_inline=sync_inline, check_forwarded=check, persistent=fsm,
+        )  # fmt: skip
+        async with run_driver(driver):
+            yield cls(Raft(driver), fsm, codec)
 
     def __init__(
         self, raft: Raft[bytes, StateT], fsm: OpFSM[StateT, OpT], codec: OpCodec[OpT]

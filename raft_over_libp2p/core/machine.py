@@ -647,7 +647,8 @@ class Machine:
         state = self._state
         last = min(state.commit_index, state.log.durable_index)
         count = min(last - state.handed_index, limits.MAX_APPLY_BATCH_ENTRIES)
-        if count > 0:
+        # Entries wait in the log, and not in memory, while the state machine is slow.
+        if count > 0 and state.handed_index - state.applied_index < limits.MAX_APPLY_BATCH_ENTRIES:
             low = Index(state.handed_index + 1)
             entries, _ = state.log.entries(low, count, limits.MAX_INFLIGHT_APPEND_BYTES)
             ready.committed = list(entries)

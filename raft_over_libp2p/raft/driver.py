@@ -79,7 +79,7 @@ from raft_over_libp2p.raft.pending import PendingProposals, PendingReads, Propos
 from raft_over_libp2p.raft.request_ids import RequestTable
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.snapshots import SnapshotManager
-from raft_over_libp2p.raft.state_machine import FSM, OpCodec, apply_batch
+from raft_over_libp2p.raft.state_machine import FSM, OpCodec, PersistentFSM, apply_batch
 from raft_over_libp2p.raft.status import LogGrowth, RaftStatus, peer_statuses, stats_of
 from raft_over_libp2p.raft.worker import Worker
 from raft_over_libp2p.storage.bootstrap import bootstrap_cluster
@@ -194,7 +194,10 @@ class Driver:
         sync_inline: bool = False,
         check_forwarded: Callable[[bytes], object] | None = None,
         clock_ns: Callable[[], int] = time.time_ns,
+        persistent: PersistentFSM[Any, Any] | None = None,
     ) -> None:
+        """``persistent`` is ``fsm`` again, if it stores its state by itself."""
+        self._persistent = persistent
         self.folder = folder
         self._clock_ns = clock_ns
         self.config = config or RaftConfig()
@@ -255,9 +258,11 @@ class Driver:
 
     def _load(self) -> None:
         initial = load_initial_state(self.folder, _CODEC)
-        self.snapshots.restore_newest(initial.snapshot)
-        if initial.snapshot is not None:
-            self.applied_index = initial.snapshot.index
+        if self._persistent is None:
+            self.snapshots.restore_newest(initial.snapshot)
+        else:
+            initial = replace(initial, applied_index=self._persistent.applied_index)
+        self.applied_index = initial.applied_index
         self._start_core(initial, trio.current_time())
         self.standing.load()
 
@@ -499,10 +504,12 @@ class Driver:
         """Make turns until the driver ends, has to wait for the disk, or ``timer`` expires."""
         wake_at = math.inf
         while self._may_turn():
-            if self._has_work.is_set() or self._to_apply:
+            if self._has_work.is_set() or (self._to_apply and self._has_room()):
                 await trio.lowlevel.checkpoint()
             else:
                 due = min(self.core.next_timer(), self._next_disk_probe, self._forwarder.resend_at)
+                if self._to_apply:
+                    due = min(due, trio.current_time() + limits.ROOM_CHECK_S)
                 if due < wake_at:
                     timer.deadline = wake_at = due
                 await self._has_work.wait()
@@ -510,8 +517,21 @@ class Driver:
             self._step(self._take_input)
             if self._events:
                 self._step(self._take_input)
-            if self._to_apply:
+            if self._to_apply and self._has_room():
                 self._step(self._apply)
+
+    def _has_room(self) -> bool:
+        try:
+            return self._persistent is None or self._persistent.has_room()
+        except DiskFull as error:
+            if not self.is_disk_full:
+                self._on_storage_error(error)
+            return False
+
+    def _reach(self, index: Index, term: Term) -> None:
+        self.applied_index = index
+        if self._persistent is not None:
+            self._persistent.reached(index, term)
 
     def _step(self, work: Callable[[float], bool]) -> None:
         """Run a part of a turn, which returns whether it changed what callers wait for."""
@@ -537,7 +557,8 @@ class Driver:
             core.handle_timer(now)
         if self._next_disk_probe <= now:
             self._next_disk_probe = now + _DISK_PROBE_INTERVAL_S
-            self.disk_writer.probe()
+            if self._has_room():
+                self.disk_writer.probe()
         self._forward(now)
         has_changed = False
         if self._proposals.has_new:
@@ -677,7 +698,7 @@ class Driver:
         self._adopting = None
         # Entries that are committed and not applied yet are older than the snapshot.
         self._to_apply.clear()
-        self.applied_index = stored.meta.index
+        self._reach(stored.meta.index, stored.meta.term)
         self._forwarder.fail_all("this server lagged, and got a snapshot instead of the entries")
         self._proposals.on_snapshot_adopted(stored.meta)
         for changes in self.subscriptions:
@@ -701,7 +722,7 @@ class Driver:
             if self.subscriptions:
                 self._publish(commands, results)
         self.metrics.applied(len(commands), batch[-1].index, begun, ended)
-        self.applied_index = batch[-1].index
+        self._reach(batch[-1].index, batch[-1].term)
         self._proposals.resolve(batch, results, self.leader)
         self._forwarder.resolve(commands, results, batch[-1].term)
         return self.applied_index

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+from abc import abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from operator import length_hint
@@ -16,7 +17,7 @@ from raft_over_libp2p.raft.deprecated_machines import BatchMachine, current_fsm,
 from raft_over_libp2p.raft.machine_claims import Claim
 from raft_over_libp2p.raft.pending import check_bytes
 from raft_over_libp2p.raft.snapshot_isolation import isolated_snapshot
-from raft_over_libp2p.types import LogEntry
+from raft_over_libp2p.types import Index, LogEntry, Term
 from raft_over_libp2p.wire.go_time import unix_ns
 
 T = TypeVar("T")
@@ -112,6 +113,32 @@ class FSM(Snapshotable[Image], Protocol[Result_co, Image]):
         """Apply ``entries``, all of type COMMAND, in order and return one result for each.
 
         The same rules apply as for :meth:`StateMachine.apply`.
+        """
+        ...
+
+
+class PersistentFSM(FSM[Result_co, Image], Protocol[Result_co, Image]):
+    """An :class:`FSM` that stores its state by itself, so that a start need not read a snapshot.
+
+    The iterator that ``snapshot`` returns must not depend on later entries. The server does not check that.
+    """
+
+    applied_index: Index
+    """At the start: the last entry that the state includes. That entry must be the last of the newest
+    snapshot, or a later one in the log."""
+
+    @abstractmethod
+    def reached(self, index: Index, term: Term) -> None:
+        """Learn that the state includes the log up to this entry, after a batch or a snapshot."""
+        ...
+
+    @abstractmethod
+    def has_room(self) -> bool:
+        """Tell whether the server may apply more entries now. If not, it asks again soon.
+
+        Raises:
+            DiskFull: the server stops taking entries until there is room.
+
         """
         ...
 
