@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+from operator import eq
 
 from rpds import HashTrieMap
 
@@ -53,8 +55,16 @@ class PinState:
 
     def get(self, cid: bytes) -> Pin | None:
         """Return the pin of ``cid``, or None."""
-        value = self._pins.get(cid)
+        value = self._value(cid)
         return None if value is None else decode_pin(value, cid)
+
+    # A subclass that keeps its pins elsewhere overrides these two, pages, __len__, apply and merge.
+
+    def _value(self, cid: bytes) -> bytes | None:
+        return self._pins.get(cid)
+
+    def _items(self) -> Iterable[tuple[bytes, bytes]]:
+        return self._pins.items()
 
     def pages(self) -> Iterator[Sequence[tuple[bytes, bytes]]]:
         """Yield the CID and the protobuf form of all pins, in the order of :meth:`list`.
@@ -67,12 +77,12 @@ class PinState:
 
     def list(self) -> Iterator[Pin]:
         """Yield all pins in the order of their CID bytes."""
-        for cid in sorted(self._pins):
-            yield decode_pin(self._pins[cid], cid)
+        for cid, value in chain.from_iterable(self.pages()):
+            yield decode_pin(value, cid)
 
     def unordered(self) -> Iterator[Pin]:
         """Yield all pins in no fixed order. Unlike :meth:`list`, this begins without sorting them."""
-        for cid, value in self._pins.items():
+        for cid, value in self._items():
             yield decode_pin(value, cid)
 
     def outlines(self) -> Iterator[tuple[bytes, int | None, Sequence[bytes]]]:
@@ -80,7 +90,7 @@ class PinState:
 
         This takes a fifth of the time of :meth:`list`, and begins without sorting a million CIDs.
         """
-        for cid, value in self._pins.items():
+        for cid, value in self._items():
             yield cid, *read_outline(value)
 
     def digest(self) -> str:
@@ -91,8 +101,8 @@ class PinState:
         """
         if self._digest is None:
             digest = hashlib.sha256()
-            for cid in sorted(self._pins):
-                for part in (cid, self._pins[cid]):
+            for pin in chain.from_iterable(self.pages()):
+                for part in pin:
                     digest.update(len(part).to_bytes(8, "big"))
                     digest.update(part)
             self._digest = digest.hexdigest()
@@ -109,7 +119,7 @@ class PinState:
 
     def snapshot_chunks(self, chunk_bytes: int = SNAPSHOT_CHUNK_BYTES) -> Iterator[bytes]:
         """Yield this state as the bytes of a Go snapshot (``state.bin``), in no fixed order."""
-        return write_records(self._pins.items(), chunk_bytes)
+        return write_records(self._items(), chunk_bytes)
 
     def restore(self, chunks: Iterable[bytes]) -> PinState:
         """Return the state that a snapshot holds, without the pins of this one.
@@ -121,13 +131,17 @@ class PinState:
         return _state_of(HashTrieMap(read_records(chunks)))
 
     def __contains__(self, cid: object) -> bool:
-        return cid in self._pins
+        return isinstance(cid, bytes) and self._value(cid) is not None
 
     def __len__(self) -> int:
         return len(self._pins)
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, PinState) and self._pins == other._pins
+        if type(self) is PinState and type(other) is PinState:
+            return self._pins == other._pins
+        if not isinstance(other, PinState) or len(self) != len(other):
+            return False
+        return all(map(eq, chain.from_iterable(self.pages()), chain.from_iterable(other.pages())))
 
     __hash__ = None  # type: ignore[assignment]
 

@@ -9,7 +9,13 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import AsyncIterator, Sequence
-from contextlib import ExitStack, aclosing, asynccontextmanager, suppress
+from contextlib import (
+    AsyncExitStack,
+    ExitStack,
+    aclosing,
+    asynccontextmanager,
+    suppress,
+)
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -29,6 +35,7 @@ from node.consensus.readiness import Readiness
 from node.consensus.unstored_pins import UnstoredPins
 from node.consensus.write_groups import WriteGroups
 from node.consensus_config import ConsensusConfig
+from node.pinset.machine import DatabaseFSM
 from node.pinset.scanning import ScanningIndex
 from node.pinset.search import PinIndex
 from node.rpc.client import RpcClient
@@ -73,6 +80,8 @@ ROLLBACK_BATCH_OPS: Final = 512
 """Operations that a rollback proposes together, far below the limit of waiting operations."""
 SHUTDOWN_STEP_S: Final = 3.0
 """For the transfer of leadership, and for the last snapshot, when this peer stops."""
+MAX_SHUTDOWN_SNAPSHOT_PINS: Final = 100_000
+"""A larger database gets no last snapshot. That would take seconds, and a restart does not need it."""
 
 
 class Consensus:
@@ -96,6 +105,7 @@ class Consensus:
         addresses: SwarmAddresses | None = None,
         member_file: MemberFile | None = None,
         serves_rpc: bool = True,
+        database: Path | None = None,
     ) -> AsyncIterator[Consensus]:
         """Take part in a cluster with the identity of ``host`` until the block ends.
 
@@ -119,6 +129,9 @@ class Consensus:
             serves_rpc: whether to answer the calls of other peers until this one shuts down. The
                 program's own RPC handler on ``host`` takes precedence, whenever it is registered.
                 Pass False if a ``Member`` follows, so that no peer hears that it stores nothing.
+            database: a folder for this peer alone, in which it keeps the pinset instead of in memory.
+                The folder is a cache, and the peer deletes other files in it. A pinset from
+                :meth:`state` can then be read only until the block ends.
 
         Raises:
             StateLost: ``cluster_peers`` would found a cluster, but this peer was a member before.
@@ -145,6 +158,7 @@ class Consensus:
             config=config,
             addresses=addresses,
             member_file=member_file,
+            database=database,
         ) as consensus:
             consensus.set_client(RpcClient(streams))
             if serves_rpc:
@@ -166,21 +180,29 @@ class Consensus:
         fs: FileSystem | None = None,
         sync_inline: bool = False,
         member_file: MemberFile | None = None,
+        database: Path | None = None,
     ) -> AsyncIterator[Consensus]:
         """As :meth:`open`, on any transport and file system, for example in tests.
 
         This peer serves no RPC, and has no RPC client before :meth:`set_client`.
         """
         consensus = cls(peer_id, config or ConsensusConfig(), addresses or NoAddresses())
+        state = state or PinState()
+        if database is not None:
+            applied = consensus._membership.apply
+            consensus._database = DatabaseFSM(database, state, applied, is_inline=sync_inline)
         with single_error():
-            async with trio.open_nursery() as nursery:
+            async with AsyncExitStack() as stack:
+                if consensus._database is not None:
+                    stack.push_async_callback(consensus._database.close)
+                nursery = await stack.enter_async_context(trio.open_nursery())
                 await nursery.start(
                     partial(
                         consensus._run,
                         transport,
                         cluster_peers,
                         data_folder,
-                        state or PinState(),
+                        state,
                         fs=fs,
                         member_file=member_file,
                         sync_inline=sync_inline,
@@ -202,6 +224,7 @@ class Consensus:
         self._oplog: OpLog[PinState, LogOp] | None = None
         self._cluster_store = ClusterStore("", ServerID(str(peer_id)))
         self._opened_index = 0
+        self._database: DatabaseFSM | None = None
         self._write_groups: WriteGroups
         self._unstored_pins = UnstoredPins()
         self._tasks: trio.Nursery
@@ -236,15 +259,8 @@ class Consensus:
                     first = first_configuration(cluster_peers, self.peer_id)
                     folder.bootstrap(first, GoConfigurationCodec())
                 async with (
-                    OpLog.open(
-                        folder=folder,
-                        transport=transport,
-                        state=state,
-                        codec=OpCodec(),
-                        config=self._config.raft,
-                        sync_inline=sync_inline,
-                        applied=self._membership.apply,
-                        check=OpCodec().check,
+                    self._open_oplog(
+                        folder, transport, state, sync_inline=sync_inline
                     ) as self._oplog,
                     trio.open_nursery() as nursery,
                 ):
@@ -259,6 +275,33 @@ class Consensus:
         finally:
             self._at_stop.close()
             self._stopped.set()
+
+    @asynccontextmanager
+    async def _open_oplog(
+        self, folder: DataFolder, transport: Transport, state: PinState, *, sync_inline: bool
+    ) -> AsyncIterator[OpLog[PinState, LogOp]]:
+        codec, config, fsm = OpCodec(), self._config.raft, self._database
+        if fsm is None:
+            async with OpLog.open(
+                folder=folder, transport=transport, state=state, codec=codec, config=config,
+                sync_inline=sync_inline, check=codec.check, applied=self._membership.apply,
+            ) as oplog:  # fmt: skip
+                yield oplog
+            return
+        try:
+            await fsm.open(folder, self.history().log_id)
+            async with (
+                OpLog.open_persistent(
+                    folder=folder, transport=transport, fsm=fsm, codec=codec, config=config,
+                    sync_inline=sync_inline, check=codec.check,
+                ) as oplog,
+                trio.open_nursery() as nursery,
+            ):  # fmt: skip
+                nursery.start_soon(fsm.run)
+                yield oplog
+                nursery.cancel_scope.cancel()
+        finally:
+            await fsm.stop_writing()  # The folder is locked until now.
 
     def _serve_rpc(self, streams: SwarmStreams, host: PlainHost, addresses: SwarmAddresses) -> None:
         """Be a member without content, until this peer shuts down."""
@@ -404,7 +447,7 @@ class Consensus:
 
         :meta private:
         """
-        return ScanningIndex(partial(pinset_of, self))
+        return self._database.index if self._database else ScanningIndex(partial(pinset_of, self))
 
     def changes(self) -> Changes[PinState, LogOp]:
         """Subscribe to the operations that this peer applies.
@@ -619,6 +662,8 @@ class Consensus:
                 await raft.leadership_transfer(timeout_s=SHUTDOWN_STEP_S)
         except RaftError as error:
             logger.debug("leadership was not transferred before shutdown: %s", error)
+        if self._database and len(self._database.state) > MAX_SHUTDOWN_SNAPSHOT_PINS:
+            return
         try:
             await raft.snapshot(timeout_s=SHUTDOWN_STEP_S)
         except RaftError as error:

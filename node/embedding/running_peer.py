@@ -87,6 +87,7 @@ async def run_peer(
                     addresses=addresses,
                     member_file=member_file_of(config, str(own)),
                     serves_rpc=False,
+                    database=config.data_folder / "pinset",
                 ) as consensus,
                 IPFSDaemon.open(config.ipfs)
                 if store is None

@@ -1,0 +1,266 @@
+"""One SQLite file with a pinset: its tables, its connections, and the reading of its pins.
+
+The file is a cache of the snapshot and the log. Each transaction makes a new *version*.
+
+Invariants:
+
+1. A :class:`Version` reads the same pins for as long as it exists. A transaction moves the rows that it
+   replaces to the table ``replaced``, where they stay while a version needs them.
+2. No read transaction outlasts a page. So a slow reader does not make the write-ahead log grow.
+3. A damaged pin is never returned, and a complete scan that lacks a pin fails. SQLite has no checksums,
+   so each row has one, and the head has their sum.
+"""
+
+from __future__ import annotations
+
+import errno
+import sqlite3
+import weakref
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from itertools import chain
+from pathlib import Path
+from typing import Any, Final
+from zlib import crc32
+
+import msgspec
+
+from node.pinset import limits
+from pinstate.limits import PAGE_PINS
+from raft_over_libp2p.errors import DiskFull, StorageError
+
+FORMAT: Final = 1
+"""A file of another format is built again, so a change of the tables needs no migration."""
+SCHEMA: Final = """
+    CREATE TABLE head (json BLOB, crc INTEGER);
+    CREATE TABLE pins (
+        cid BLOB PRIMARY KEY, born INTEGER, created INTEGER, crc INTEGER, value BLOB
+    ) WITHOUT ROWID;
+    CREATE TABLE replaced (
+        cid BLOB, born INTEGER, died INTEGER, crc INTEGER, value BLOB, PRIMARY KEY (cid, born)
+    ) WITHOUT ROWID;
+    CREATE INDEX replaced_by_age ON replaced (died);
+    CREATE TABLE times (created INTEGER PRIMARY KEY, cid BLOB);
+    CREATE TABLE terms (term BLOB, created INTEGER, PRIMARY KEY (term, created)) WITHOUT ROWID;
+"""
+_GET: Final = """
+    SELECT crc, value FROM pins WHERE cid = ?1 AND born <= ?2 UNION ALL
+    SELECT crc, value FROM replaced WHERE cid = ?1 AND born <= ?2 AND died > ?2
+"""
+# The caller skips the rows of other versions. In SQL, that could take any time for one page.
+_PAGE: Final = f"""
+    SELECT cid, born, NULL, crc, value FROM pins WHERE (cid, born) > (?1, ?2) UNION ALL
+    SELECT cid, born, died, crc, value FROM replaced WHERE (cid, born) > (?1, ?2)
+    ORDER BY cid, born LIMIT {PAGE_PINS}
+"""  # noqa: S608 - a constant
+_MAX_STATEMENT_ROWS: Final = 128
+"""SQLite before 3.32 accepts 999 parameters."""
+
+
+class DatabaseDamaged(StorageError):
+    """The database of the pinset is damaged. The next start builds it from the snapshot and the log."""
+
+
+class Position(msgspec.Struct, frozen=True):
+    """The last entry of the log that a pinset includes."""
+
+    log_id: str = ""
+    index: int = 0
+    term: int = 0
+    has_state: bool = False
+    is_consistent: bool = True
+
+
+class Head(msgspec.Struct, frozen=True):
+    """What a transaction leaves behind, apart from the pins."""
+
+    format: int
+    version: int
+    count: int
+    crc_sum: int
+    last_created_ms: int
+    position: Position
+
+
+class Database:
+    """An open file. Any thread may read; :mod:`node.pinset.writer` writes."""
+
+    def __init__(self, path: Path) -> None:
+        """Open a file that :func:`node.pinset.loading.load` made. Raises ``StorageError``."""
+        self.path = path
+        self.damage = ""
+        """Set when damage was found."""
+        self._is_closed = False
+        self._idle: list[sqlite3.Connection] = []
+        self._versions: list[weakref.ref[Version]] = []
+        try:
+            self.head = self._read_head()
+        except StorageError:
+            self.close()
+            raise
+
+    def _read_head(self) -> Head:
+        match self.read("SELECT json, crc FROM head"):
+            case [(bytes() as json, crc)] if crc32(json) == crc:
+                if msgspec.json.decode(json).get("format") != FORMAT:
+                    raise self.damaged("another release made it")
+                return msgspec.json.decode(json, type=Head)
+        raise self.damaged("its head has a wrong checksum")
+
+    def connect(self) -> sqlite3.Connection:
+        """Return a new connection. Raises ``sqlite3.Error``."""
+        uri = f"{self.path.absolute().as_uri()}?mode=rw"
+        return sqlite3.connect(uri, uri=True, check_same_thread=False, isolation_level=None)
+
+    @contextmanager
+    def rows(self, query: str, *parameters: object) -> Iterator[sqlite3.Cursor]:
+        """Run ``query``. Its read transaction ends with the block. Raises ``StorageError``."""
+        if self._is_closed:
+            raise StorageError("this pinset cannot be read, because its peer has stopped")
+        try:
+            try:
+                connection = self._idle.pop()
+            except IndexError:
+                connection = self.connect()
+            try:
+                with closing(connection.execute(query, parameters)) as cursor:
+                    yield cursor
+            finally:
+                self._idle.append(connection)
+                if self._is_closed:
+                    self.close()
+        except sqlite3.Error as error:
+            raise self.error_of(error) from error
+
+    def read(self, query: str, *parameters: object) -> list[Any]:
+        """Return all rows of ``query``. Raises ``StorageError``."""
+        with self.rows(query, *parameters) as rows:
+            return rows.fetchall()
+
+    def checked(self, cid: object, crc: object, value: object) -> bytes:
+        """Return the ``value`` of a row. Raises ``DatabaseDamaged``."""
+        if type(cid) is bytes and type(value) is bytes and crc32(cid + value) == crc:
+            return value
+        raise self.damaged("a pin has a wrong checksum")
+
+    def damaged(self, reason: str) -> DatabaseDamaged:
+        """Record damage, and return the error to raise."""
+        self.damage = f"{self.path} cannot be used: {reason}"
+        return DatabaseDamaged(self.damage)
+
+    def error_of(self, error: sqlite3.Error) -> StorageError:
+        """Return the error to raise for ``error``, and record it if it shows damage."""
+        return storage_error(self.path, error) if is_passing(error) else self.damaged(str(error))
+
+    def newest(self) -> Version:
+        """Return the version of :attr:`head`. Do not call this during a transaction."""
+        version = Version(self, self.head)
+        self._versions = [*(ref for ref in self._versions if ref()), weakref.ref(version)]
+        return version
+
+    def oldest_in_use(self) -> int | None:
+        """Return the number of the oldest version that exists."""
+        return next((version.head.version for ref in self._versions if (version := ref())), None)
+
+    def close(self) -> None:
+        """Refuse further reads."""
+        self._is_closed = True
+        idle, self._idle = self._idle, []
+        for connection in idle:
+            connection.close()
+
+
+class Version:
+    """The pins of a database after one transaction. Its methods raise ``StorageError``."""
+
+    def __init__(self, database: Database, head: Head) -> None:
+        self.database = database
+        self.head = head
+        self._lookups: dict[bytes, bytes | None] = {}
+
+    def get(self, cid: bytes) -> bytes | None:
+        """Return the protobuf form of the pin of ``cid``, or None."""
+        lookups = self._lookups
+        if cid in lookups:
+            return lookups[cid]
+        rows = self.database.read(_GET, cid, self.head.version)
+        value = self.database.checked(cid, *rows[0]) if rows else None
+        if len(lookups) >= limits.MAX_CACHED_LOOKUPS:
+            self._lookups = {}
+        elif len(value or b"") <= limits.MAX_CACHED_PIN_BYTES:
+            lookups[cid] = value
+        return value
+
+    def pages(self) -> Iterator[list[tuple[bytes, bytes]]]:
+        """Yield the CID and the protobuf form of all pins, in the order of the CIDs."""
+        database, version = self.database, self.head.version
+        checked = database.checked
+        count = crc_sum = born = 0
+        cid = b""
+        while count < self.head.count:
+            page, size_bytes, start = [], 0, (cid, born)
+            with database.rows(_PAGE, *start) as rows:
+                for cid, born, died, crc, value in rows:
+                    size_bytes += len(checked(cid, crc, value))
+                    if type(born) is int and born <= version and (died is None or died > version):
+                        page.append((cid, value))
+                        crc_sum += crc
+                    if size_bytes > limits.PAGE_BYTES:
+                        break
+            count += len(page)
+            is_whole = count < self.head.count or crc_sum == self.head.crc_sum
+            if not (is_whole and type(born) is int and (cid, born) > start):
+                raise database.damaged("it lacks pins")
+            if page:
+                yield page
+
+
+def write_head(connection: sqlite3.Connection, head: Head) -> None:
+    """Replace the head."""
+    json = msgspec.json.encode(head)
+    connection.execute("REPLACE INTO head (rowid, json, crc) VALUES (1, ?, ?)", (json, crc32(json)))
+
+
+def execute_rows(
+    connection: sqlite3.Connection, statement: str, rows: Sequence[Sequence[object]]
+) -> list[Any]:
+    """Run ``statement`` with ``rows`` in place of its ``{}``, and return the rows that it selects.
+
+    ``executemany`` gives up the GIL for each row, and a busy event loop is slow to return it. The number
+    of rows in a statement is a power of two, so that few statements are compiled.
+    """
+    selected: list[Any] = []
+    start = 0
+    while left := len(rows) - start:
+        count = min(1 << left.bit_length() - 1, _MAX_STATEMENT_ROWS)
+        values = ",".join([f"({','.join('?' * len(rows[0]))})"] * count)
+        parameters = list(chain.from_iterable(rows[start : start + count]))
+        selected += connection.execute(statement.format(f"VALUES {values}"), parameters)
+        start += count
+    return selected
+
+
+def is_passing(error: sqlite3.Error) -> bool:
+    """Tell whether ``error`` comes from the disk or the system, and not from the contents of the file."""
+    return getattr(error, "sqlite_errorcode", 0) & 0xFF in {
+        sqlite3.SQLITE_FULL,
+        sqlite3.SQLITE_IOERR,
+        sqlite3.SQLITE_CANTOPEN,
+        sqlite3.SQLITE_BUSY,
+        sqlite3.SQLITE_PROTOCOL,
+        sqlite3.SQLITE_READONLY,
+    }
+
+
+def storage_error(path: Path, error: sqlite3.Error | OSError) -> StorageError:
+    """Return the error to raise if ``path`` cannot be read or written."""
+    is_full = getattr(error, "errno", None) == errno.ENOSPC or getattr(
+        error, "sqlite_errorcode", None
+    ) in {sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_SHMSIZE}
+    return (DiskFull if is_full else StorageError)(f"cannot use {path}: {error}")
+
+
+def delete(path: Path) -> None:
+    """Delete a database that is not open. Raises ``OSError``."""
+    for suffix in ("", "-wal", "-shm"):
+        Path(f"{path}{suffix}").unlink(missing_ok=True)

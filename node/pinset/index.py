@@ -1,0 +1,210 @@
+"""Answers searches from the indexes of the database.
+
+A search reads the entries of one condition, the one with the fewest, and checks each pin against all
+conditions. It reads a page at a time, and continues by key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
+from typing import Final, TypeAlias
+
+import trio
+
+from node.pinset import limits, terms
+from node.pinset.database import Database, Version
+from node.pinset.search import Hit, PinSearch, Place, name_key
+from pinstate.limits import PAGE_PINS
+from pinstate.pin import NANOSECONDS_PER_S, PinType
+from pinstate.pin_protobuf import decode_pin
+
+_Terms: TypeAlias = Sequence[bytes | None]
+"""The pins that have any of these terms. None stands for all pins."""
+
+_MAX_MS: Final = (1 << 63) - 1
+_PROBED_ENTRIES: Final = 2048
+"""Entries of each condition that are counted to find the one with the fewest."""
+_ABOVE: Final = b"\xff"
+"""No name has this byte, and no hash in a term starts with it."""
+
+
+class DatabaseIndex:
+    """A ``PinIndex`` for a database."""
+
+    def __init__(self, written: Callable[[], Awaitable[Version]]) -> None:
+        """``written`` waits until the applied changes are written. Its version keeps the file open."""
+        self._written = written
+
+    async def find(
+        self, search: PinSearch, after: Place | None = None
+    ) -> AsyncGenerator[list[Hit]]:
+        version = await self._written()
+        for candidates in _candidates(version.database, search, after):
+            for page in _hits(version.database, candidates):
+                if hits := list(filter(search.admits, page)):
+                    yield hits
+                await trio.lowlevel.checkpoint()
+
+    async def count(self, search: PinSearch) -> int:
+        version = await self._written()
+        if (exact := _exact_terms(search)) is None:
+            return sum([len(hits) async for hits in self.find(search)])
+        if search == PinSearch():
+            return version.database.head.count
+        count, (after_ms, before_ms) = 0, _bounds(search)
+        for term in exact:
+            start_ms: int | None = after_ms
+            while start_ms is not None:
+                found, start_ms = _count(
+                    version.database, term, start_ms, before_ms, limits.COUNT_PAGE_PINS
+                )
+                count += found
+                await trio.lowlevel.checkpoint()
+        return count
+
+    async def get(self, cid: bytes) -> Hit | None:
+        version = await self._written()
+        database = version.database
+        rows = database.read("SELECT cid, created, crc, value FROM pins WHERE cid = ?", cid)
+        return _hit(database, *rows[0]) if rows else None
+
+    async def allocated_peers(self) -> set[bytes]:
+        version, peers = await self._written(), set[bytes]()
+        query = """
+            SELECT term, cid, terms.created, crc, value
+            FROM terms CROSS JOIN times USING (created) CROSS JOIN pins USING (cid)
+            WHERE term > ? AND term < ? ORDER BY term LIMIT 1
+        """
+        for kind in (terms.HOLDER, terms.EXTRA_HOLDER):
+            term = kind
+            while rows := version.database.read(query, term, kind + _ABOVE):
+                term, *row = rows[0]  # A term is a hash. Any of its pins has the peer itself.
+                peers.update(_hit(version.database, *row).pin.allocations or ())
+                await trio.lowlevel.checkpoint()
+        return peers
+
+
+def _bounds(search: PinSearch, after: Place | None = None) -> tuple[int, int]:
+    """Return the times between which the hits are, as integers that SQLite accepts."""
+    before_ms = _MAX_MS if search.before_ms is None else search.before_ms
+    before_ms = min(before_ms, _MAX_MS, _MAX_MS if after is None else after.created_ms)
+    return min(max(search.after_ms or 0, 0), _MAX_MS), max(before_ms, 0)
+
+
+def _conditions(search: PinSearch) -> Iterator[_Terms]:
+    """Yield the terms of each condition that has some. Only those of a name admit further pins."""
+    if search.name:
+        yield [terms.NAME + name_key(search.name)]
+    for key, value in search.metadata.items():
+        yield [terms.metadata_term(key, value)]
+    if search.holder is not None:
+        yield [terms.holder_term(terms.HOLDER, search.holder), terms.EVERYWHERE]
+    if (peer := search.allocated_to) is not None:
+        yield [terms.holder_term(kind, peer) for kind in (terms.HOLDER, terms.EXTRA_HOLDER)]
+    if search.lacks_holders:
+        yield [terms.LACKS_HOLDERS]
+    if search.types is not None and not search.types & {0, PinType.DATA}:
+        yield [terms.type_term(n.bit_length() - 1) for n in search.types if n.bit_count() == 1]
+
+
+def _exact_terms(search: PinSearch) -> _Terms | None:
+    """Return the terms whose entries within the times of ``search`` are exactly its hits, if any are."""
+    others = search.name, search.metadata_key, search.expired_at, search.types
+    conditions = list(_conditions(search))
+    if search.name_prefix or search.name_part or set(others) != {None} or len(conditions) > 1:
+        return None
+    return conditions[0] if conditions else [None]
+
+
+def _candidates(database: Database, search: PinSearch, after: Place | None) -> Iterator[list[int]]:
+    """Yield pages with the ``created`` of all hits and of further pins, in the order of the results."""
+    if search.name_prefix:
+        prefix = terms.NAME + name_key(search.name_prefix)
+        start = (prefix, 0)
+        if after is not None:
+            start = max(start, (terms.NAME + after.name_key, min(after.created_ms, _MAX_MS)))
+        return _by_term(database, start, prefix + _ABOVE)
+    if search.expired_at is not None:
+        end_s = min(max(search.expired_at // NANOSECONDS_PER_S + 1, 0), _MAX_MS)
+        return _by_term(database, (terms.EXPIRY, 0), terms.expiry_term(end_s))
+    if search.metadata_key is not None:
+        prefix = terms.metadata_prefix(search.metadata_key)
+        return _by_term(database, (prefix, 0), prefix + _ABOVE)
+    bounds = _bounds(search, after)
+
+    def size(condition: _Terms) -> int:
+        return sum(_count(database, term, *bounds, _PROBED_ENTRIES)[0] for term in condition)
+
+    conditions = list(_conditions(search)) or [[None]]
+    return _by_time(
+        database, min(conditions, key=size) if conditions[1:] else conditions[0], *bounds
+    )
+
+
+def _entries(term: bytes | None) -> str:
+    """Return a query for the ``created`` of the pins with the term ?1, between ?2 and ?3."""
+    source = "times WHERE" if term is None else "terms WHERE term = ?1 AND"
+    return f"SELECT created FROM {source} created > ?2 AND created < ?3 ORDER BY created"  # noqa: S608
+
+
+def _count(
+    database: Database, term: bytes | None, after_ms: int, before_ms: int, limit: int
+) -> tuple[int, int | None]:
+    """Count up to ``limit`` entries. Also return the last one, if more may follow."""
+    query = f"SELECT count(*), max(created) FROM ({_entries(term)} LIMIT ?4)"  # noqa: S608
+    [(count, last_ms)] = database.read(query, term, after_ms, before_ms, limit)
+    return count, last_ms if count == limit else None
+
+
+def _by_time(
+    database: Database, condition: _Terms, after_ms: int, before_ms: int
+) -> Iterator[list[int]]:
+    limit = limits.FIRST_SEARCH_PAGE_PINS
+    while True:
+        found = {
+            created_ms
+            for term in condition
+            for (created_ms,) in database.read(
+                f"{_entries(term)} DESC LIMIT ?4", term, after_ms, before_ms, limit
+            )
+        }
+        if not found:
+            return
+        page = sorted(found, reverse=True)[:limit]
+        yield page
+        before_ms, limit = page[-1], min(4 * limit, PAGE_PINS)
+
+
+def _by_term(database: Database, start: tuple[bytes, int], end: bytes) -> Iterator[list[int]]:
+    # SQLite would search for a pair by its first part only, and pass over all pins with that term.
+    query = """
+        SELECT * FROM terms WHERE term = ?1 AND term < ?3 AND created > ?2 UNION ALL
+        SELECT * FROM terms WHERE term > ?1 AND term < ?3 ORDER BY term, created LIMIT ?4
+    """
+    limit = limits.FIRST_SEARCH_PAGE_PINS
+    while rows := database.read(query, *start, end, limit):
+        yield [created_ms for _, created_ms in rows]
+        start, limit = rows[-1], min(4 * limit, PAGE_PINS)
+
+
+def _hits(database: Database, candidates: Sequence[int]) -> Iterator[list[Hit]]:
+    """Yield the pins with these values of ``created``, in the same order. A page may be empty."""
+    query = """
+        SELECT cid, times.created, crc, pins.value FROM json_each(?) AS wanted
+        CROSS JOIN times ON times.created = wanted.value CROSS JOIN pins USING (cid)
+    """
+    while candidates:
+        page, size_bytes = [], 0
+        with database.rows(query, str(list(candidates))) as rows:
+            for row in rows:
+                page.append(_hit(database, *row))
+                size_bytes += len(row[-1])
+                if size_bytes > limits.PAGE_BYTES:
+                    break
+        is_cut = size_bytes > limits.PAGE_BYTES
+        candidates = candidates[candidates.index(page[-1].created_ms) + 1 :] if is_cut else ()
+        yield page
+
+
+def _hit(database: Database, cid: bytes, created_ms: int, crc: int, value: bytes) -> Hit:
+    return Hit(decode_pin(database.checked(cid, crc, value), cid), created_ms)

@@ -1,0 +1,35 @@
+"""The limits of the database, each with its reason."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pinstate.limits import KIB, MIB
+
+WRITE_INTERVAL_S: Final = 1.0
+"""How long changes wait for others to share their transaction. After a crash they come from the log."""
+WRITE_BATCH_BYTES: Final = 1 * MIB
+"""Changes in one transaction: about 2500 usual pins. That many are written without waiting."""
+MAX_UNWRITTEN_BYTES: Final = 6 * MIB
+"""Changes that wait in memory. Above this, the peer applies no entries."""
+CHANGE_OVERHEAD_BYTES: Final = 300
+"""The memory of a change apart from its pin."""
+PAGE_BYTES: Final = 1 * MIB
+"""A page of large pins ends early."""
+FIRST_SEARCH_PAGE_PINS: Final = 16
+"""Most searches want few hits. Later pages are larger."""
+COUNT_PAGE_PINS: Final = 16 * KIB
+"""Entries of an index that are counted at once, in about a millisecond."""
+MAX_CACHED_LOOKUPS: Final = 1024
+"""A write looks its CID up several times before it is applied."""
+MAX_CACHED_PIN_BYTES: Final = 2 * KIB
+CACHE_KIB: Final = 16 * KIB
+"""SQLite's memory for a transaction, and for a sort. The operating system caches the file."""
+WAL_PAGES: Final = 4096
+"""The size of SQLite's write-ahead log at which it is copied into the database: 16 MiB."""
+MAX_VERIFIED_BYTES: Final = 8 * MIB
+"""A start reads all of a database up to this size. Damage in a larger one is found when it is read."""
+PROGRESS_INTERVAL_S: Final = 10.0
+"""Between two lines in the log while a database is built."""
+MAX_AHEAD_MS: Final = 24 * 3600 * 1000
+"""A later timestamp does not count for ``created``. All pins after it would otherwise have its date."""

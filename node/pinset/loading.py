@@ -1,0 +1,185 @@
+"""Builds a database from the pins of a snapshot.
+
+A snapshot has no order, and inserting at random places of a large file is slow. So the pins first go to a
+second file, and SQLite sorts them into each table. The head comes last: a file without it is not used.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import sqlite3
+import time
+from collections.abc import Callable, Iterable
+from contextlib import closing, suppress
+from pathlib import Path
+from secrets import token_hex
+from typing import Final
+from zlib import crc32
+
+from node.pinset import limits
+from node.pinset.database import (
+    FORMAT,
+    SCHEMA,
+    Database,
+    Head,
+    Position,
+    delete,
+    execute_rows,
+    storage_error,
+    write_head,
+)
+from node.pinset.terms import terms_of
+from node.pinset.writer import latest_believed_ms
+from pinstate import pin_pb2
+
+logger = logging.getLogger(__name__)
+
+SUFFIX: Final = ".sqlite"
+_SETUP: Final = f"""
+    PRAGMA journal_mode = OFF;
+    PRAGMA main.synchronous = OFF;
+    PRAGMA unsorted.synchronous = OFF;
+    PRAGMA cache_size = -{limits.CACHE_KIB};
+    PRAGMA threads = 1;
+    BEGIN;
+    {SCHEMA}
+    CREATE TABLE unsorted.records (n INTEGER PRIMARY KEY, second, cid, crc, value);
+    CREATE TABLE unsorted.record_terms (n, term);
+    CREATE TABLE unsorted.ranks (rank INTEGER PRIMARY KEY, n, earliest_ms, cid);
+    CREATE TABLE unsorted.record_times (n INTEGER PRIMARY KEY, created);
+"""
+_DROP_REPEATED: Final = (
+    "DELETE FROM records WHERE n NOT IN (SELECT max(n) FROM records GROUP BY cid)"
+)
+_SORTS: Final = (
+    "DELETE FROM ranks",
+    "DELETE FROM record_times",
+    "DELETE FROM pins",
+    """INSERT INTO ranks (n, earliest_ms, cid)
+    SELECT n, CASE WHEN second BETWEEN 1 AND :latest_s THEN second * 1000 ELSE 1 END, cid
+    FROM records ORDER BY second, cid""",
+    # A pin gets its own time, or the millisecond after that of the previous pin if that is later.
+    """INSERT INTO record_times
+    SELECT n, rank + max(earliest_ms - rank) OVER (ORDER BY rank ROWS UNBOUNDED PRECEDING)
+    FROM ranks ORDER BY n""",
+    """INSERT OR FAIL INTO pins
+    SELECT cid, 0, created, crc, value FROM records CROSS JOIN record_times USING (n) ORDER BY cid""",
+    "INSERT INTO times SELECT created, cid FROM pins ORDER BY created",
+    """INSERT INTO terms
+    SELECT term, created FROM record_terms CROSS JOIN record_times USING (n) ORDER BY term, created""",
+)
+_BATCH_PINS: Final = 128
+_STEPS_BETWEEN_CHECKS: Final = 1_000_000
+"""Instructions of SQLite, which take about 0.1 s."""
+
+
+def load(
+    folder: Path, pins: Iterable[tuple[bytes, bytes]], check: Callable[[], None] = lambda: None
+) -> Database:
+    """Return a new database in ``folder`` with ``pins``, given by CID and canonical protobuf form.
+
+    The later of two pins with one CID counts. ``check`` is called often, and may raise an error to stop.
+
+    Raises:
+        StorageError: the database cannot be written. After any error, no file is left.
+
+    """
+    path = folder / f"{token_hex(8)}{SUFFIX}"
+    unsorted = path.with_suffix(".unsorted")
+    progress = _Progress(check)
+    try:
+        folder.mkdir(mode=0o700, exist_ok=True)
+        with closing(sqlite3.connect(path, isolation_level=None)) as connection:
+            connection.execute("ATTACH ? AS unsorted", (str(unsorted),))
+            connection.executescript(_SETUP)
+            _store_unsorted(connection, pins, progress)
+            connection.set_progress_handler(progress.report, _STEPS_BETWEEN_CHECKS)
+            head = _sort(connection, progress)
+            connection.execute("COMMIT")
+        with path.open("rb") as file:
+            os.fsync(file.fileno())
+        with closing(sqlite3.connect(path, isolation_level=None)) as connection:
+            connection.execute("PRAGMA journal_mode = WAL")
+            write_head(connection, head)
+        progress.end()
+        return Database(path)
+    except BaseException as error:
+        with suppress(OSError):
+            delete(path)
+        if isinstance(error, (sqlite3.Error, OSError)):
+            check()  # SQLite turns an error of its progress handler into one of its own.
+            raise storage_error(path, error) from error
+        raise
+    finally:
+        with suppress(OSError):
+            unsorted.unlink()
+
+
+def _store_unsorted(
+    connection: sqlite3.Connection, pins: Iterable[tuple[bytes, bytes]], progress: _Progress
+) -> None:
+    records: list[tuple[object, ...]] = []
+    terms: list[tuple[object, ...]] = []
+    parse = pin_pb2.Pin.FromString
+
+    def store() -> None:
+        execute_rows(connection, "INSERT INTO records {}", records)
+        execute_rows(connection, "INSERT INTO record_terms {}", terms)
+        progress.pins += len(records)
+        progress.report()
+        records.clear()
+        terms.clear()
+
+    size_bytes = 0
+    for n, (cid, value) in enumerate(pins):
+        message = parse(value)
+        second = message.timestamp
+        if second >> 63:
+            second -= 1 << 64
+        # sqlite3 looks for an adapter for each bytes object, but not for a bytearray.
+        records.append((n, second, bytearray(cid), crc32(cid + value), bytearray(value)))
+        for term in terms_of(message):
+            terms.append((n, bytearray(term)))  # noqa: PERF401 - a comprehension is slower
+        size_bytes += len(value)
+        if len(records) == _BATCH_PINS or size_bytes > limits.PAGE_BYTES:
+            store()
+            size_bytes = 0
+    store()
+
+
+def _sort(connection: sqlite3.Connection, progress: _Progress) -> Head:
+    progress.is_sorting = True
+    parameters = {"latest_s": latest_believed_ms() // 1000}
+    try:
+        for statement in _SORTS:
+            connection.execute(statement, parameters)
+    except sqlite3.IntegrityError:  # No peer writes a CID twice, so this is not checked first.
+        for statement in (_DROP_REPEATED, *_SORTS):
+            connection.execute(statement, parameters)
+    count, crc_sum, last_created_ms = connection.execute(
+        "SELECT count(*), ifnull(sum(crc), 0), ifnull(max(created), 0) FROM pins"
+    ).fetchone()
+    return Head(FORMAT, 0, count, crc_sum, last_created_ms, Position())
+
+
+class _Progress:
+    """Tells the operator about a load that takes long."""
+
+    def __init__(self, check: Callable[[], None]) -> None:
+        self.pins = 0
+        self.is_sorting = False
+        self._check = check
+        self._began = self._reported = time.monotonic()
+
+    def report(self) -> None:
+        self._check()
+        if (now := time.monotonic()) - self._reported >= limits.PROGRESS_INTERVAL_S:
+            self._reported = now
+            step = "sorting %d pins" if self.is_sorting else "%d pins are read"
+            logger.info("building the database of the pinset: %s", step % self.pins)
+
+    def end(self) -> None:
+        if self.pins:
+            taken_s = time.monotonic() - self._began
+            logger.info("built the database of the pinset: %d pins in %.1f s", self.pins, taken_s)

@@ -1,0 +1,293 @@
+"""The state machine of a peer that keeps its pinset in a database.
+
+The snapshot and the log are the truth. The folder of the database may be deleted while the peer is
+stopped.
+
+Invariants:
+
+1. A database is used at a start only if it is of this log, is not behind the newest snapshot, and its last
+   entry is in the log. It holds only committed entries, so it is then the pinset at that entry.
+2. The database is durable up to a snapshot of this peer before that snapshot is. So a restart keeps
+   ``created``, and needs no rebuild.
+3. A leader's snapshot becomes a new file. The old file is deleted when no state reads it any more.
+4. If the database is slower than the log, or its disk is full, the peer waits before it applies more.
+5. Damage stops the peer and deletes the database, so it reaches no snapshot and no other peer.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing, suppress
+from functools import partial
+from itertools import chain
+from pathlib import Path
+from typing import TypeVar, cast
+
+import trio
+
+from node.pinset import limits
+from node.pinset.database import (
+    Database,
+    DatabaseDamaged,
+    Position,
+    Version,
+    delete,
+    storage_error,
+)
+from node.pinset.index import DatabaseIndex
+from node.pinset.loading import SUFFIX, load
+from node.pinset.stored_state import StoredPinState
+from node.pinset.writer import Writer
+from pinstate.log_op import LogOp, OpCodec
+from pinstate.snapshot import read_records
+from pinstate.state import PinState
+from raft_over_libp2p.errors import DiskFull, StorageError
+from raft_over_libp2p.oplog import PersistentOpFSM
+from raft_over_libp2p.raft.snapshots import decode_snapshot
+from raft_over_libp2p.storage.data_folder import DataFolder
+from raft_over_libp2p.storage.interface import LogStore
+from raft_over_libp2p.storage.recovery import load_initial_state
+from raft_over_libp2p.types import Index, Term
+from raft_over_libp2p.wire.configuration import GoConfigurationCodec
+
+logger = logging.getLogger(__name__)
+
+_T = TypeVar("_T")
+
+
+class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
+    """Call :meth:`open`, :meth:`run`, :meth:`stop_writing` and :meth:`close`, in this order."""
+
+    def __init__(
+        self,
+        folder: Path,
+        initial: PinState,
+        applied: Callable[[Sequence[LogOp]], None],
+        *,
+        is_inline: bool,
+    ) -> None:
+        """With ``is_inline``, no thread is used."""
+        super().__init__(initial, OpCodec(), applied)
+        self.index = DatabaseIndex(self._written)
+        self.applied_index = Index(0)
+        self._folder = folder
+        self._is_inline = is_inline
+        self._log_id = ""
+        self._writers: list[Writer] = []
+        """One for each open file: the current one, earlier ones, and those of snapshots that arrive."""
+        self._writer: Writer
+        self._write_error: StorageError | None = None
+        self._is_due = trio.Event()
+        self._one_writer = trio.CapacityLimiter(1)
+
+    # -- starting and stopping
+
+    async def open(self, stores: DataFolder, log_id: str) -> None:
+        """Use the database that fits ``stores``, or build one. Raises ``StorageError``."""
+        self._log_id = log_id
+        await self._in_thread(partial(self._open, stores))
+
+    def _open(self, stores: DataFolder) -> None:
+        snapshot = load_initial_state(stores, GoConfigurationCodec()).snapshot
+        start = (snapshot.index, snapshot.term) if snapshot else (Index(0), Term(0))
+        database = self._find_usable(stores, start)
+        if database is not None:
+            position = database.head.position
+            self.adopt(self._state_of(database))
+            self.has_state, self.applied_index = position.has_state, Index(position.index)
+            return
+        info = stores.snapshots.newest_restorable()
+        if info is None:
+            self.adopt(self._load(chain.from_iterable(self.state.pages())))
+            self.has_state = False
+        else:
+            logger.info("building the database of the pinset from snapshot %s", info.snapshot_id)
+            self.adopt(decode_snapshot(self, stores.snapshots.open(info)))
+        self.reached(*start)
+        self._writer.write(self._writer.added_steps)
+
+    def _find_usable(self, stores: DataFolder, start: tuple[Index, Term]) -> Database | None:
+        """Return the database with which the peer can continue, if any. Delete all other files."""
+        found = None
+        try:
+            with ExitStack() as on_error:
+                for path in sorted(self._folder.glob(f"*{SUFFIX}")):
+                    try:
+                        database = on_error.enter_context(closing(Database(path)))
+                        _check(database, self._log_id, stores.log, start)
+                    except DatabaseDamaged as error:
+                        logger.warning("%s. It is only a cache, and is deleted", error)
+                        on_error.close()
+                    else:
+                        found = database
+                        break
+                for path in self._folder.glob("*"):
+                    if not (found and path.name.startswith(found.path.name)):
+                        path.unlink()
+                on_error.pop_all()
+        except OSError as error:
+            raise storage_error(self._folder, error) from error
+        return found
+
+    async def run(self) -> None:
+        """Write the changes until cancelled. Raises ``DatabaseDamaged``."""
+        while not self._writer.database.damage:
+            with trio.move_on_after(limits.WRITE_INTERVAL_S):
+                await self._is_due.wait()
+            self._is_due = trio.Event()
+            try:
+                await self._written()
+            except DatabaseDamaged:
+                continue
+            except StorageError as error:
+                if self._write_error is None:
+                    logger.warning("%s; this peer tries again every second", error)
+                self._write_error = error
+                await trio.sleep(limits.WRITE_INTERVAL_S)
+            else:
+                self._write_error = None
+            await self._delete_unused()
+        raise DatabaseDamaged(self._writer.database.damage)
+
+    async def _delete_unused(self) -> None:
+        for writer in list(self._writers):
+            if writer is not self._writer:
+                writer.take_written()
+                if writer.database.oldest_in_use() is None:
+                    await self._in_thread(partial(_discard, writer))
+                    self._writers.remove(writer)
+
+    async def stop_writing(self) -> None:
+        """Write what is left, and delete a damaged database. States can be read until :meth:`close`."""
+
+        def stop() -> None:
+            for writer in self._writers:
+                with suppress(StorageError):  # The log has these changes.
+                    writer.write(writer.added_steps)
+                writer.close()
+                if writer.database.damage:
+                    _discard(writer)
+
+        with trio.CancelScope(shield=True):
+            await self._in_thread(stop)
+
+    async def close(self) -> None:
+        """Close the files, and delete those of earlier pinsets."""
+
+        def close() -> None:
+            for writer in self._writers:
+                if writer is self._writer and not writer.database.damage:
+                    writer.database.close()
+                else:
+                    _discard(writer)
+
+        with trio.CancelScope(shield=True):
+            await self._in_thread(close)
+
+    async def _in_thread(self, work: Callable[[], _T]) -> _T:
+        if self._is_inline:
+            await trio.lowlevel.checkpoint()
+            return work()
+        return await trio.to_thread.run_sync(work, limiter=self._one_writer)
+
+    # -- entries
+
+    def reached(self, index: Index, term: Term) -> None:
+        is_consistent = self.inconsistent_since is None
+        position = Position(self._log_id, index, term, self.has_state, is_consistent)
+        self.state = _stored(self.state).handed_to(self._writer, position)
+        self.applied_index = index
+        if self._writer.unwritten_bytes >= limits.WRITE_BATCH_BYTES:
+            self._is_due.set()
+
+    def has_room(self) -> bool:
+        if self._writer.unwritten_bytes < limits.MAX_UNWRITTEN_BYTES:
+            return True
+        if self._write_error is not None:
+            raise DiskFull(str(self._write_error))
+        return False
+
+    async def _written(self) -> Version:
+        """Write all changes that are applied now. The result keeps their database open."""
+        writer, version = self._writer, _stored(self.state).version
+        if writer.written_steps < writer.added_steps:
+            await self._in_thread(partial(writer.write, writer.added_steps))
+        return version
+
+    # -- snapshots
+
+    def snapshot(self) -> Iterator[bytes]:
+        return _Snapshot(super().snapshot(), self._writer)
+
+    def decode_snapshot(self, chunks: Iterable[bytes]) -> PinState:
+        return self._load(read_records(chunks))
+
+    def _load(self, pins: Iterable[tuple[bytes, bytes]]) -> PinState:
+        if self._is_inline:
+            return self._state_of(load(self._folder, pins))
+        return self._state_of(load(self._folder, pins, trio.from_thread.check_cancelled))
+
+    def _state_of(self, database: Database) -> PinState:
+        state = StoredPinState(database.newest())  # First: a file without a state is deleted.
+        self._writers.append(Writer(database))
+        return state
+
+    def adopt(self, image: PinState) -> None:
+        database = _stored(image).version.database
+        self._writer = next(w for w in self._writers if w.database is database)
+        self._write_error = None
+        self._is_due.set()
+        super().adopt(image)
+
+
+class _Snapshot:
+    """The chunks of an immutable state. The first one waits until the database is durable up to it."""
+
+    def __init__(self, chunks: Iterator[bytes], writer: Writer) -> None:
+        self._chunks = chunks
+        self._make_durable: Callable[[], None] | None = partial(
+            writer.write, writer.added_steps, is_durable=True
+        )
+
+    def __iter__(self) -> _Snapshot:
+        return self
+
+    def __next__(self) -> bytes:
+        try:
+            if self._make_durable is not None:
+                self._make_durable()
+                self._make_durable = None
+            return next(self._chunks)
+        except StorageError as error:
+            raise ValueError(str(error)) from error  # as ``Snapshotable.snapshot`` says
+
+
+def _stored(state: PinState) -> StoredPinState:
+    return cast("StoredPinState", state)
+
+
+def _check(database: Database, log_id: str, log: LogStore, start: tuple[Index, Term]) -> None:
+    """Check invariant 1, and a small database as a whole. ``start`` is the end of the newest snapshot."""
+    position = database.head.position
+    index = Index(position.index)
+    if position.log_id != log_id:
+        raise database.damaged("it is unfinished, or belongs to another log")
+    if (index, position.term) != start and not (
+        start[0] < index <= log.last_index() and log.term(index) == position.term
+    ):
+        raise database.damaged(f"its entry {index} does not follow the snapshot in this log")
+    if not position.is_consistent:  # This release may know the entry.
+        raise database.damaged("an entry could not be applied to it")
+    if database.path.stat().st_size <= limits.MAX_VERIFIED_BYTES:
+        if (report := database.read("PRAGMA quick_check(1)")[0][0]) != "ok":
+            raise database.damaged(" ".join(report.split()))
+        deque(database.newest().pages(), maxlen=0)
+
+
+def _discard(writer: Writer) -> None:
+    writer.close()
+    writer.database.close()
+    with suppress(OSError):  # The next start deletes it.
+        delete(writer.database.path)
