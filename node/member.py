@@ -22,6 +22,7 @@ from node.content.intake import Intake
 from node.content.metric_store import TOPIC, MetricStore
 from node.content.own_allocator import OwnAllocator
 from node.content.services import ContentServices
+from node.content.unusual import unusual_stream
 from node.http.backend import Backend
 from node.http.server.http_stream import HTTP_PROTOCOL, HTTPStream
 from node.http.server.server import APIServer
@@ -122,6 +123,7 @@ class Member:
             ipfs,
             allocate_by=config.metrics.allocate_by,
             rank=allocator and OwnAllocator(allocator, self._monitor, self._directory.name_of).rank,
+            scratch=config.folder.path,
         )
         self._condition_monitor = ConditionMonitor(
             consensus,
@@ -197,7 +199,9 @@ class Member:
         server = RpcServer(
             methods,
             policy_of(backend.consensus),
-            content.streams() | member_streams(backend.consensus),
+            content.streams()
+            | unusual_stream(backend.consensus, backend.tracker)
+            | member_streams(backend.consensus),
         )
         self._streams.serve(PROTOCOL_ID, server.handle)
 

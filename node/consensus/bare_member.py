@@ -17,6 +17,7 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import ServedConsensus, pinset_of
+from node.consensus.lineage import catch_up, lineage_of
 from node.consensus.policy import policy_of
 from node.consensus.services import VERSION, description_of, member_methods, member_streams
 from node.errors import IPFSUnavailable
@@ -32,6 +33,7 @@ from node.rpc.peer_description import (
 from node.rpc.peer_report import ContentReport, PeerReport, encode_report
 from node.rpc.pin_status import TrackerStatus, encode_status
 from node.rpc.server import RpcServer
+from node.rpc.unusual import Closing, Opening, decode_question, encode_message
 from node.rpc.wire import EMPTY_STRUCT, decode_bytes
 from node.swarm.addresses import SwarmAddresses, own_addresses
 from node.swarm.plain_host import PlainHost
@@ -76,6 +78,7 @@ class BareMember:
             methods.CLUSTER_ID_STREAM: self._id_stream,
             methods.CLUSTER_PEERS: self._peers,
             methods.PIN_TRACKER_STATUS_ALL: self._status_all,
+            methods.PIN_TRACKER_UNUSUAL: self._unusual,
             methods.RECOVER_ALL_LOCAL: _recover_nothing,
             methods.BLOCK_STREAM: _refuse_blocks,
         }
@@ -140,6 +143,15 @@ class BareMember:
                     yield self._encode(pin, status)
                 if count % limits.TRACKER_CHUNK_PINS == 0:
                     await trio.lowlevel.checkpoint()
+
+    async def _unusual(
+        self, _caller: PeerID, arguments: AsyncIterator[bytes]
+    ) -> AsyncIterator[bytes]:
+        question = decode_question(await anext(arguments, go_msgpack.NIL))
+        await catch_up(self._consensus, question.index, question.wait_s)
+        applied, lineage = self._consensus.raft.applied_index, lineage_of(self._consensus)
+        yield encode_message(Opening(applied_index=applied, lineage=lineage, has_ipfs=False))
+        yield encode_message(Closing(applied))
 
     def _encode(self, pin: Pin, status: TrackerStatus) -> bytes:
         # Members read this peer's clock from the status of a CID that is not pinned.

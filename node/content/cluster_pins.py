@@ -10,6 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
@@ -75,9 +76,10 @@ class ClusterPins(ClusterStatus):
         allocate_by: Sequence[str],
         rank: Rank | None = None,
         clock: Callable[[], int] = time.time_ns,
+        scratch: Path | None = None,
     ) -> None:
         """``allocate_by`` and ``rank`` are those of ``Moves``."""
-        super().__init__(consensus, directory, client, tracker, ipfs, clock=clock)
+        super().__init__(consensus, directory, client, tracker, ipfs, clock=clock, scratch=scratch)
         self.moves = Moves(consensus, monitor, self.holders, allocate_by, rank)
         self.clocks = Clocks(consensus, client, clock=clock)
         self._is_go_in_term: dict[int, bool] = {}

@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import pinset_of
-from node.content.holders import Holders, Inquiry, is_version_of
+from node.content.holders import Holders, Inquiry, as_holder_of
 from node.content.member_trackers import (
     FETCHING,
-    MemberTrackers,
-    first_pin_of,
     has_no_tracker,
     is_without_ipfs,
     with_failure_shown,
@@ -32,21 +31,20 @@ from node.content.pin_survey import (
 )
 from node.content.services import removed_blocks
 from node.content.shards import needed_parts
+from node.content.surveyor import Surveyor
 from node.errors import IPFSError
 from node.ipfs.repo_info import PeerGarbage, decode_garbage
-from node.rpc.client import RemoteCall, RpcClient
+from node.pinset.search import PinIndex
+from node.rpc.client import RpcClient
 from node.rpc.limits import MAX_GARBAGE_REPLY_BYTES
 from node.rpc.methods import (
     PIN_TRACKER_RECOVER,
     PIN_TRACKER_STATUS,
-    PIN_TRACKER_STATUS_ALL,
-    RECOVER_ALL_LOCAL,
     REPO_GC_LOCAL,
 )
 from node.rpc.wire import EMPTY_STRUCT, ServiceID, encode_bytes
 from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
-from pinstate import go_msgpack
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
@@ -55,9 +53,6 @@ if TYPE_CHECKING:
     from node.consensus import Consensus
     from node.ipfs.daemon import IPFSDaemon
     from node.peers.directory import Directory
-
-_LOST: Final = TrackerStatus.UNEXPECTEDLY_UNPINNED
-_UNPINNING: Final = TrackerStatus.UNPIN_QUEUED | TrackerStatus.UNPINNING | TrackerStatus.UNPIN_ERROR
 
 
 class ClusterStatus:
@@ -72,7 +67,9 @@ class ClusterStatus:
         ipfs: IPFSDaemon,
         *,
         clock: Callable[[], int] = time.time_ns,
+        scratch: Path | None = None,
     ) -> None:
+        """Large surveys keep a temporary file in the folder ``scratch``."""
         self._consensus = consensus
         self._directory = directory
         self._client = client
@@ -80,6 +77,12 @@ class ClusterStatus:
         self._ipfs = ipfs
         self._clock = clock
         self.holders = Holders(consensus, client, tracker)
+        self.surveyor = Surveyor(consensus, directory, client, tracker, folder=scratch, clock=clock)
+
+    @property
+    def index(self) -> PinIndex:
+        """Searches in this peer's own copy of the pinset."""
+        return self._consensus.index
 
     def find(self, cid: bytes) -> Pin | None:
         """Return the pin of ``cid`` in this peer's own copy of the pinset."""
@@ -88,39 +91,41 @@ class ClusterStatus:
     def _state(self) -> PinState:
         return pinset_of(self._consensus)
 
-    async def status(self, cid: bytes, *, is_local: bool = False) -> GlobalPinInfo:
+    async def status(
+        self, cid: bytes, *, is_local: bool = False, failures: Mapping[PeerID, str] | None = None
+    ) -> GlobalPinInfo:
         """Return what the members that hold ``cid`` do about it, or only this peer.
 
         A member that does not answer gets the status CLUSTER_ERROR with the reason. So does a holder
         that left the cluster or has no IPFS daemon. All members are asked about a CID that is not in the
         pinset, because any of them may still hold it. If no member stores some part of a sharded
-        file, the status of this peer reports that part.
+        file, the status of this peer reports that part. The members in ``failures`` are known not
+        to answer, and are not asked.
         """
-        return await self._ask_holders(cid, PIN_TRACKER_STATUS, self._tracker.status, is_local)
+        return await self._ask_holders(
+            cid, PIN_TRACKER_STATUS, self._tracker.status, is_local, failures
+        )
 
     async def recover(self, cid: bytes, *, is_local: bool = False) -> GlobalPinInfo:
         """Have the members that hold ``cid`` retry failed operations, and return the new status."""
         return await self._ask_holders(cid, PIN_TRACKER_RECOVER, self._tracker.recover, is_local)
 
     def status_all(
-        self, wanted: TrackerStatus | None = None, *, is_local: bool = False
-    ) -> AsyncIterator[GlobalPinInfo]:
-        """Iterate over the status of all pins, or of those with a ``wanted`` status on a member."""
-        filters, ignored = [wanted or 0], 0
-        if wanted and wanted & (_LOST | TrackerStatus.PINNED):
-            # A Go member lists as lost its direct pins, and the unfinished pins that the filter leaves
-            # out. With that filter, it also omits the CIDs that are not in the pinset.
-            ignored = (_LOST | FETCHING | TrackerStatus.PIN_ERROR) & ~wanted
-            filters = [each for each in (wanted | ignored, wanted & _UNPINNING) if each]
-        calls = [RemoteCall(PIN_TRACKER_STATUS_ALL, go_msgpack.pack_int(each)) for each in filters]
-        own = self._tracker.status_all(wanted and wanted | ignored)
-        return self._survey(calls, own, wanted, is_local, ignored)
+        self,
+        wanted: TrackerStatus | None = None,
+        *,
+        is_local: bool = False,
+        most: int | None = None,
+    ) -> PinSurvey:
+        """Iterate over the status of all pins, or of those with a ``wanted`` status on a member.
 
-    def recover_all(self, *, is_local: bool = False) -> AsyncIterator[GlobalPinInfo]:
+        ``Surveyor.statuses`` describes the arguments.
+        """
+        return PinSurvey(partial(self.surveyor.statuses, wanted, is_local=is_local, most=most))
+
+    def recover_all(self, *, is_local: bool = False) -> PinSurvey:
         """Have all members retry failed operations, and iterate over the new status of these pins."""
-        call = RemoteCall(RECOVER_ALL_LOCAL, b"")
-        own = self._tracker.recover_all()
-        return self._survey([call], own, TrackerStatus.CLUSTER_ERROR, is_local)
+        return PinSurvey(partial(self.surveyor.recover, is_local=is_local))
 
     async def collect_garbage(self, *, is_local: bool = False) -> list[PeerGarbage]:
         """Have the IPFS daemons of all members remove the blocks that no pin needs."""
@@ -156,6 +161,7 @@ class ClusterStatus:
         method: ServiceID,
         ask_self: Callable[[bytes], Awaitable[PinInfo]],
         is_local: bool,  # noqa: FBT001 - passed on from public methods
+        failures: Mapping[PeerID, str] | None = None,
     ) -> GlobalPinInfo:
         """Ask the holders of ``cid`` for its status. The other members need not be asked."""
         own = self._consensus.peer_id
@@ -168,6 +174,9 @@ class ClusterStatus:
         asked = [peer for peer in members if is_local or not idle[peer]]
 
         async def ask(peer: PeerID) -> None:
+            if failures and peer in failures:
+                infos[peer] = self._info_of(peer, cid, TrackerStatus.CLUSTER_ERROR, failures[peer])
+                return
             try:
                 info = await (
                     ask_self(cid) if peer == own else self._call_tracker(peer, method, cid)
@@ -221,14 +230,7 @@ class ClusterStatus:
         """Add to the ``infos`` of all members what none of them reports."""
         without_ipfs = [peer for peer in asked if is_without_ipfs(infos[peer])]
         for peer in asked:
-            report = infos[peer]
-            is_unmoved = report.status is TrackerStatus.REMOTE and peer not in without_ipfs
-            is_outdated = report.status is TrackerStatus.PINNED and not is_version_of(
-                report.pin, pin.replace(allocations=())
-            )
-            if is_unmoved or is_outdated:
-                # This holder has not applied the latest write yet. Clients must wait for it, too.
-                infos[peer] = replace(report, status=TrackerStatus.PIN_QUEUED)
+            infos[peer] = as_holder_of(pin, infos[peer])
         orphans = Orphans(self._consensus.peer_id, list(infos), without_ipfs)
         for peer, reason in orphans.errors_of(pin).items():
             infos[peer] = self._info_of(peer, pin.cid, TrackerStatus.CLUSTER_ERROR, reason)
@@ -240,48 +242,6 @@ class ClusterStatus:
         argument = encode_bytes(cid)
         reply = await self._client.call(peer, method, argument, timeout_s=limits.STATUS_S)
         return replace(decode_pin_info(reply), peer=peer)
-
-    def _survey(
-        self,
-        calls: Sequence[RemoteCall],
-        own: AsyncIterator[PinInfo],
-        wanted: TrackerStatus | None,
-        is_local: bool,  # noqa: FBT001 - passed on from public methods
-        ignored: int = 0,
-    ) -> PinSurvey:
-        peer_id = self._consensus.peer_id
-        members = [peer_id] if is_local else self._consensus.peers()
-        wants_errors = wanted is None or wanted & TrackerStatus.CLUSTER_ERROR
-        return PinSurvey(
-            self._client,
-            calls[0],
-            {peer_id: own},
-            peers={peer: self._info_of(peer, b"", TrackerStatus.CLUSTER_ERROR) for peer in members},
-            state=self._state,
-            wanted=wanted,
-            more_calls=calls[1:],
-            ignored=ignored,
-            orphans=self._orphans if wants_errors and not is_local else None,
-        )
-
-    async def _orphans(self, answering: Collection[PeerID]) -> Orphans:
-        """Find out which of the ``answering`` members have no IPFS daemon. They report no errors."""
-        own = self._consensus.peer_id
-        trackers = MemberTrackers(own, self._tracker, self._client)
-        without_ipfs = []
-
-        async def ask(peer: PeerID) -> None:
-            with suppress(*CALL_FAILED):
-                cid = await first_pin_of(peer, self._state)
-                if cid and is_without_ipfs(await trackers.status(peer, cid)):
-                    without_ipfs.append(peer)
-
-        async with trio.open_nursery() as nursery:
-            for peer in sorted(answering):
-                known = self._directory.latest(peer)
-                if known.error or known.ipfs.error:
-                    nursery.start_soon(ask, peer)
-        return Orphans(own, self._consensus.peers(), without_ipfs)
 
     def _info_of(self, peer: PeerID, cid: bytes, status: TrackerStatus, error: str = "") -> PinInfo:
         """Return a status that ``peer`` did not report itself."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 import trio
@@ -142,3 +142,12 @@ def is_version_of(reported: Pin, pin: Pin) -> bool:
         return True
     seconds = {(version.timestamp or 0) // NANOSECONDS_PER_S for version in (reported, pin)}
     return len(seconds) == 1 and (not pin.allocations or reported.allocations == pin.allocations)
+
+
+def as_holder_of(pin: Pin, report: PinInfo) -> PinInfo:
+    """Return the ``report`` of a holder of ``pin``, with PIN_QUEUED if it has not applied ``pin`` yet."""
+    is_outdated = report.status is TrackerStatus.PINNED and not is_version_of(
+        report.pin, pin.replace(allocations=())
+    )
+    is_unmoved = report.status is TrackerStatus.REMOTE and not is_without_ipfs(report)
+    return replace(report, status=TrackerStatus.PIN_QUEUED) if is_outdated or is_unmoved else report

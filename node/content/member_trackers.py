@@ -5,25 +5,26 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from typing import Final
-
-import trio
+from typing import Final, TypeVar
 
 from keys.peer_id import PeerID
 from node import limits
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.iteration import closing
-from node.rpc.methods import PIN_TRACKER_STATUS, PIN_TRACKER_STATUS_ALL
-from node.rpc.wire import ErrorType, encode_bytes
+from node.rpc.methods import PIN_TRACKER_STATUS, PIN_TRACKER_STATUS_ALL, RECOVER_ALL_LOCAL
+from node.rpc.wire import ErrorType, ServiceID, encode_bytes
 from node.tracker.interface import ANY_ERROR, PinInfo, PinTracker, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
 from pinstate import go_msgpack
-from pinstate.pin import PinMode, PinType
+from pinstate.pin import PinMode
 from pinstate.state import PinState
+
+_T = TypeVar("_T")
 
 FAILED: Final = ANY_ERROR | TrackerStatus.UNEXPECTEDLY_UNPINNED
 """The statuses that are errors."""
 FETCHING: Final = TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING
+UNPINNING: Final = TrackerStatus.UNPIN_QUEUED | TrackerStatus.UNPINNING | TrackerStatus.UNPIN_ERROR
 SILENCE_PER_PIN_S: Final = 0.0005
 """A member sends nothing while it checks pins that a filter leaves out. It may take this long for each."""
 
@@ -67,13 +68,13 @@ class MemberTrackers:
 
     def __init__(self, own: PeerID, tracker: PinTracker, client: RpcClient) -> None:
         self._own = own
-        self._tracker = tracker
+        self.own_tracker = tracker
         self._client = client
 
     async def status(self, peer: PeerID, cid: bytes) -> PinInfo:
         """Return the status of ``cid`` on ``peer``."""
         if peer == self._own:
-            return await self._tracker.status(cid)
+            return await self.own_tracker.status(cid)
         reply = await self._client.call(
             peer, PIN_TRACKER_STATUS, encode_bytes(cid), timeout_s=limits.STATUS_S
         )
@@ -85,24 +86,40 @@ class MemberTrackers:
     ) -> AsyncIterator[AsyncIterator[PinInfo]]:
         """Yield an iterator over the ``wanted`` statuses of ``peer``. Each may take ``timeout_s``."""
         if peer == self._own:
-            infos = self._tracker.status_all(wanted)
+            infos = self.own_tracker.status_all(wanted or None)
             async with closing(infos):
                 yield infos
             return
-        async with self._client.stream(
-            peer, PIN_TRACKER_STATUS_ALL, [go_msgpack.pack_int(wanted)], timeout_s=timeout_s
-        ) as replies:
-            infos = (decode_pin_info(reply) async for reply in replies)
-            async with closing(replies), closing(infos):
+        argument = go_msgpack.pack_int(wanted)
+        async with self.stream(
+            peer, PIN_TRACKER_STATUS_ALL, argument, decode_pin_info, timeout_s
+        ) as infos:
+            yield infos
+
+    @asynccontextmanager
+    async def recovered(
+        self, peer: PeerID, *, timeout_s: float
+    ) -> AsyncIterator[AsyncIterator[PinInfo]]:
+        """Have ``peer`` retry its failed operations, and yield an iterator over their new statuses."""
+        if peer == self._own:
+            infos = self.own_tracker.recover_all()
+            async with closing(infos):
                 yield infos
+            return
+        async with self.stream(peer, RECOVER_ALL_LOCAL, b"", decode_pin_info, timeout_s) as infos:
+            yield infos
 
-
-async def first_pin_of(peer: PeerID, state: Callable[[], PinState]) -> bytes | None:
-    """Return a CID that ``peer`` is to hold. Its status tells whether ``peer`` has an IPFS daemon."""
-    for count, (cid, _, holders) in enumerate(state().outlines(), 1):
-        if count % limits.TRACKER_CHUNK_PINS == 0:
-            await trio.lowlevel.checkpoint()
-        pin = state().get(cid) if not holders or peer.multihash in holders else None
-        if pin and pin.type != PinType.META and (holders or pin.is_everywhere):
-            return cid
-    return None
+    @asynccontextmanager
+    async def stream(
+        self,
+        peer: PeerID,
+        method: ServiceID,
+        argument: bytes,
+        decode: Callable[[bytes], _T],
+        timeout_s: float,
+    ) -> AsyncIterator[AsyncIterator[_T]]:
+        """Call a streaming method of another member, and yield an iterator over its decoded replies."""
+        async with self._client.stream(peer, method, [argument], timeout_s=timeout_s) as replies:
+            decoded = (decode(reply) async for reply in replies)
+            async with closing(replies), closing(decoded):
+                yield decoded

@@ -28,7 +28,8 @@ class Orphans:
     ) -> None:
         self._own = own
         self._members = {peer.multihash for peer in members}
-        self._storing = self._members - {peer.multihash for peer in without_ipfs}
+        self.storing = self._members - {peer.multihash for peer in without_ipfs}
+        """The multihashes of the members that have an IPFS daemon."""
 
     def errors_of(self, pin: Pin) -> dict[PeerID, str]:
         """Return the reason for each holder that will never store ``pin``.
@@ -38,13 +39,13 @@ class Orphans:
         if pin.type == PinType.META:
             return {}
         if pin.is_everywhere:
-            return {} if self._storing else {self._own: _NO_IPFS_ANYWHERE}
+            return {} if self.storing else {self._own: _NO_IPFS_ANYWHERE}
         errors = {}
         for holder in pin.allocations or ():
-            if holder not in self._storing:
+            if holder not in self.storing:
                 with suppress(InvalidPeerID):
                     errors[PeerID(holder)] = _NO_IPFS if holder in self._members else _LEFT
-        if not errors and self._storing.isdisjoint(pin.allocations or ()):
+        if not errors and self.storing.isdisjoint(pin.allocations or ()):
             return {self._own: _NOT_ALLOCATED}
         return errors
 

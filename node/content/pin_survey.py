@@ -1,37 +1,31 @@
-"""Asks all members for the status of their pins, and merges the replies by CID."""
+"""The result of a survey: the status of all pins on all members, merged by CID.
+
+A survey keeps only what members reported, and one description of each member. Every other status follows
+from the pin and that description. ``node.content.surveyor`` asks the members, and states when a member's
+silence about a pin means that it holds the pin.
+"""
 
 from __future__ import annotations
 
-from collections.abc import (
-    AsyncIterator,
-    Awaitable,
-    Callable,
-    Collection,
-    Iterator,
-    Mapping,
-    Sequence,
-)
-from dataclasses import dataclass, replace
-from typing import Final, Self, TypeAlias, TypeVar
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final, NamedTuple, Self
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.member_trackers import may_be_stored_directly, silence_s, with_failure_shown
 from node.content.orphans import Orphans, status_in_shortage
+from node.content.status_table import Reports, StatusTable
 from node.errors import IPFSError
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteCall, RemoteError, RpcClient
-from node.rpc.iteration import closing
-from node.rpc.methods import PIN_TRACKER_STATUS
-from node.rpc.wire import ErrorType, encode_bytes
-from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.pin_info import decode_pin_info
+from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
+from node.rpc.wire import ErrorType
+from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from pinstate.pin import Pin, PinType
+from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
-from raft_over_libp2p.errors import MalformedMessage, RaftError
-
-_T = TypeVar("_T")
+from raft_over_libp2p.errors import RaftError
 
 CALL_FAILED: Final = (
     CallNotSent,
@@ -46,10 +40,7 @@ _REFUSALS: Final = {
     ErrorType.SERVER: "it runs an earlier version, which holds no content",
     ErrorType.AUTHORISATION: "it does not accept this peer as a member",
 }
-
-_Report: TypeAlias = tuple[int, int, str, int, bool]
-"""Status, since, error, attempts and priority of a PinInfo. Python's garbage collector does not track
-tuples of such values. With millions of tracked objects, a collection would stop this peer for seconds."""
+_NO_PIN: Final = Pin()
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,176 +53,207 @@ class GlobalPinInfo:
     peers: Mapping[PeerID, PinInfo]
 
 
+@dataclass(slots=True, kw_only=True)
+class Surveyed:
+    """What a survey found out about one member."""
+
+    peer: PeerID
+    peername: str = ""
+    ipfs_id: str = ""
+    ipfs_addresses: tuple[str, ...] = ()
+    has_ipfs: bool = True
+    failure: str = ""
+    """Why the member did not tell all its statuses."""
+    omits_usual: bool = False
+    """Whether a pin that the member did not report counts as having its usual status."""
+    is_proven: bool = False
+    """Whether the member has shown that it knows each such pin."""
+
+    def info(
+        self,
+        cid: bytes,
+        status: int,
+        since: int,
+        error: str = "",
+        attempts: int = 0,
+        is_priority: bool = False,  # noqa: FBT001, FBT002 - the fields of a report
+    ) -> PinInfo:
+        """Return a status on this member."""
+        return PinInfo(
+            cid=cid,
+            status=TrackerStatus(status),
+            since=since,
+            peer=self.peer,
+            peername=self.peername,
+            ipfs_id=self.ipfs_id,
+            ipfs_addresses=self.ipfs_addresses,
+            error=error,
+            attempts=attempts,
+            is_priority=bool(is_priority),
+            pin=_NO_PIN,
+        )
+
+
+class StatusPage(NamedTuple):
+    """Some results of a survey. Both lists may be empty."""
+
+    reported: Sequence[GlobalPinInfo]
+    plain: Sequence[tuple[bytes, bytes]] = ()
+    """The CID and the protobuf form of pins that no member reported. ``Survey.peers_of`` has their
+    statuses. A pin for which it has none is no result."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Survey:
+    """The answers of all members. The methods that read the table raise ``ScratchFailed``."""
+
+    state: PinState
+    members: Sequence[Surveyed]
+    """In the order of their numbers in ``table``."""
+    table: StatusTable
+    wanted: TrackerStatus | None
+    """The statuses to list; None for all."""
+    time: int
+    """Stands in for times that no member reported."""
+    orphans: Orphans | None = None
+    """Adds the errors that no member reports."""
+
+    @property
+    def needs_scan(self) -> bool:
+        """Whether a pin that is not in the table can have a wanted status."""
+        if self.wanted is None or self.wanted & USUAL:
+            return True
+        has_failure = any(member.failure for member in self.members)
+        is_stranded = self.orphans is not None and not self.orphans.storing
+        return bool(self.wanted & TrackerStatus.CLUSTER_ERROR) and (has_failure or is_stranded)
+
+    def get(self, cid: bytes) -> GlobalPinInfo:
+        """Return the wanted statuses of ``cid``."""
+        return self._merged(cid, self.table.get(cid))
+
+    def reported(self) -> Iterator[GlobalPinInfo]:
+        """Yield the wanted statuses of each CID in the table. A CID may have none."""
+        return (self._merged(cid, reports) for cid, reports in self.table.by_cid())
+
+    def pages(self) -> Iterator[StatusPage]:
+        """Yield all results. Each page takes a few milliseconds at most."""
+        found = self.reported()
+        ahead = next(found, None)
+        for pins in self.state.pages() if self.needs_scan else ():
+            if ahead is None or ahead.cid > pins[-1][0]:
+                yield StatusPage((), pins)
+                continue
+            plain, infos = dict(pins), []
+            while ahead is not None and ahead.cid <= pins[-1][0]:
+                plain.pop(ahead.cid, None)
+                infos.append(ahead)
+                ahead = next(found, None)
+                if len(infos) == limits.MAX_STREAM_CHUNK_PINS:
+                    yield _page(infos)
+                    infos = []
+            yield _page(infos, list(plain.items()))
+        while ahead is not None:
+            yield _page([ahead, *islice(found, limits.MAX_STREAM_CHUNK_PINS - 1)])
+            ahead = next(found, None)
+
+    def _merged(self, cid: bytes, reports: Reports) -> GlobalPinInfo:
+        pin = self.state.get(cid)
+        infos = {}
+        # To find the usual statuses, the members had to report the unwanted ones, too.
+        listed = self.wanted if self.wanted and self.wanted & USUAL else None
+        for number, member in enumerate(self.members):
+            if report := reports.get(number):
+                if listed is None or listed.value & report[1]:
+                    infos[member.peer] = member.info(*report)
+            elif pin and (info := self._unreported(member, pin)):
+                infos[member.peer] = info
+        return GlobalPinInfo(cid, pin or _NO_PIN, self._with_orphans(pin, infos) if pin else infos)
+
+    def peers_of(self, pin: Pin) -> dict[PeerID, PinInfo]:
+        """Return the wanted statuses of a pin that no member reported.
+
+        They depend only on its type, its allocations and its minimum of holders. A usual status
+        begins at the pin's timestamp.
+        """
+        infos = (self._unreported(member, pin) for member in self.members)
+        return self._with_orphans(pin, {info.peer: info for info in infos if info})
+
+    def _unreported(self, member: Surveyed, pin: Pin) -> PinInfo | None:
+        idle = status_without_asking(member.peer, pin)
+        if member.failure:
+            status, since = idle or TrackerStatus.CLUSTER_ERROR, self.time
+        elif member.omits_usual:
+            status = idle or (TrackerStatus.PINNED if member.has_ipfs else TrackerStatus.REMOTE)
+            since = pin.timestamp or self.time
+        else:
+            return None
+        if self.wanted is not None and status not in self.wanted:
+            return None
+        return member.info(pin.cid, status, since, "" if idle else member.failure)
+
+    def _with_orphans(self, pin: Pin, infos: dict[PeerID, PinInfo]) -> dict[PeerID, PinInfo]:
+        if self.orphans is None:
+            return infos
+        for peer, reason in self.orphans.errors_of(pin).items():
+            status = TrackerStatus.CLUSTER_ERROR
+            infos[peer] = self._member(peer).info(pin.cid, status, self.time, reason)
+        for peer, reason in self.orphans.shortage_of(pin).items():
+            info = infos.get(peer)
+            if not (info and info.error):
+                status = status_in_shortage(info.status if info else TrackerStatus.REMOTE)
+                infos[peer] = self._member(peer).info(pin.cid, status, self.time, reason)
+        return infos
+
+    def _member(self, peer: PeerID) -> Surveyed:
+        return next((each for each in self.members if each.peer == peer), Surveyed(peer=peer))
+
+
+def _page(infos: Sequence[GlobalPinInfo], plain: Sequence[tuple[bytes, bytes]] = ()) -> StatusPage:
+    return StatusPage([info for info in infos if info.peers], plain)
+
+
 class PinSurvey:
     """An async iterator over the status of all pins on all members, in no fixed order.
 
     The members are asked at the same time when the iteration begins. It may be left early.
     """
 
-    def __init__(
-        self,
-        client: RpcClient,
-        call: RemoteCall,
-        own: Mapping[PeerID, AsyncIterator[PinInfo]],
-        *,
-        peers: Mapping[PeerID, PinInfo],
-        state: Callable[[], PinState],
-        wanted: TrackerStatus | None,
-        more_calls: Sequence[RemoteCall] = (),
-        ignored: int = 0,
-        orphans: Callable[[Collection[PeerID]], Awaitable[Orphans]] | None = None,
-    ) -> None:
-        """Ask the members by ``call``, and this peer by the iterator in ``own``.
-
-        Args:
-            client: makes the calls.
-            call: a streaming method that returns statuses, and its argument.
-            own: this peer, and its statuses.
-            peers: the members to ask, each with its name and IPFS daemon.
-            state: returns the current pinset.
-            wanted: the statuses to report for members that do not answer; None for all.
-            more_calls: are made after ``call``.
-            ignored: statuses that the calls return although nobody wants them.
-            orphans: takes the members that answered. Its result adds the errors that no member reports.
-
-        """
-        self._client = client
-        self._calls = (call, *more_calls)
-        self._ignored = ignored
-        self._find_orphans = orphans
-        self._orphans: Orphans | None = None
-        self._own = own
-        self._peers = dict(peers)
-        self._read_state = state
-        self._state = state()
-        self._wanted = wanted
-        self._since = max((info.since for info in peers.values()), default=0)
+    def __init__(self, ask: Callable[[], Awaitable[Survey]]) -> None:
+        self._ask = ask
         self._found: Iterator[GlobalPinInfo | None] | None = None
-        self._steps = 0
-        self._failures: dict[PeerID, str] = {}
-        """Why members did not tell all their statuses."""
-        self._reports: dict[PeerID, dict[bytes, _Report]] = {peer: {} for peer in peers}
-        self._direct: dict[PeerID, list[bytes]] = {peer: [] for peer in peers if peer not in own}
-        """The direct pins that each member listed as lost. It is asked about them again."""
+
+    async def pages(self) -> AsyncGenerator[tuple[Survey, StatusPage]]:
+        """Yield the same results as the iteration, without objects for the pins that nobody reported."""
+        survey = await self._ask()
+        try:
+            for page in survey.pages():
+                yield survey, page
+                await trio.lowlevel.checkpoint()
+        finally:
+            survey.table.close()
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> GlobalPinInfo:
         if self._found is None:
-            async with trio.open_nursery() as nursery:
-                for peer in self._peers:
-                    nursery.start_soon(self._ask, peer)
-            self._state = self._read_state()
-            if self._find_orphans:
-                self._orphans = await self._find_orphans(self._peers.keys() - self._failures.keys())
-            self._found = self._merged()
+            self._found = _one_by_one(await self._ask())
         for info in self._found:
-            self._steps += 1
-            if self._steps % limits.MAX_STREAM_CHUNK_PINS == 0:
-                await trio.lowlevel.checkpoint()
             if info:
                 return info
+            await trio.lowlevel.checkpoint()
         raise StopAsyncIteration
 
-    def _merged(self) -> Iterator[GlobalPinInfo | None]:
-        """Yield the statuses, and None for each pin that was checked without a result."""
-        if self._orphans or self._failures:
-            for pin in self._state.unordered():
-                reports = self._unanswered(pin) | self._take(pin.cid)
-                if self._orphans:
-                    for peer, reason in self._orphans.errors_of(pin).items():
-                        reports[peer] = self._report(TrackerStatus.CLUSTER_ERROR, reason)
-                    for peer, reason in self._orphans.shortage_of(pin).items():
-                        status, _, error, _, _ = reports.get(
-                            peer, self._report(TrackerStatus.REMOTE)
-                        )
-                        if not error:
-                            reports[peer] = self._report(status_in_shortage(status), reason)
-                yield self._global_info(pin.cid, reports) if reports else None
-        for peer, left in self._reports.items():
-            while left:
-                cid, report = left.popitem()
-                yield self._global_info(cid, {peer: report} | self._take(cid))
 
-    def _take(self, cid: bytes) -> dict[PeerID, _Report]:
-        return {peer: reports.pop(cid) for peer, reports in self._reports.items() if cid in reports}
-
-    def _unanswered(self, pin: Pin) -> dict[PeerID, _Report]:
-        """Return the status of ``pin`` on the members that did not answer."""
-        reports = {}
-        for peer, reason in self._failures.items():
-            idle = status_without_asking(peer, pin)
-            report = (
-                self._report(idle) if idle else self._report(TrackerStatus.CLUSTER_ERROR, reason)
-            )
-            if self._wanted is None or self._wanted & report[0]:
-                reports[peer] = report
-        return reports
-
-    def _report(self, status: TrackerStatus, reason: str = "") -> _Report:
-        return int(status), self._since, reason, 0, False
-
-    async def _ask(self, peer: PeerID) -> None:
-        try:
-            with trio.fail_after(limits.SURVEY_S):
-                if peer in self._own:
-                    await self._add(peer, self._own[peer], lambda info: info)
-                    return
-                for call in self._calls:
-                    async with self._client.stream(
-                        peer, call.service_id, [call.argument], timeout_s=silence_s(self._state)
-                    ) as replies:
-                        await self._add(peer, replies, decode_pin_info)
-                for cid in self._direct.pop(peer):
-                    reply = await self._client.call(
-                        peer, PIN_TRACKER_STATUS, encode_bytes(cid), timeout_s=limits.STATUS_S
-                    )
-                    info = with_failure_shown(decode_pin_info(reply))
-                    if self._wanted is None or info.status & self._wanted:
-                        self._record(peer, replace(info, cid=cid))
-        except CALL_FAILED as error:
-            self._failures[peer] = reason_of(error)
-
-    async def _add(
-        self, peer: PeerID, replies: AsyncIterator[_T], decode: Callable[[_T], PinInfo]
-    ) -> None:
-        count = 0
-        most = len(self._state) + limits.MAX_UNPINNED_REPORTS
-        async with closing(replies):
-            async for reply in replies:
-                if count == most:
-                    raise MalformedMessage(f"it reported more than {most} pins")
-                if count % limits.MAX_STREAM_CHUNK_PINS == 0:
-                    await trio.lowlevel.checkpoint()
-                count += 1
-                info = with_failure_shown(decode(reply))
-                if peer in self._direct and may_be_stored_directly(info, self._state):
-                    self._direct[peer].append(info.cid)
-                elif not info.status & self._ignored:
-                    self._record(peer, info)
-
-    def _record(self, peer: PeerID, info: PinInfo) -> None:
-        report = int(info.status), info.since, info.error, info.attempts, info.is_priority
-        self._reports[peer][info.cid] = report
-        self._peers[peer] = info
-
-    def _global_info(self, cid: bytes, reports: Mapping[PeerID, _Report]) -> GlobalPinInfo:
-        infos = {}
-        for peer, (status, since, error, attempts, is_priority) in reports.items():
-            infos[peer] = replace(
-                self._peers.get(peer)
-                or PinInfo(cid=cid, status=TrackerStatus(0), since=0, peer=peer),
-                cid=cid,
-                status=TrackerStatus(status),
-                since=since,
-                peer=peer,
-                error=error,
-                attempts=attempts,
-                is_priority=is_priority,
-                pin=Pin(),
-            )
-        return GlobalPinInfo(cid, self._state.get(cid) or Pin(), infos)
+def _one_by_one(survey: Survey) -> Iterator[GlobalPinInfo | None]:
+    """Yield the results, and None after each page."""
+    for page in survey.pages():
+        yield from page.reported
+        for cid, value in page.plain:
+            pin = decode_pin(value, cid)
+            if peers := survey.peers_of(pin):
+                yield GlobalPinInfo(cid, pin, peers)
+        yield None
 
 
 def is_holder(peer: PeerID, pin: Pin) -> bool:

@@ -11,29 +11,31 @@ from typing import Final
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 
-_KEY: Final = "raft-node-replaced"
+MARK_KEY: Final = "raft-node-replaced"
 
 
 def marked(pin: Pin, successor: bytes) -> Pin:
     """Return ``pin`` with the mark."""
-    return pin.replace(metadata={**(pin.metadata or {}), _KEY: _subject(pin) + cid_text(successor)})
+    return pin.replace(
+        metadata={**(pin.metadata or {}), MARK_KEY: _subject(pin) + cid_text(successor)}
+    )
 
 
 def unmarked(pin: Pin) -> Pin:
     """Return ``pin`` without a mark."""
-    if not pin.metadata or _KEY not in pin.metadata:
+    if not pin.metadata or MARK_KEY not in pin.metadata:
         return pin
-    return pin.replace(metadata={k: v for k, v in pin.metadata.items() if k != _KEY} or None)
+    return pin.replace(metadata={k: v for k, v in pin.metadata.items() if k != MARK_KEY} or None)
 
 
 def may_be_marked(value: bytes) -> bool:
     """Tell whether the protobuf form of a pin can have the mark. This is faster than decoding it."""
-    return _KEY.encode() in value
+    return MARK_KEY.encode() in value
 
 
 def successor_of(pin: Pin) -> bytes | None:
     """Return the CID that replaces ``pin``, if it has the mark."""
-    mark = pin.metadata.get(_KEY) if pin.metadata else None
+    mark = pin.metadata.get(MARK_KEY) if pin.metadata else None
     if not mark or not mark.startswith(_subject(pin)):
         return None
     try:

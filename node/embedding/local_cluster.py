@@ -18,7 +18,7 @@ from node.api.results import PeerInfo, PinStatus, result_from_json
 from node.api.upload import Upload
 from node.consensus.interface import pinset_of
 from node.content.cluster_pins import NotPinned
-from node.content.pin_status import pin_status_of
+from node.content.pin_status import pin_status_of, pin_statuses
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, Failure
 from node.http.json_objects import in_batches
@@ -27,7 +27,6 @@ from node.http.rest.add import AddHandlers
 from node.http.rest.peers import PeerHandlers
 from node.http.rest.pin_status import wanted_statuses
 from node.http.rest.pins import PinHandlers, wanted_types
-from node.rpc.iteration import closing as closing_iterator
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -135,13 +134,14 @@ class LocalCluster(Cluster):
     async def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:
         with _limited(timeout_s):
             infos = self._backend.pins.status_all(wanted_statuses(wanted))
-        async with closing_iterator(infos):
+        async with aclosing(pin_statuses(infos)) as pages:
             while True:
                 with _limited(timeout_s):
-                    info = await anext(infos, None)
-                if info is None:
+                    page = await anext(pages, None)
+                if page is None:
                     return
-                yield pin_status_of(info)
+                for status in page:
+                    yield status
 
     async def _watch(self) -> AsyncGenerator[Event, None]:
         with _as_cluster_error():

@@ -15,6 +15,8 @@ from node import limits
 from node.http.errors import EXPECTED_ERRORS
 
 JSONObject: TypeAlias = dict[str, object]
+Lines: TypeAlias = Sequence[JSONObject] | bytes
+"""Objects, or their encoded lines."""
 _ItemT = TypeVar("_ItemT")
 
 _MEDIA_TYPE: Final = "application/json"
@@ -39,7 +41,7 @@ def parse_object(data: bytes) -> JSONObject:
 
 def json_response(body: object, headers: dict[str, str] | None = None) -> Response:
     """Return a response with ``body``, encoded as Go does."""
-    return Response(_json_line(body), media_type=_MEDIA_TYPE, headers=headers)
+    return Response(json_line(body), media_type=_MEDIA_TYPE, headers=headers)
 
 
 class StreamResponse:
@@ -50,7 +52,7 @@ class StreamResponse:
     """
 
     def __init__(
-        self, batches: AsyncGenerator[Sequence[JSONObject]], headers: dict[str, str] | None = None
+        self, batches: AsyncGenerator[Lines], headers: dict[str, str] | None = None
     ) -> None:
         """Send each of ``batches`` at once, so that the client gets it without delay."""
         self._batches = batches
@@ -81,14 +83,12 @@ class StreamResponse:
         await send({"type": "http.response.trailers", "headers": [trailer]})
 
 
-async def _send_lines(
-    first: Sequence[JSONObject], others: AsyncGenerator[Sequence[JSONObject]], send: Send
-) -> str:
+async def _send_lines(first: Lines, others: AsyncGenerator[Lines], send: Send) -> str:
     """Send all objects. Return the message of the error that ended them, or an empty text."""
-    batch: Sequence[JSONObject] | None = first
+    batch: Lines | None = first
     try:
         while batch is not None:
-            body = b"".join(map(_json_line, batch))
+            body = batch if isinstance(batch, bytes) else b"".join(map(json_line, batch))
             await send({"type": "http.response.body", "body": body, "more_body": True})
             batch = await anext(others, None)
     except EXPECTED_ERRORS as error:
@@ -113,11 +113,11 @@ class ArrayResponse:
                 return
             headers = [(b"content-type", _MEDIA_TYPE.encode())]
             await send({"type": "http.response.start", "status": 200, "headers": headers})
-            body = _json_line(first)
+            body = json_line(first)
             while batch is not None:
                 body = body.removesuffix(b"]\n")
                 await send({"type": "http.response.body", "body": body, "more_body": True})
-                body = b"," + _json_line(batch).removeprefix(b"[")
+                body = b"," + json_line(batch).removeprefix(b"[")
                 batch = await anext(batches, None)
         await send({"type": "http.response.body", "body": body})
 
@@ -131,7 +131,8 @@ def in_batches(
         yield batch
 
 
-def _json_line(item: object) -> bytes:
+def json_line(item: object) -> bytes:
+    """Return ``item`` in compact JSON, with a line break."""
     return (
         json.dumps(item, separators=(",", ":"), ensure_ascii=False).encode(errors="replace") + b"\n"
     )

@@ -11,13 +11,12 @@ Source: https://ipfs.github.io/pinning-services-api-spec (version 1.0.0).
 
 from __future__ import annotations
 
-import heapq
 import time
-from collections.abc import AsyncGenerator, Callable, Collection, Mapping
-from contextlib import aclosing
-from dataclasses import dataclass, replace
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import replace
 from http import HTTPStatus
-from typing import Final, Self
+from typing import Final
 
 from starlette.applications import Starlette
 from starlette.datastructures import QueryParams
@@ -29,29 +28,24 @@ from node import limits
 from node.config.settings import APIConfig
 from node.content.cluster_pins import ClusterPins, wait_for_change
 from node.content.member_trackers import FAILED, FETCHING
+from node.content.outcomes import outcome_of
 from node.content.pin_survey import GlobalPinInfo
 from node.content.replacing import successor_of
 from node.http.application import build_application
 from node.http.body import read_body
-from node.http.concurrent import call_each
 from node.http.errors import APIError, Failure, bad_request
 from node.http.json_objects import JSONObject, json_response, parse_object
 from node.http.pin_options import cid_of, pin_of_json, pin_options
-from node.rpc.iteration import closing
+from node.http.pinning_list import NANOSECONDS_PER_MS, ListFilter, PinLister
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import cid_text
-from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
-from pinstate.pin_json import parse_time, pin_to_json, time_text
+from pinstate.pin import Pin
+from pinstate.pin_json import pin_to_json, time_text
+from pinstate.state import PinState
+from raft_over_libp2p.errors import RaftError
 
-_STATUSES: Final = frozenset({"queued", "pinning", "pinned", "failed"})
 _ALLOCATED: Final = FETCHING | TrackerStatus.PINNED | TrackerStatus.SHARDED | FAILED
 """What peers say about pins that are allocated to them."""
-_MATCHES: Final[dict[str, Callable[[str, str], bool]]] = {
-    "exact": lambda wanted, name: wanted == name,
-    "iexact": lambda wanted, name: wanted.casefold() == name.casefold(),
-    "partial": lambda wanted, name: wanted in name,
-    "ipartial": lambda wanted, name: wanted.casefold() in name.casefold(),
-}
 
 
 def build_pinning_service(pins: ClusterPins, config: APIConfig) -> Starlette:
@@ -71,6 +65,7 @@ class _Handlers:
 
     def __init__(self, pins: ClusterPins, config: APIConfig) -> None:
         self._pins = pins
+        self._lister = PinLister(pins)
         self._replication = config.replication
         self._timeout_s = config.operation_timeout_s
 
@@ -85,16 +80,18 @@ class _Handlers:
 
     async def _add(self, request: Request) -> Response:
         pin = await self._read_pin(request)
-        return await self._accepted(await self._pins.pin(pin, timeout_s=self._timeout_s))
+        before = self._pins.find(pin.cid)
+        return await self._accepted(await self._pins.pin(pin, timeout_s=self._timeout_s), before)
 
     async def _replace(self, request: Request) -> Response:
         old = cid_of(request.path_params["request_id"])
         pin = await self._read_pin(request)
+        before = self._pins.find(pin.cid)
         if pin.cid == old:
             pin = await self._pins.pin(pin, timeout_s=self._timeout_s)
         else:
             pin = await self._pins.replace(old, pin, timeout_s=self._timeout_s)
-        return await self._accepted(pin)
+        return await self._accepted(pin, before)
 
     async def _read_pin(self, request: Request) -> Pin:
         now_ns = time.time_ns()
@@ -105,20 +102,30 @@ class _Handlers:
         given = {names[name]: value for name, value in fields.items() if name in names}
         return pin_of_json(given, options, now_ns=now_ns)
 
-    async def _accepted(self, pin: Pin) -> Response:
-        await wait_for_change(self._pins.find, pin.cid, None)  # Clients ask for the pin at once.
+    async def _accepted(self, pin: Pin, before: Pin | None) -> Response:
+        """Answer when this peer has applied ``pin``, which replaces ``before``.
+
+        Clients ask for the pin at once, and only the applied pin has its time ``created``.
+        """
+        if before is not None and before == PinState([pin]).get(pin.cid):
+            with suppress(RaftError):  # The pin is committed in any case.
+                await self._pins.latest_state(timeout_s=limits.APPLIED_S)
+        else:
+            await wait_for_change(self._pins.find, pin.cid, before)
+        hit = await self._pins.index.get(pin.cid)
+        created_ms = hit.created_ms if hit else (pin.timestamp or 0) // NANOSECONDS_PER_MS
         info = await self._pins.status(pin.cid)
-        response = json_response(_to_json(replace(info, pin=pin)))
+        response = json_response(_to_json(replace(info, pin=pin), created_ms))
         response.status_code = HTTPStatus.ACCEPTED
         return response
 
     async def _get(self, request: Request) -> Response:
         cid = cid_of(request.path_params["request_id"])
         await self._sync_unless_pinned([cid])
-        pin = self._pins.find(cid)
-        if pin is None or successor_of(pin):
+        hit = await self._pins.index.get(cid)
+        if hit is None or successor_of(hit.pin):
             raise APIError(404, "pin is not part of the pinset")
-        return json_response(_to_json(await self._pins.status(cid)))
+        return json_response(_to_json(await self._pins.status(cid), hit.created_ms))
 
     async def _sync_unless_pinned(self, cids: Collection[bytes]) -> None:
         """Get in sync before an answer says that a pin is absent. No ``cids`` stand for all pins."""
@@ -132,94 +139,13 @@ class _Handlers:
 
     async def _list(self, request: Request) -> Response:
         """Return the newest pins that match, and the number of all that match."""
-        wanted = _Filter.of_query(request.query_params)
+        wanted = ListFilter.of_query(request.query_params)
         await self._sync_unless_pinned(wanted.cids)
-        count = 0
-        newest: list[tuple[int, bytes, GlobalPinInfo]] = []
-        async with aclosing(self._candidates(wanted)) as candidates:
-            async for info in candidates:
-                if not info.pin.cid or successor_of(info.pin) or not wanted.matches(info):
-                    continue
-                count += 1
-                heapq.heappush(newest, (_created(info), info.cid, info))
-                if len(newest) > wanted.limit:
-                    heapq.heappop(newest)
-        results = [_to_json(info) for _, _, info in sorted(newest, reverse=True)]
-        return json_response({"count": count, "results": results})
-
-    async def _candidates(self, wanted: _Filter) -> AsyncGenerator[GlobalPinInfo]:
-        if not wanted.cids:
-            found = self._pins.status_all(_ALLOCATED)
-            async with closing(found):
-                async for info in found:  # Only ``status`` checks the parts of a sharded file.
-                    is_sharded = info.pin.type == PinType.META
-                    yield await self._pins.status(info.cid) if is_sharded else info
-            return
-        cids = [cid for cid in wanted.cids if self._pins.find(cid)]
-        for info in await call_each(self._pins.status, cids):
-            yield info
+        count, newest = await self._lister.newest(wanted)
+        return json_response({"count": count, "results": [_to_json(*each) for each in newest]})
 
 
-@dataclass(frozen=True, slots=True)
-class _Filter:
-    """The pins that a client wants. Times are in nanoseconds since 1970."""
-
-    cids: frozenset[bytes]
-    name: str
-    match: str
-    statuses: frozenset[str]
-    before: int | None
-    after: int | None
-    limit: int
-    meta: Mapping[str, object]
-
-    @classmethod
-    def of_query(cls, query: QueryParams) -> Self:
-        """Parse the parameters of ``GET /pins``.
-
-        Raises:
-            APIError: a parameter is malformed.
-
-        """
-        cids = frozenset(map(cid_of, _items(query, "cid")))
-        statuses = frozenset(_items(query, "status") or ["pinned"])
-        match = query.get("match") or "exact"
-        with bad_request("error parsing the query"):
-            limit = int(query.get("limit") or 10)
-            before, after = (
-                parse_time(text) if (text := query.get(name)) else None
-                for name in ("before", "after")
-            )
-            meta = parse_object((query.get("meta") or "{}").encode())
-        for is_wrong, problem in (
-            (len(cids) > limits.MAX_LISTED_CIDS, f"more than {limits.MAX_LISTED_CIDS} CIDs"),
-            (not statuses <= _STATUSES, f"status is one of {', '.join(sorted(_STATUSES))}"),
-            (match not in _MATCHES, f"match is one of {', '.join(_MATCHES)}"),
-            (not 1 <= limit <= limits.MAX_LISTED_PINS, f"limit is 1 to {limits.MAX_LISTED_PINS}"),
-        ):
-            if is_wrong:
-                raise APIError(400, f"error parsing the query: {problem}")
-        return cls(cids, query.get("name", ""), match, statuses, before, after, limit, meta)
-
-    def matches(self, info: GlobalPinInfo) -> bool:
-        """Tell whether the client wants ``info``."""
-        created = _created(info)
-        metadata = info.pin.metadata or {}
-        return (
-            _status(info) in self.statuses
-            and (not self.name or _MATCHES[self.match](self.name, info.pin.name))
-            and (self.before is None or created < self.before)
-            and (self.after is None or created > self.after)
-            and all(metadata.get(key) == value for key, value in self.meta.items())
-        )
-
-
-def _items(query: QueryParams, name: str) -> list[str]:
-    """Return the values of a parameter, which are separated by commas or given one by one."""
-    return [item for text in query.getlist(name) for item in text.split(",") if item]
-
-
-def _to_json(info: GlobalPinInfo) -> JSONObject:
+def _to_json(info: GlobalPinInfo, created_ms: int) -> JSONObject:
     """Return a ``PinStatus``."""
     pin = pin_to_json(info.pin)
     peers = info.peers.values()
@@ -229,42 +155,11 @@ def _to_json(info: GlobalPinInfo) -> JSONObject:
     named = {"name": pin["name"], "origins": pin["origins"], "meta": pin["metadata"]}
     return {
         "requestid": cid_text(info.cid),
-        "status": _status(info),
-        "created": time_text(_created(info)),
+        "status": outcome_of(info),
+        "created": time_text(created_ms * NANOSECONDS_PER_MS),
         "pin": {"cid": cid_text(info.cid)} | {key: value for key, value in named.items() if value},
         "delegates": [
             address for peer in peers if peer.status & _ALLOCATED for address in peer.ipfs_addresses
         ],
         "info": {"status_details": errors} if errors else {},
     }
-
-
-def _status(info: GlobalPinInfo) -> str:
-    """Return the state of a pin, which is stored if enough peers hold it, or one and no other will soon."""
-    copies = {p.ipfs_id or p.peer for p in info.peers.values() if p.status is TrackerStatus.PINNED}
-    if 0 < info.pin.replication_factor_min <= len(copies):
-        return "pinned"
-    found = TrackerStatus(0)
-    for peer in info.peers.values():
-        found |= peer.status
-    for status, name in (
-        (TrackerStatus.PINNING, "pinning"),
-        # A peer that says "unpinned" has not applied the new pin yet.
-        (TrackerStatus.PIN_QUEUED | TrackerStatus.UNPINNED, "queued"),
-        (TrackerStatus.PINNED, "pinned"),
-        (FAILED, "failed"),
-        (TrackerStatus.SHARDED, "pinned"),
-    ):
-        if found & status:
-            return name
-    return "queued"
-
-
-def _created(info: GlobalPinInfo) -> int:
-    """Return the time of pinning, with a fraction of a second that depends on the CID.
-
-    The pinset has whole seconds. Clients read a long list page by page, and ask for pins that are
-    older than the last one, so each pin needs its own time.
-    """
-    second = (info.pin.timestamp or 0) // NANOSECONDS_PER_S
-    return second * NANOSECONDS_PER_S + int.from_bytes(info.cid[-8:]) % NANOSECONDS_PER_S

@@ -249,7 +249,7 @@ class Watches:
     async def _find_unfinished(self) -> None:
         while True:
             with suppress(*CALL_FAILED):  # The next round asks again.
-                infos = self._pins.status_all(_UNFINISHED)
+                infos = self._pins.status_all(_UNFINISHED, most=MAX_FOLLOWED_PINS)
                 async with closing(infos):
                     async for info in infos:
                         if info.cid not in self._followed and not self._follow(info.cid):

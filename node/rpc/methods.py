@@ -46,6 +46,8 @@ PINSET: Final = ServiceID("Consensus", "Pinset")
 """Stream all pins, once the called peer has applied the log index in the argument."""
 SET_DRAINING: Final = ServiceID("Cluster", "SetDraining")
 """Stop or resume the allocation of new pins to the called peer."""
+PIN_TRACKER_UNUSUAL: Final = ServiceID("PinTracker", "Unusual")
+"""Stream the statuses that do not follow from the pinset (``node.rpc.unusual``)."""
 PEER_REPORT: Final = ServiceID("Cluster", "Report")
 """Return what only the called peer knows: its disk and, on the leader, the election and the members."""
 

@@ -15,9 +15,10 @@ from node.content.cluster_pins import ClusterPins
 from node.content.metric_store import Metric
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
-from node.rpc.client import CallNotSent
+from node.rpc.client import CallNotSent, RemoteError
+from node.rpc.methods import PIN_TRACKER_UNUSUAL
 from node.rpc.peer_description import IPFSDescription, PeerDescription
-from node.rpc.wire import ServiceID, decode_bytes
+from node.rpc.wire import ErrorType, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
 from pinstate.cid import raw_sha256_cid
@@ -74,6 +75,7 @@ class Consensus(FakeConsensus):
     def raft(self) -> object:
         return SimpleNamespace(
             current_term=1,
+            applied_index=self.applied,
             read_index=self._read_index,
             may_apply_soon=lambda cid: cid in (self.unseen or ()),
             is_in_sync=self.is_in_sync,
@@ -259,6 +261,8 @@ class Client:
     async def stream(
         self, peer: PeerID, service_id: ServiceID, arguments: Iterable[bytes], *, timeout_s: float
     ) -> AsyncIterator[AsyncIterator[bytes]]:
+        if service_id == PIN_TRACKER_UNUSUAL:  # The other members answer as Go peers do.
+            raise RemoteError("rpc: can't find method Unusual", ErrorType.SERVER)
         self.calls.append((peer, str(service_id), b"".join(arguments)))
         replies = self.replies.get((peer, str(service_id)), ())
 

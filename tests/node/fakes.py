@@ -18,8 +18,10 @@ from node.config.settings import APIConfig
 from node.content.allocation import NotEnoughPeers
 from node.content.cluster_pins import NotPinned
 from node.content.metric_store import Alert, Metric
-from node.content.pin_survey import GlobalPinInfo
+from node.content.pin_survey import GlobalPinInfo, PinSurvey, Survey, Surveyed
 from node.content.replacing import marked
+from node.content.status_table import StatusTable
+from node.content.unusual import report_of
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.rest.app import build_app
@@ -335,7 +337,9 @@ class FakeClusterPins:
     def find(self, cid: bytes) -> Pin | None:
         return self.consensus.pins.get(cid)
 
-    async def status(self, cid: bytes, *, is_local: bool = False) -> GlobalPinInfo:
+    async def status(
+        self, cid: bytes, *, is_local: bool = False, failures: object = None
+    ) -> GlobalPinInfo:
         pin = self.find(cid) or Pin()
         members = [self.consensus.peer_id] if is_local else self.consensus.peers()
         peers = {peer: self._status_at(peer, cid, pin) for peer in members}
@@ -352,21 +356,35 @@ class FakeClusterPins:
         special = self.statuses.get(str(peer))
         return replace(special, cid=cid) if special and status is TrackerStatus.PINNED else own
 
-    async def status_all(
+    @property
+    def index(self) -> ScanningIndex:
+        return self.consensus.index
+
+    @property
+    def surveyor(self) -> object:
+        return SimpleNamespace(folder=None, unusual=lambda **_: self._survey(None))
+
+    def status_all(
         self, wanted: TrackerStatus | None = None, *, is_local: bool = False
-    ) -> AsyncIterator[GlobalPinInfo]:
-        for pin in self.consensus.pins.list():
-            info = await self.status(pin.cid, is_local=is_local)
-            if wanted is None or any(peer.status & wanted for peer in info.peers.values()):
-                yield info
+    ) -> PinSurvey:
+        return PinSurvey(lambda: self._survey(wanted, is_local=is_local))
+
+    async def _survey(self, wanted: TrackerStatus | None, *, is_local: bool = False) -> Survey:
+        peers = [self.consensus.peer_id] if is_local else self.consensus.peers()
+        table, pins = StatusTable(None), self.consensus.pins
+        for number, peer in enumerate(peers):
+            infos = [self._status_at(peer, pin.cid, pin) for pin in pins.list()]
+            table.add(number, [report_of(i) for i in infos if wanted is None or i.status & wanted])
+        members = [Surveyed(peer=peer, peername="node", ipfs_id=B) for peer in peers]
+        return Survey(state=pins, members=members, table=table, wanted=wanted, time=0)
 
     async def recover(self, cid: bytes, *, is_local: bool = False) -> GlobalPinInfo:
         self.recovered.append(cid)
         return await self.status(cid, is_local=is_local)
 
-    async def recover_all(self, *, is_local: bool = False) -> AsyncIterator[GlobalPinInfo]:
-        for pin in self.consensus.pins.list():
-            yield await self.recover(pin.cid, is_local=is_local)
+    def recover_all(self, *, is_local: bool = False) -> PinSurvey:
+        self.recovered += [pin.cid for pin in self.consensus.pins.list()]
+        return self.status_all(is_local=is_local)
 
     async def collect_garbage(self, *, is_local: bool = False) -> list[PeerGarbage]:
         removed = [RemovedBlock(cid=parse_cid(CID_ABSENT)), RemovedBlock(error="disk full")]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator
 from functools import partial
 from typing import Final
 
@@ -13,17 +13,13 @@ from starlette.routing import Route
 
 from node import limits
 from node.content.member_trackers import FAILED
-from node.content.pin_status import status_text
-from node.content.pin_survey import GlobalPinInfo
 from node.http.backend import Backend
 from node.http.concurrent import call_each
 from node.http.errors import APIError
 from node.http.json_objects import JSONObject, StreamResponse, in_batches, json_response
 from node.http.pin_options import cid_of
-from node.rpc.iteration import closing
-from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
-from pinstate.cid import cid_text
-from pinstate.pin_json import pin_to_json, time_text
+from node.http.rest.status_json import pin_info_to_json, status_lines
+from node.tracker.interface import QUEUED, TrackerStatus
 from raft_over_libp2p.errors import ProposalRefused, RaftError
 
 _FILTERS: Final = {
@@ -79,13 +75,13 @@ class PinStatusHandlers:
         headers = await self._sync_headers(is_list=not query.get("cids"))
         if cids := query.get("cids"):
             # As in IPFS Cluster, the filter has no effect then.
-            found = self._get_each(
+            each = self._get_each(
                 [cid_of(cid) for cid in cids.split(",")], is_local=asks_only_this_peer(query)
             )
-        else:
-            wanted = wanted_statuses(query.get("filter", ""))
-            found = _in_json(self._pins.status_all(wanted, is_local=asks_only_this_peer(query)))
-        return StreamResponse(found, headers)
+            return StreamResponse(each, headers)
+        wanted = wanted_statuses(query.get("filter", ""))
+        found = self._pins.status_all(wanted, is_local=asks_only_this_peer(query))
+        return StreamResponse(status_lines(found), headers)
 
     async def _get_each(
         self, cids: list[bytes], *, is_local: bool
@@ -103,39 +99,12 @@ class PinStatusHandlers:
     async def _recover_all(self, request: Request) -> StreamResponse:
         headers = await self._sync_headers(is_list=True)
         found = self._pins.recover_all(is_local=asks_only_this_peer(request.query_params))
-        return StreamResponse(_in_json(found), headers)
+        return StreamResponse(status_lines(found), headers)
 
 
 def asks_only_this_peer(query: QueryParams) -> bool:
     """Tell whether only this peer is asked."""
     return query.get("local") == "true"
-
-
-def pin_info_to_json(info: GlobalPinInfo) -> JSONObject:
-    """Return ``api.GlobalPinInfo`` of IPFS Cluster."""
-    pin = pin_to_json(info.pin)
-    return {
-        "cid": cid_text(info.cid),
-        "name": pin["name"],
-        "allocations": pin["allocations"],
-        "origins": pin["origins"],
-        "created": pin["timestamp"],
-        "metadata": pin["metadata"],
-        "peer_map": {str(peer): _peer_to_json(status) for peer, status in info.peers.items()},
-    }
-
-
-def _peer_to_json(info: PinInfo) -> JSONObject:
-    ipfs = {"ipfs_peer_id": info.ipfs_id, "ipfs_peer_addresses": info.ipfs_addresses}
-    return {
-        "peername": info.peername,
-        **{name: value for name, value in ipfs.items() if value},
-        "status": status_text(info.status),
-        "timestamp": time_text(info.since),
-        "error": info.error,
-        "attempt_count": info.attempts,
-        "priority_pin": info.is_priority,
-    }
 
 
 def wanted_statuses(text: str) -> TrackerStatus | None:
@@ -149,15 +118,3 @@ def wanted_statuses(text: str) -> TrackerStatus | None:
             raise APIError(400, f"invalid filter value {name[:40]!r}; known: {known}")
         wanted |= _FILTERS[name]
     return wanted
-
-
-async def _in_json(infos: AsyncIterator[GlobalPinInfo]) -> AsyncGenerator[list[JSONObject]]:
-    async with closing(infos):
-        batch: list[JSONObject] = []
-        async for info in infos:
-            batch.append(pin_info_to_json(info))
-            if len(batch) == limits.MAX_STREAM_CHUNK_PINS:
-                yield batch
-                batch = []
-        if batch:
-            yield batch

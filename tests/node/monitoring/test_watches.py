@@ -67,8 +67,8 @@ class World:
         info = PinInfo(cid=cid, status=status, since=0, peer=OWN)
         return GlobalPinInfo(cid, found or Pin(), {OWN: info})
 
-    async def status_all(self, wanted: TrackerStatus) -> AsyncIterator[GlobalPinInfo]:
-        for each in [key for key, status in self.unfinished.items() if status & wanted]:
+    async def status_all(self, wanted: TrackerStatus, *, most: int) -> AsyncIterator[GlobalPinInfo]:
+        for each in [key for key, status in self.unfinished.items() if status & wanted][:most]:
             yield await self.status(each)
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from keys.peer_id import PeerID
 from node.content.pin_survey import GlobalPinInfo
-from node.http.rest.pin_status import pin_info_to_json
+from node.http.rest.status_json import pin_info_to_json
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin
@@ -151,9 +151,8 @@ async def test_malformed_request_for_status_is_refused(
 
 async def test_list_that_fails_at_once_is_answered_with_the_error(tmp_path: Path) -> None:
     class Broken(FakeClusterPins):
-        async def status_all(self, *_arguments, **_options):
+        async def _survey(self, *_arguments, **_options):
             raise InconsistentState("entry 7")
-            yield
 
     consensus = _consensus()
     async with api_client(consensus, tmp_path, pins=Broken(consensus)) as client:

@@ -1,0 +1,88 @@
+"""A private SQLite database for rows that may be too many for memory."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+import tempfile
+import weakref
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+from raft_over_libp2p.errors import StorageError
+
+MAX_MEMORY_BYTES: Final = 512 * 1024
+"""A larger database moves to disk."""
+_CACHE_KIB: Final = 1024
+_PAGE_BYTES: Final = 4096
+
+
+class ScratchFailed(StorageError):
+    """This peer cannot keep temporary rows, for example because its disk is full."""
+
+
+class ScratchTables:
+    """Tables that begin in memory, so that small ones work on a full disk.
+
+    Their file has no name, so it disappears with this object or with the process. Nothing is synced.
+    The methods block, so each call must handle few rows. They raise :class:`ScratchFailed`.
+    """
+
+    def __init__(self, schema: str, folder: Path | None) -> None:
+        """Create the tables of ``schema``. The file will be in ``folder``, by default in TMPDIR."""
+        self._folder = folder
+        self._is_on_disk = False
+        self._use(_connect(":memory:"))
+        self._database.executescript(schema)
+
+    def _use(self, database: sqlite3.Connection) -> None:
+        self._database = database
+        self.close = weakref.finalize(self, database.close)
+
+    def write(self, statement: str, rows: Sequence[Sequence[object]]) -> None:
+        """Run ``statement`` for each of ``rows``."""
+        with self._errors():
+            self._database.executemany(statement, rows)
+            if not self._is_on_disk:
+                [(pages,)] = self._database.execute("PRAGMA page_count")
+                if pages * _PAGE_BYTES > MAX_MEMORY_BYTES:
+                    self._move_to_disk()
+
+    def read(self, query: str, *arguments: object) -> list[Any]:
+        """Return all rows of ``query``."""
+        with self._errors():
+            return self._database.execute(query, arguments).fetchall()
+
+    def _move_to_disk(self) -> None:
+        descriptor, path = tempfile.mkstemp(prefix="scratch-", dir=self._folder)
+        os.close(descriptor)
+        try:
+            on_disk = _connect(path)
+        finally:
+            Path(path).unlink()
+        close_memory, in_memory = self.close, self._database
+        self._use(on_disk)
+        self._is_on_disk = True
+        in_memory.commit()
+        in_memory.backup(on_disk)
+        close_memory()
+
+    @contextmanager
+    def _errors(self) -> Iterator[None]:
+        try:
+            yield
+        except (sqlite3.OperationalError, OSError) as error:
+            where = self._folder or tempfile.gettempdir()
+            raise ScratchFailed(f"cannot keep a temporary table in {where}: {error}") from error
+
+
+def _connect(path: str) -> sqlite3.Connection:
+    # The garbage collector may close the database in any thread.
+    database = sqlite3.connect(path, check_same_thread=False)
+    database.executescript(
+        f"""PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA locking_mode = EXCLUSIVE;
+        PRAGMA page_size = {_PAGE_BYTES}; PRAGMA cache_size = -{_CACHE_KIB};"""
+    )
+    return database
