@@ -7,14 +7,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, fields, replace
 from pathlib import Path
 
-from benchmarks.plan import CACHE, QUICK, Part, Plan
+from benchmarks.plan import QUICK, Part, Plan
 
 
 @dataclass(frozen=True, slots=True)
 class Arguments:
     parts: Sequence[Part]
     plan: Plan
-    output: Path
     updates_docs: bool
 
 
@@ -29,6 +28,9 @@ def parse_arguments(parts: Sequence[Part], argv: Sequence[str] | None) -> Argume
     add("parts", nargs="*", default=[], metavar="PART", help=", ".join(by_name))
     add("--quick", action="store_true", help="one short round with small sizes")
     add("--only", choices=["python", "go", "pysyncobj"], help="leave out the other contenders")
+    add("--reuse-go", action="store_true", help="measure only Python; show Go's latest steps")
+    steps = list(dict.fromkeys(step for part in parts for step in part.steps))
+    add("--steps", nargs="+", choices=steps, help="leave out the other steps")
     add("--rounds", type=int, help="number of rounds")
     add("--seconds", type=float, help="measured time of each load")
     add("--in-flight", type=int, nargs="+", metavar="N", help="numbers of clients")
@@ -36,27 +38,29 @@ def parse_arguments(parts: Sequence[Part], argv: Sequence[str] | None) -> Argume
     add("--round-trips-ms", type=int, nargs="+", metavar="MS", help="simulated round trips")
     add("--limits", action="store_true", help="add Go in memory, and PySyncObj's defaults")
     add("--private-network", action="store_true", help="give plain Raft peers a cluster secret")
-    add("--output", type=Path, default=CACHE / "bench", help="folder for the JSON file and charts")
+    add("--output", type=Path, help="folder for results and charts")
     add("--update-docs", action="store_true", help="write the selected parts to the documentation")
     given = vars(parser.parse_args(argv))
 
     if unknown := [name for name in given["parts"] if name not in by_name]:
         parser.error(f"there is no part {unknown[0]}; choose from {', '.join(by_name)}")
     changes = {field.name: given[field.name] for field in fields(Plan) if field.name in given}
+    if "reuse_go" in given:
+        changes["only"] = "python"
     plan = replace(QUICK if "quick" in given else Plan(), **changes)
     if min(plan.rounds, plan.seconds, plan.pins, *plan.in_flight) <= 0:
         parser.error("--rounds, --seconds, --pins and --in-flight must be greater than 0")
     if "update_docs" in given and not _is_complete(plan):
-        parser.error("--update-docs allows only --limits, more --rounds and more --seconds")
+        parser.error("--update-docs refuses --only, and fewer rounds or other sizes")
     return Arguments(
-        parts=[by_name[name] for name in given["parts"] or by_name],
+        parts=[by_name[name] for name in given["parts"]] or [p for p in parts if not p.is_optional],
         plan=plan,
-        output=given["output"],
         updates_docs="update_docs" in given or (not given["parts"] and plan == Plan()),
     )
 
 
 def _is_complete(plan: Plan) -> bool:
-    """Return whether ``plan`` measures at least as much as a full run."""
+    """Return whether ``plan`` has the sizes, the rounds and the contenders of a full run."""
     rounds, seconds = max(plan.rounds, Plan().rounds), max(plan.seconds, Plan().seconds)
-    return plan == Plan(rounds=rounds, seconds=seconds, limits=plan.limits)
+    full = Plan(rounds=rounds, seconds=seconds, limits=plan.limits, steps=plan.steps)
+    return plan in (full, replace(full, only="python", reuse_go=True))

@@ -3,43 +3,69 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import re
 import shutil
+import signal
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import ClassVar, Final
+from typing import Any, ClassVar, Final
 
 import httpx
 
+from benchmarks.http_calls import call, port_of
 from benchmarks.http_load import send_pins
 from benchmarks.results import OURS
+from benchmarks.usage import processor_s
 from benchmarks.validity import SETTLE_S, InvalidRun, State, check_states
 from tests.interop.go_build import build_cluster_daemon
 from tests.interop.python_peer.load_meter import Figures, LoadMeter
 from tests.system.daemons import Daemon
 
-_LAUNCHER: Final = ("setpriv", "--pdeathsig", "KILL", "--") if shutil.which("setpriv") else ()
+LAUNCHER: Final = ("setpriv", "--pdeathsig", "KILL", "--") if shutil.which("setpriv") else ()
 """Ends a daemon even if the benchmark is killed."""
 _START_S: Final = 180.0
-_POLL_S: Final = 0.05
+_POLL_S: Final = 0.02
 
 
 class DaemonCluster(ABC):
     """Starts daemons, sends them pins, and checks their pinsets. ``made_peers`` stops them."""
 
     name: ClassVar[str]
+    _STOP: ClassVar[signal.Signals]
 
-    def __init__(self, daemons: Sequence[Daemon], pins: int = 0) -> None:
+    def __init__(self, daemons: Sequence[Daemon], patience_s: float = _START_S) -> None:
         self.daemons = list(daemons)
-        self.pins = pins
+        self.patience_s = patience_s
+        """The limit of each wait."""
+        self.pins = 0
         """The number of pins that every daemon must have."""
+        self._leader: Daemon | None = None
+        self._ended_processor_s = 0.0
+
+    def add(self, daemon: Daemon) -> None:
+        """Launch ``daemon``, and count it among the running ones."""
+        self.launch(daemon)
+        self.daemons.append(daemon)
+
+    def remove(self, daemon: Daemon) -> None:
+        """End the process of ``daemon``. It stays a member."""
+        self._ended_processor_s += processor_s(daemon)
+        self.daemons.remove(daemon)
+        if daemon.process is not None:
+            daemon.process.send_signal(self._STOP)
+            daemon.process.wait()
+
+    def processor_s(self) -> float:
+        """Return the processor time of all daemons so far."""
+        return self._ended_processor_s + sum(map(processor_s, self.daemons))
 
     def launch(self, daemon: Daemon) -> None:
         """Start the process of ``daemon`` without waiting for it."""
-        daemon.program = (*_LAUNCHER, *self._program())
+        daemon.program = (*LAUNCHER, *self._program())
         daemon.start()
 
     def start(self) -> None:
@@ -52,9 +78,9 @@ class DaemonCluster(ABC):
             self.wait_until(daemon, self.is_ready)
 
     def wait_until(self, daemon: Daemon, holds: Callable[[Daemon], object]) -> None:
-        deadline = time.monotonic() + _START_S
+        deadline = time.monotonic() + self.patience_s
         while time.monotonic() < deadline and daemon.process and daemon.process.poll() is None:
-            with suppress(httpx.TransportError):
+            with suppress(httpx.TransportError, InvalidRun):
                 if holds(daemon):
                     return
             time.sleep(_POLL_S)
@@ -66,13 +92,23 @@ class DaemonCluster(ABC):
             raise InvalidRun(f"{self.name}: the cluster lost its leader")
         return leaders[0]
 
+    def wait_for_leader(self) -> Daemon:
+        self.wait_until(self.daemons[0], lambda _: self.leader())
+        self._leader = self.leader()
+        return self._leader
+
+    @property
+    def known_leader(self) -> Daemon:
+        """The result of the last :meth:`wait_for_leader`. Reading it adds no time to a measurement."""
+        return self._leader or self.wait_for_leader()
+
     def follower(self) -> Daemon:
         return next(daemon for daemon in self.daemons if not self._is_leader(daemon))
 
     def load(self, daemon: Daemon, connections: int, meter: LoadMeter) -> Figures:
         """Send pins to ``daemon``."""
         try:
-            figures = send_pins(int(daemon.url.rpartition(":")[2]), connections, meter)
+            figures = send_pins(port_of(daemon.url), connections, meter)
         except InvalidRun as error:
             raise InvalidRun(f"{self.name}, {connections} connections: {error}") from error
         self.pins += figures["commits"]
@@ -90,6 +126,14 @@ class DaemonCluster(ABC):
         return state
 
     @abstractmethod
+    def join(self, daemon: Daemon) -> None:
+        """Launch the empty ``daemon``, which asks the leader to add it."""
+
+    @abstractmethod
+    def term(self) -> int:
+        """Return the highest term of the daemons."""
+
+    @abstractmethod
     def is_ready(self, daemon: Daemon) -> bool: ...
 
     @abstractmethod
@@ -104,16 +148,28 @@ class DaemonCluster(ABC):
 
 class PythonDaemons(DaemonCluster):
     name = OURS
+    _STOP = signal.SIGKILL
+
+    def join(self, daemon: Daemon) -> None:
+        with daemon.settings() as service:
+            service["consensus"]["raft_node"]["join_multiaddresses"] = [self.known_leader.multiaddr]
+        self.add(daemon)
+
+    def term(self) -> int:
+        return max((self._status(daemon)["term"] for daemon in self.daemons), default=0)
+
+    def _status(self, daemon: Daemon) -> dict[str, Any]:
+        return dict(json.loads(call(port_of(daemon.url), "GET /raft/status")))
 
     def is_ready(self, daemon: Daemon) -> bool:
-        status = daemon.status()
+        status = self._status(daemon)
         return bool(status["leader"] and status["applied_index"]) and status["pins"] >= self.pins
 
     def _program(self) -> Sequence[str]:
         return Daemon.program
 
     def _is_leader(self, daemon: Daemon) -> bool:
-        return bool(daemon.status()["role"] == "Leader")
+        return bool(self._status(daemon)["role"] == "Leader")
 
     def _state(self, daemon: Daemon) -> State:
         with daemon.http() as http:
@@ -123,6 +179,21 @@ class PythonDaemons(DaemonCluster):
 
 class GoDaemons(DaemonCluster):
     name = "Go"
+    _STOP = signal.SIGTERM  # A killed Go peer may panic when it replays its log.
+
+    def launch(self, daemon: Daemon) -> None:
+        # With the default, a Go peer gives up while it installs a large snapshot.
+        daemon.environment["CLUSTER_RAFT_WAITFORLEADERTIMEOUT"] = "10m"
+        super().launch(daemon)
+
+    def join(self, daemon: Daemon) -> None:
+        daemon.arguments = ("--bootstrap", self.known_leader.multiaddr)
+        self.add(daemon)
+        daemon.arguments = ()
+
+    def term(self) -> int:
+        logs = "".join(daemon.said() for daemon in self.daemons)
+        return max(map(int, re.findall(r"election won: term=(\d+)", logs)), default=0)
 
     def is_ready(self, daemon: Daemon) -> bool:
         with daemon.http() as http:  # A daemon sends its first ping when it is ready.
@@ -139,3 +210,9 @@ class GoDaemons(DaemonCluster):
         with daemon.http() as http:
             pins = sorted(http.get("/allocations").raise_for_status().content.splitlines())
         return State(len(pins), hashlib.sha256(b"".join(pins)).hexdigest())
+
+
+CLUSTERS: Final[dict[str, type[DaemonCluster]]] = {
+    PythonDaemons.name: PythonDaemons,
+    GoDaemons.name: GoDaemons,
+}

@@ -1,56 +1,135 @@
-"""The API of an IPFS daemon that is healthy, but never finishes a pin.
-
-Every peer queues its pins, and spends no time on IPFS. If pins finished at once, a peer could gain
-throughput by letting its queue grow. Without any IPFS daemon, Go peers never become ready.
-"""
+"""Stand-ins for the API of Kubo. Without any IPFS daemon, Go peers never become ready."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+import multiprocessing
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from threading import Thread
 from typing import Final
+from urllib.parse import parse_qs
 
+from benchmarks.prepared_pinset import PreparedPinset
 from keys.identity import Identity
 
-_RESPONSES: Final = {
-    "id": json.dumps({"ID": str(Identity(bytes(32)).peer_id), "Addresses": []}),
-    "repo/stat": json.dumps({"RepoSize": 0, "StorageMax": 10**12}),
-    "pin/ls": "",
+_ANSWERS: Final[Mapping[str, object]] = {
+    "id": {"ID": str(Identity(bytes(32)).peer_id), "Addresses": []},
+    "repo/stat": {"RepoSize": 0, "StorageMax": 10**12},
 }
+_Query = Mapping[str, list[str]]
+
+
+class _Server(ThreadingHTTPServer):
+    request_queue_size = 256
+
+    def __init__(self, prepared: PreparedPinset | None) -> None:
+        super().__init__(("127.0.0.1", 0), _Handler)
+        self.prepared = prepared
+        self.added: dict[str, str] = {}
+        """The name of each pin that was made since the start."""
 
 
 class _Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+    server: _Server
+
     def do_POST(self) -> None:
-        command, _, query = self.path.removeprefix("/api/v0/").partition("?")
-        if command.startswith("pin/") and "arg=" in query:
+        command, _, text = self.path.removeprefix("/api/v0/").partition("?")
+        query, prepared = parse_qs(text), self.server.prepared
+        if not command.startswith("pin/"):
+            self._send(_lines(_ANSWERS.get(command, {})))
+        elif prepared is None and "arg" in query:
             self.rfile.read()  # Returns when the peer closes the connection.
+        elif prepared is None:
+            self._send(b"")
+        elif command == "pin/add" and query.get("recursive") != ["false"]:
+            self.server.added |= dict.fromkeys(_cids(query), query.get("name", [""])[0])
+            self._send(_lines({"Pins": _cids(query)}))
+        elif command == "pin/ls" and "arg" in query:
+            self._list_some(prepared, query)
+        elif command == "pin/ls" and query.get("stream") == ["true"]:
+            self._list_all(prepared, query)
+        else:
+            self._fail(f"the stand-in for Kubo does not support {self.path[:100]}")
+
+    def _list_some(self, prepared: PreparedPinset, query: _Query) -> None:
+        """Answer as Kubo does, which stops at the first CID that is not pinned."""
+        found, error = [], ""
+        for cid in _cids(query):
+            if not (_wants_recursive(query) and (cid in self.server.added or cid in prepared)):
+                error = f"path '{cid}' is not pinned"
+                break
+            found.append(cid)
+        if found and query.get("stream") == ["true"]:
+            self._send(self._stream(found, query), error)
+        elif error:
+            self._fail(error)
+        else:
+            self._send(_lines({"Keys": {cid: self._describe(cid, query) for cid in found}}))
+
+    def _list_all(self, prepared: PreparedPinset, query: _Query) -> None:
+        if not _wants_recursive(query):
+            self._send(b"")
             return
-        body = _RESPONSES.get(command, "{}").encode()
+        added = self._stream([cid for cid in list(self.server.added) if cid not in prepared], query)
         self.send_response_only(200)
-        self.send_header("Content-Type", "application/json")
-        self.send_header("Content-Length", str(len(body)))
-        self.send_header("Connection", "close")
+        self.send_header("Content-Length", str(prepared.listing.stat().st_size + len(added)))
         self.end_headers()
-        self.wfile.write(body)
+        with prepared.listing.open("rb") as file:
+            self.connection.sendfile(file)
+        self.wfile.write(added)
+
+    def _stream(self, cids: list[str], query: _Query) -> bytes:
+        return _lines(*({"Cid": cid, **self._describe(cid, query)} for cid in cids))
+
+    def _describe(self, cid: str, query: _Query) -> dict[str, str]:
+        name = self.server.added.get(cid, "") if query.get("names") == ["true"] else ""
+        return {"Type": "recursive", "Name": name}
+
+    def _fail(self, message: str) -> None:
+        self._send(_lines({"Message": message, "Code": 0, "Type": "error"}), status=500)
+
+    def _send(self, body: bytes, late_error: str = "", status: int = 200) -> None:
+        head = b"HTTP/1.1 %d \r\nContent-Type: application/json\r\n" % status
+        chunk = b"%x\r\n%b\r\n" % (len(body), body) if body else b""
+        trailer = b"X-Stream-Error: %b\r\n" % late_error.encode() if late_error else b""
+        self.wfile.write(
+            b"%bTransfer-Encoding: chunked\r\n\r\n%b0\r\n%b\r\n" % (head, chunk, trailer)
+        )
 
     def handle(self) -> None:
         with suppress(ConnectionError):  # Peers are killed.
             super().handle()
 
 
-class _Server(ThreadingHTTPServer):
-    request_queue_size = 128
+def _cids(query: _Query) -> list[str]:
+    return [path.removeprefix("/ipfs/") for path in query["arg"]]
+
+
+def _wants_recursive(query: _Query) -> bool:
+    return query.get("type", ["all"])[0] in {"all", "recursive"}
+
+
+def _lines(*answers: object) -> bytes:
+    return "".join(json.dumps(answer) + "\n" for answer in answers).encode()
 
 
 @contextmanager
-def fake_ipfs() -> Iterator[str]:
-    """Serve the API on loopback, and yield its multiaddr."""
-    with _Server(("127.0.0.1", 0), _Handler) as server:
-        Thread(target=server.serve_forever, daemon=True).start()
+def fake_ipfs(holding: PreparedPinset | None = None) -> Iterator[str]:
+    """Serve the API on loopback from a process of its own, and yield its multiaddr.
+
+    The daemon has the pins of ``holding``, and makes each further recursive pin at once. Without
+    ``holding`` it never finishes a pin, so every peer queues its pins and spends no time on IPFS.
+    """
+    with _Server(holding) as server:
+        process = multiprocessing.get_context("fork").Process(
+            target=server.serve_forever, daemon=True
+        )
+        process.start()
         try:
             yield f"/ip4/127.0.0.1/tcp/{server.server_port}"
         finally:
-            server.shutdown()
+            process.kill()
+            process.join()

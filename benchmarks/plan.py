@@ -6,7 +6,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -26,17 +26,25 @@ class Plan:
     seconds: float = 2.0
     """The measured time of each load."""
     pins: int = 1_000_000
+    content_percent: int = 100
+    """The size of the loads on real Kubo daemons."""
     missed_entries: int = 50_000
     round_trips_ms: Sequence[int] = (5, 50, 200)
     wide_in_flight: Sequence[int] = (64, 4096)
     only: str = ""
     """Selects the contenders whose names begin with this text."""
+    reuse_go: bool = False
+    """Takes Go's figures from its latest run, in the parts that have steps."""
+    steps: Sequence[str] = ()
+    """Selects some of ``Part.steps``."""
     in_flight: Sequence[int] = ()
     """Replaces the usual numbers of clients."""
     limits: bool = False
     """Adds Go's in-memory store, and PySyncObj with its default settings."""
     private_network: bool = False
     """Gives plain Raft peers a cluster secret. Daemons always have one."""
+    output: Path = field(default=CACHE / "bench", compare=False)
+    """The folder for results and charts."""
 
     @property
     def warm_up_s(self) -> float:
@@ -62,6 +70,7 @@ QUICK: Final = Plan(
     rounds=1,
     seconds=0.4,
     pins=10_000,
+    content_percent=10,
     missed_entries=5_000,
     round_trips_ms=(5,),
     wide_in_flight=(64,),
@@ -70,12 +79,18 @@ QUICK: Final = Plan(
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """Measurements that share a table and a chart."""
+    """Measurements that share a section of the documentation."""
 
     name: str
     title: str
     """May contain fields of the plan, such as ``{plan.pins}``."""
     measure: Callable[[Plan, Results], None]
+    beside: str = ""
+    """If set, the table has a column for this series and one for ours, and there is no chart."""
+    steps: Sequence[str] = ()
+    """The names of the steps that can be selected."""
+    is_optional: bool = False
+    """Whether the part runs only if the command line names it."""
 
 
 class LeftOut(Exception):

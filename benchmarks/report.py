@@ -1,43 +1,36 @@
-"""Formats results as text, Markdown and JSON."""
+"""Formats results as text and Markdown."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import asdict
-from typing import Final
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
 
-from benchmarks.results import Results
+from benchmarks.results import OURS, Metric, Results, Row
 
-_HEADER: Final = ("Measurement", "Of", "Median", "Min-max", "Ratio", "Goal", "Met")
-_ALIGNMENT: Final = "<<>>><<"
 _VERDICTS: Final = {True: "yes", False: "NO", None: ""}
+
+
+class _Table(NamedTuple):
+    alignment: str
+    """Has ``<`` or ``>`` for each column."""
+    lines: Sequence[Sequence[str]]
+    """The first line is the header."""
 
 
 def number(value: float) -> str:
     """Format ``value`` with three significant digits, or as a whole number if it has more."""
     if abs(value) >= 99.95 or value == int(value):
         return f"{value:.0f}"
-    return f"{value:#.3g}" if abs(value) >= 0.1 else f"{value:.3f}"
+    return f"{value:#.3g}" if abs(value) >= 0.1 else f"{value:.{3 if abs(value) >= 0.01 else 5}f}"
 
 
-def text_table(results: Results) -> str:
-    lines = [_HEADER, *_cells(results)]
-    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    formats = [f"{side}{width}" for side, width in zip(_ALIGNMENT, widths, strict=True)]
-    return "\n".join("  ".join(map(format, line, formats)).rstrip() for line in lines)
+def text_tables(results: Results, beside: str = "") -> str:
+    """Format ``results`` for a terminal. ``beside`` is that of ``Part``."""
+    return "\n\n".join(map(_text, _tables(results, beside)))
 
 
-def markdown_table(results: Results) -> str:
-    rule = tuple("---" if side == "<" else "---:" for side in _ALIGNMENT)
-    return "\n".join(f"| {' | '.join(line)} |" for line in [_HEADER, rule, *_cells(results)])
-
-
-def json_rows(results: Results) -> list[dict[str, object]]:
-    return [
-        {"metric": metric.name, "unit": metric.unit, **asdict(row)}
-        for metric, rows in results.summary().items()
-        for row in rows
-    ]
+def markdown_tables(results: Results, beside: str = "") -> str:
+    return "\n\n".join(map(_markdown, _tables(results, beside)))
 
 
 def replace_section(document: str, part: str, text: str) -> str:
@@ -48,6 +41,66 @@ def replace_section(document: str, part: str, text: str) -> str:
     if not found:
         raise ValueError(f"the document has no place for the table; add {begin} and {end}")
     return f"{before}{begin}\n\n{text}\n\n{end}{after}"
+
+
+def _text(table: _Table) -> str:
+    widths = [max(map(len, column)) for column in zip(*table.lines, strict=True)]
+    formats = [f"{side}{width}" for side, width in zip(table.alignment, widths, strict=True)]
+    return "\n".join("  ".join(map(format, line, formats)).rstrip() for line in table.lines)
+
+
+def _markdown(table: _Table) -> str:
+    header, *lines = table.lines
+    rule = ["---" if side == "<" else "---:" for side in table.alignment]
+    return "\n".join(f"| {' | '.join(line)} |" for line in [header, rule, *lines])
+
+
+def _tables(results: Results, beside: str) -> list[_Table]:
+    if not beside:
+        header = ("Measurement", "Of", "Median", "Min-max", "Ratio", "Goal", "Met")
+        return [_Table("<<>>><<", [header, *_cells(results)])]
+    lines = [
+        _side_by_side(metric, rows, beside, results)
+        for metric, rows in results.summary().items()
+        if not metric.is_detail
+    ]
+    titles = ("Measurement", beside, OURS, "Ratio", "Goal", "Met")
+    return [_Table("<>>><<", [titles, *lines]), _details(results)]
+
+
+def _side_by_side(metric: Metric, rows: list[Row], beside: str, results: Results) -> list[str]:
+    medians = {row.series: number(row.median) for row in rows}
+    medians |= {series: "failed" for failed, series in results.failures if failed == metric}
+    goal = next(iter(metric.goals), None)
+    against = (goal and goal.against) or beside
+    ratio = next((row.ratio for row in rows if row.series == against), None)
+    is_met = next((row.is_met for row in rows if row.goal), None)
+    if (metric, OURS) in results.failures:
+        ratio, is_met = None, False
+    return [
+        str(metric),
+        medians.get(beside, ""),
+        medians.get(OURS, ""),
+        "" if ratio is None else f"{number(ratio)}x",
+        str(goal or "") + ("" if against == beside else f" {against}"),
+        _VERDICTS[is_met],
+    ]
+
+
+def _details(results: Results) -> _Table:
+    """Return a line for each step and series, with the worst value of the rounds."""
+    steps: dict[str, dict[str, dict[str, str]]] = {}
+    for metric, values in results.values.items():
+        for series in values if metric.is_detail else ():
+            cells = steps.setdefault(metric.name, {}).setdefault(series, {})
+            cells[metric.unit] = number(max(values[series]))
+    units = list(dict.fromkeys(metric.unit for metric in results.values if metric.is_detail))
+    lines = [
+        [step, series, *(cells.get(unit, "") for unit in units)]
+        for step, by_series in steps.items()
+        for series, cells in by_series.items()
+    ]
+    return _Table("<<" + ">" * len(units), [["During", "Of", *units], *lines])
 
 
 def _cells(results: Results) -> Iterator[tuple[str, ...]]:

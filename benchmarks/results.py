@@ -37,6 +37,8 @@ class Metric:
     goals: tuple[Goal, ...] = ()
     subject: str = OURS
     """The series that is compared with the others."""
+    is_detail: bool = False
+    """Whether this describes what happened during the step ``name``. ``unit`` then says what."""
 
     def __str__(self) -> str:
         return f"{self.name}, {self.unit}"
@@ -60,20 +62,28 @@ class Results:
     """The values of one part, in the order in which the metrics were first measured."""
 
     def __init__(self) -> None:
-        self._values: dict[Metric, dict[str, list[float]]] = {}
+        self.values: dict[Metric, dict[str, list[float]]] = {}
+        self.failures: dict[tuple[Metric, str], str] = {}
+        """Why a step has no value for a series in one of the rounds."""
+        self.notes: list[str] = []
 
     def add(self, metric: Metric, series: str, value: float) -> None:
         """Record the value of one round."""
-        self._values.setdefault(metric, {}).setdefault(series, []).append(value)
+        self.values.setdefault(metric, {}).setdefault(series, []).append(value)
+
+    def fail(self, metric: Metric, series: str, reason: str) -> None:
+        """Record that a step failed. The other steps still count."""
+        self.values.setdefault(metric, {})
+        self.failures[metric, series] = reason
 
     def rounds(self) -> str:
         """Return how many rounds were recorded, such as ``5``, or ``3 or 5`` if the rows differ."""
-        counts = {len(values) for series in self._values.values() for values in series.values()}
+        counts = {len(values) for series in self.values.values() for values in series.values()}
         return " or ".join(map(str, sorted(counts)))
 
     def summary(self) -> dict[Metric, list[Row]]:
         """Return the rows of each metric. The subject's row is the first."""
-        return {metric: list(_rows(metric, values)) for metric, values in self._values.items()}
+        return {metric: list(_rows(metric, values)) for metric, values in self.values.items()}
 
 
 def _rows(metric: Metric, values: dict[str, list[float]]) -> Iterator[Row]:

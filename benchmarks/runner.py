@@ -1,33 +1,26 @@
-"""Runs parts, prints their tables, and writes the JSON file, the charts and the documentation."""
+"""Runs parts. After each, prints its tables, and writes its results, chart and documentation."""
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
 import textwrap
 import time
 import traceback
-from collections.abc import Callable, Sequence
-from dataclasses import asdict, dataclass, field
+from collections.abc import Sequence
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
 from benchmarks.arguments import parse_arguments
+from benchmarks.daemon_cluster import GoDaemons
+from benchmarks.history import append_results, earlier_results, history_file
 from benchmarks.machine import describe_commit, describe_machine
 from benchmarks.plan import PROJECT, LeftOut, Part, Plan, scratch_folder
-from benchmarks.report import json_rows, markdown_table, replace_section, text_table
-from benchmarks.results import Results
+from benchmarks.report import markdown_tables, replace_section, text_tables
+from benchmarks.results import OURS, Results
 
 _WIDTH: Final = 100
-
-
-@dataclass(slots=True)
-class _Outcomes:
-    measured: dict[Part, Results] = field(default_factory=dict)
-    left_out: dict[str, str] = field(default_factory=dict)
-    failed: dict[str, str] = field(default_factory=dict)
 
 
 def run(
@@ -35,72 +28,55 @@ def run(
 ) -> int:
     """Run the ``parts`` that the command line selects, and return the exit code."""
     arguments = parse_arguments(parts, argv)
-    plan, output = arguments.plan, arguments.output
+    plan = arguments.plan
     with scratch_folder() as folder:
         machine = describe_machine(folder)
-    commit, date = describe_commit(), time.strftime("%Y-%m-%d")
-
-    def conditions(rounds: str) -> str:
-        return (
-            f"Commit {commit}, {date}. Rounds: {rounds}, with {plan.seconds:g} s per load.\n"
-            f"{machine}."
-        )
-
-    print(conditions(f"{plan.rounds} unless a part states others"))
+    about = {"commit": describe_commit(), "date": time.strftime("%Y-%m-%d"), "machine": machine}
+    print("Commit {commit}, {date}. {machine}.".format(**about))
     if plan.rounds < Plan().rounds or plan.pins < Plan().pins:
         print("This run has fewer rounds or smaller sizes than the goals assume.")
-    print("A ratio is the first median of a measurement, divided by the median in the ratio's row.")
 
-    outcomes = _Outcomes()
+    failed = []
     for part in arguments.parts:
-        _measure(part, plan, outcomes)
-
-    record = {
-        "counts": not outcomes.failed,
-        "commit": commit,
-        "date": date,
-        "machine": machine,
-        "plan": asdict(plan),
-        "failed": outcomes.failed,
-        "left_out": outcomes.left_out,
-        "parts": {part.name: json_rows(results) for part, results in outcomes.measured.items()},
-    }
-    output.mkdir(parents=True, exist_ok=True)
-    (output / "results.json").write_text(json.dumps(record, indent=2) + "\n")
-    print(f"\nWrote {os.path.relpath(output / 'results.json')}.")
-    if outcomes.failed:
-        print(f"This run does not count. Failed parts: {', '.join(outcomes.failed)}.")
-        return 1
-    if not _draw_charts(outcomes, plan, output):
-        print(
-            "Wrote no charts and no documentation, because matplotlib is missing. Use `make bench`."
-        )
-        return 1 if arguments.updates_docs else 0
-    if arguments.updates_docs:
-        _update_docs(outcomes, conditions, output, docs)
-    return 0
+        results, began = Results(), time.monotonic()
+        error = _measure(part, plan, results)
+        append_results(part, plan, results, about | {"error": error})
+        if error or results.failures:
+            failed.append(part.name)
+        if error or not results.values:
+            continue
+        if plan.reuse_go and part.beside == GoDaemons.name:
+            _add_earlier_figures(part, plan, results)
+        took_s = time.monotonic() - began
+        print(text_tables(results, part.beside), *results.notes, sep="\n")
+        print(f"(rounds: {results.rounds()}; {took_s:.0f} s)", flush=True)
+        has_chart = not part.beside and _draw_chart(part, plan, results)
+        if arguments.updates_docs and (part.beside or has_chart):
+            _update_docs(part, plan, results, about, docs)
+        elif arguments.updates_docs:
+            print("Wrote no documentation, because matplotlib is missing. Use `make bench`.")
+            failed.append(part.name)
+    print(f"\nWrote {os.path.relpath(history_file(plan))}.")
+    if failed:
+        print(f"Failed parts: {', '.join(failed)}.")
+    return 1 if failed else 0
 
 
-def _measure(part: Part, plan: Plan, outcomes: _Outcomes) -> None:
+def _measure(part: Part, plan: Plan, results: Results) -> str:
+    """Fill ``results``. Return the traceback if the part does not count."""
     print(f"\n{part.name}: {part.title.format(plan=plan)}", flush=True)
-    results, began = Results(), time.monotonic()
     try:
         part.measure(plan, results)
     except LeftOut as reason:
-        outcomes.left_out[part.name] = str(reason)
+        results.values.clear()
         print(f"This part was left out: {reason}.")
     except Exception as error:  # noqa: BLE001 - the other parts still run
-        outcomes.failed[part.name] = traceback.format_exc()
         print(textwrap.fill(f"This part does not count. {_cause(error)}", _WIDTH, max_lines=6))
+        return traceback.format_exc()
     else:
-        if results.summary():
-            outcomes.measured[part] = results
-            took_s = time.monotonic() - began
-            print(
-                f"{text_table(results)}\n(rounds: {results.rounds()}; {took_s:.0f} s)", flush=True
-            )
-        else:
+        if not results.values:
             print("This part was left out: --only selects none of its contenders.")
+    return ""
 
 
 def _cause(error: BaseException) -> str:
@@ -109,27 +85,39 @@ def _cause(error: BaseException) -> str:
     return f"{type(error).__name__}: {error}"
 
 
-def _draw_charts(outcomes: _Outcomes, plan: Plan, output: Path) -> bool:
-    """Draw a chart for each part. Return False if matplotlib is not installed."""
+def _add_earlier_figures(part: Part, plan: Plan, results: Results) -> None:
+    if earlier := earlier_results(part, plan, part.beside):
+        for metric, values in results.values.items():
+            values |= {k: v for k, v in earlier.values.get(metric, {}).items() if k != OURS}
+        results.notes.append(f"Go was measured in an earlier run, at commit {earlier.commit}.")
+
+
+def _draw_chart(part: Part, plan: Plan, results: Results) -> bool:
+    """Return False if matplotlib is not installed."""
     if find_spec("matplotlib") is None:
         return False
     from benchmarks.charts import draw
 
-    for part, results in outcomes.measured.items():
-        draw(part.title.format(plan=plan), results, output / f"bench-{part.name}.svg")
+    draw(part.title.format(plan=plan), results, plan.output / f"bench-{part.name}.svg")
     return True
 
 
 def _update_docs(
-    outcomes: _Outcomes, conditions: Callable[[str], str], output: Path, docs: Path
+    part: Part, plan: Plan, results: Results, about: dict[str, str], docs: Path
 ) -> None:
-    path = docs / "performance.md"
-    document = path.read_text()
-    for part, results in outcomes.measured.items():
+    text, load = markdown_tables(results, part.beside), ""
+    if not part.beside:
         chart = f"bench-{part.name}.svg"
-        shutil.copyfile(output / chart, docs / "images" / chart)
-        image = f"![Bar charts of the following table](images/{chart})"
-        text = f"{image}\n\n{markdown_table(results)}\n\n{conditions(results.rounds())}"
-        document = replace_section(document, part.name, text)
-    path.write_text(document)
+        shutil.copyfile(plan.output / chart, docs / "images" / chart)
+        text = f"![Bar charts of the following table](images/{chart})\n\n{text}"
+        load = f", with {plan.seconds:g} s per load"
+    conditions = [
+        f"Commit {about['commit']}, {about['date']}. Rounds: {results.rounds()}{load}.",
+        f"{about['machine']}.",
+        *results.notes,
+    ]
+    path = docs / "performance.md"
+    path.write_text(
+        replace_section(path.read_text(), part.name, "\n".join([text, "", *conditions]))
+    )
     print(f"Updated {os.path.relpath(path)}.")

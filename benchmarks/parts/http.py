@@ -4,17 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from benchmarks.daemon_cluster import DaemonCluster, GoDaemons, PythonDaemons
+from benchmarks.daemon_cluster import CLUSTERS, DaemonCluster, GoDaemons
 from benchmarks.fake_ipfs import fake_ipfs
 from benchmarks.plan import Part, Plan, scratch_folder
 from benchmarks.results import Goal, Metric, Results
 from tests.interop.python_peer.load_meter import LoadMeter
 from tests.system.daemons import made_peers
 
-_CLUSTERS: Final[dict[str, type[DaemonCluster]]] = {
-    PythonDaemons.name: PythonDaemons,
-    GoDaemons.name: GoDaemons,
-}
 _GOALS: Final = (Goal(">=", 1.5, GoDaemons.name),)
 _MAX_AT_FOLLOWER: Final = 64
 """Some of 256 simultaneous writes at a Go follower fail."""
@@ -22,9 +18,9 @@ _MAX_AT_FOLLOWER: Final = 64
 
 def _measure(plan: Plan, results: Results) -> None:
     with fake_ipfs() as ipfs:
-        for name in plan.turns(plan.selected(*_CLUSTERS)):
+        for name in plan.turns(plan.selected(*CLUSTERS)):
             with scratch_folder() as folder, made_peers(folder, 3, ipfs=(ipfs,) * 3) as daemons:
-                cluster = _CLUSTERS[name](daemons)
+                cluster = CLUSTERS[name](daemons)
                 cluster.start()
                 _send_loads(cluster, plan, results)
                 cluster.check()

@@ -6,7 +6,7 @@ import pytest
 
 from benchmarks.__main__ import PARTS
 from benchmarks.plan import PROJECT
-from benchmarks.report import number, replace_section, text_table
+from benchmarks.report import number, replace_section, text_tables
 from benchmarks.results import Goal, Metric, Results
 
 
@@ -20,7 +20,30 @@ def test_table_shows_median_spread_ratio_and_verdict() -> None:
         "Measurement   Of      Median   Min-max  Ratio  Goal   Met",
         "load, pins/s  Python     300  150-1200",
         "              Go         200   100-800  1.50x  >= 2x  NO",
-    ] == text_table(results).splitlines()
+    ] == text_tables(results).splitlines()
+
+
+def test_steps_are_shown_beside_go_with_their_failures_and_worst_details() -> None:
+    results, goals = Results(), (Goal("<=", 0.5, "Go"),)
+    listing, joining = Metric("list", "s", goals), Metric("join", "s", goals)
+    errors = Metric("errors", "s", (Goal("<=", 0.1, "Go's search"),))
+    for metric, series, value in [
+        *[(listing, "Python", 2), (listing, "Go", 8), (joining, "Python", 1), (joining, "Go", 4)],
+        *[(errors, "Python", 3), (errors, "Go", 1), (errors, "Go's search", 60)],
+        *[(Metric("list", "elections", is_detail=True), "Python", count) for count in (0, 2, 0)],
+    ]:
+        results.add(metric, series, value)
+    results.fail(joining, "Python", "no answer in the second round")
+
+    assert [
+        "Measurement  Go  Python   Ratio  Goal                 Met",
+        "list, s       8       2  0.250x  <= 0.5x              yes",
+        "join, s       4  failed          <= 0.5x              NO",
+        "errors, s     1       3  0.050x  <= 0.1x Go's search  yes",
+        "",
+        "During  Of      elections",
+        "list    Python          2",
+    ] == text_tables(results, beside="Go").splitlines()
 
 
 def test_numbers_in_tables_have_no_exponent() -> None:

@@ -11,7 +11,7 @@ import pytest
 from benchmarks import plan, runner
 from benchmarks.parts import failover
 from benchmarks.plan import LeftOut, Part
-from benchmarks.results import Metric
+from benchmarks.results import Goal, Metric
 from benchmarks.validity import InvalidRun
 
 SECTION_B = "<!-- bench:b -->old b<!-- /bench:b -->"
@@ -24,7 +24,7 @@ def folder(tmp_path: Path, monkeypatch) -> Path:
     monkeypatch.setattr(plan, "CACHE", tmp_path)
     monkeypatch.setattr(runner, "describe_machine", lambda _: "2 cores")
     monkeypatch.setattr(runner, "describe_commit", lambda: "abc1234")
-    monkeypatch.setattr(runner, "_draw_charts", lambda *_: True)
+    monkeypatch.setattr(runner, "_draw_chart", lambda *_: True)
     (tmp_path / "images").mkdir()
     (tmp_path / "performance.md").write_text(DOCUMENT)
     for name in "ab":
@@ -47,14 +47,19 @@ def run(folder: Path, flags: str = "", error_of_b: Exception | None = None) -> t
     return code, (folder / "performance.md").read_text()
 
 
+def records(folder: Path) -> dict[str, dict]:
+    lines = (folder / "results.jsonl").read_text().splitlines()
+    return {record["part"]: record for record in map(json.loads, lines)}
+
+
 def test_full_benchmark_run_updates_all_tables_and_charts(folder) -> None:
     code, document = run(folder)
 
     assert (0, 2) == (code, document.count("| load, s | Python | 7 |"))
     assert "old" not in document
     assert 2 == len(list((folder / "images").iterdir()))
-    record = json.loads((folder / "results.json").read_text())
-    assert (True, "abc1234", "2 cores") == (record["counts"], record["commit"], record["machine"])
+    record = records(folder)["a"]
+    assert ("", "abc1234", "2 cores") == (record["error"], record["commit"], record["machine"])
 
 
 def test_each_table_states_the_rounds_that_were_run(folder, monkeypatch) -> None:
@@ -87,13 +92,30 @@ def test_update_docs_is_refused_for_a_reduced_run(folder, flags) -> None:
         run(folder, f"--update-docs {flags}")
 
 
-def test_benchmark_run_with_a_failed_part_does_not_count(folder, capsys) -> None:
+def test_failed_part_does_not_count_and_the_others_do(folder, capsys) -> None:
     error = ExceptionGroup("tasks", [InvalidRun("the states differ")])
 
-    assert (1, DOCUMENT) == run(folder, error_of_b=error)
+    code, document = run(folder, error_of_b=error)
+
+    assert (1, True, False) == (code, SECTION_B in document, "old a" in document)
     assert "does not count. InvalidRun: the states differ" in capsys.readouterr().out
-    record = json.loads((folder / "results.json").read_text())
-    assert (False, ["a"]) == (record["counts"], list(record["parts"]))
+    assert ["b"] == [name for name, record in records(folder).items() if record["error"]]
+
+
+def test_reuse_go_shows_the_latest_figures_of_the_same_size_and_says_so(folder) -> None:
+    values = iter(range(1, 10))
+
+    def measure(plan, results) -> None:
+        for series in plan.selected("Python", "Go"):
+            results.add(Metric("load", "s", (Goal("<=", 1, "Go"),)), series, next(values))
+
+    parts = [Part("a", "{plan.pins} pins", measure, beside="Go")]
+    for flags in ("", "--only go", "--pins 9", "--only python", "--reuse-go --update-docs"):
+        runner.run(parts, ["a", *flags.split(), f"--output={folder}"], docs=folder)
+
+    document = (folder / "performance.md").read_text()
+    assert "| load, s | 3 | 7 | 2.33x | <= 1x | NO |" in document
+    assert "Go was measured in an earlier run" in document
 
 
 def test_benchmark_part_that_is_left_out_keeps_its_table(folder, capsys) -> None:

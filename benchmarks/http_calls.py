@@ -1,0 +1,71 @@
+"""Single HTTP requests, with little processor time: the client shares the cores with the peers."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing
+from http.client import HTTPConnection, HTTPException
+from typing import Final
+
+from benchmarks.validity import InvalidRun
+
+_READ_BYTES: Final = 1 << 18
+
+
+def port_of(address: str) -> int:
+    """Return the port at the end of a URL or a multiaddr."""
+    return int(address.replace(":", "/").rpartition("/")[2])
+
+
+def stream(
+    port: int,
+    request: str,
+    body: bytes | None = None,
+    headers: Mapping[str, str] | None = None,
+    *,
+    limit_s: float = 60,
+) -> Iterator[bytes]:
+    """Send ``request``, such as ``GET /id``, on a new connection. Yield the body of the response.
+
+    Raises:
+        InvalidRun: the request failed, or took longer than ``limit_s``.
+
+    """
+    method, path = request.split()
+    deadline = time.monotonic() + limit_s
+    try:
+        with closing(HTTPConnection("127.0.0.1", port, timeout=limit_s)) as connection:
+            connection.request(method, path, body, headers or {})
+            response = connection.getresponse()
+            if response.status not in {200, 204}:
+                raise InvalidRun(f"{request}: status {response.status}: {response.read(300)!r}")
+            while chunk := response.read(_READ_BYTES):
+                if time.monotonic() > deadline:
+                    raise InvalidRun(f"{request}: no complete answer in {limit_s:g} s")
+                yield chunk
+    except (OSError, HTTPException) as error:
+        raise InvalidRun(f"{request}: {error!r}") from error
+
+
+def call(
+    port: int,
+    request: str,
+    body: bytes | None = None,
+    headers: Mapping[str, str] | None = None,
+    *,
+    limit_s: float = 60,
+) -> bytes:
+    """Return the whole body that :func:`stream` yields."""
+    return b"".join(stream(port, request, body, headers, limit_s=limit_s))
+
+
+def count_in(chunks: Iterator[bytes], texts: Sequence[bytes]) -> list[int]:
+    """Return how often each of ``texts`` occurs, also across the ends of chunks."""
+    counts, tails = [0] * len(texts), [b""] * len(texts)
+    for chunk in chunks:
+        for place, text in enumerate(texts):
+            data = tails[place] + chunk
+            counts[place] += data.count(text)
+            tails[place] = data[max(0, len(data) - len(text) + 1) :]
+    return counts

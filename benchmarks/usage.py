@@ -1,0 +1,41 @@
+"""Reads what a daemon uses: memory, processor time and disk. Linux only."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from benchmarks.validity import InvalidRun
+from tests.system.daemons import Daemon
+
+
+def peak_bytes(daemon: Daemon) -> int:
+    """Return the largest resident size since :func:`reset_peak`."""
+    words = (_proc(daemon) / "status").read_text().split()
+    return int(words[words.index("VmHWM:") + 1]) * 1024
+
+
+def reset_peak(daemon: Daemon) -> None:
+    (_proc(daemon) / "clear_refs").write_text("5")
+
+
+def processor_s(daemon: Daemon) -> float:
+    """Return the time of all threads since the start of the process, also in the kernel."""
+    user, system = (_proc(daemon) / "stat").read_text().rpartition(")")[2].split()[11:13]
+    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+
+
+def disk_bytes(daemon: Daemon) -> int:
+    total = 0
+    for folder, _, names in os.walk(daemon.folder):
+        for name in names:
+            with suppress(FileNotFoundError):  # The daemon removes files meanwhile.
+                total += Path(folder, name).stat().st_blocks * 512
+    return total
+
+
+def _proc(daemon: Daemon) -> Path:
+    if daemon.process is None or daemon.process.poll() is not None:
+        raise InvalidRun(f"a daemon has ended: {daemon.said()[-400:]}")
+    return Path(f"/proc/{daemon.process.pid}")

@@ -1,0 +1,84 @@
+"""The prepared pinset, its stand-in for Kubo, and the steps that are measured on it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from benchmarks import steps
+from benchmarks.daemon_cluster import PythonDaemons
+from benchmarks.fake_ipfs import fake_ipfs
+from benchmarks.http_calls import call, count_in, port_of
+from benchmarks.http_load import random_cid
+from benchmarks.prepared_pinset import PreparedPinset
+from benchmarks.results import Metric, Results
+from benchmarks.validity import InvalidRun
+from pinstate.pin_protobuf import decode_pin
+from pinstate.snapshot import read_records
+
+PINS = 300
+
+
+@pytest.fixture
+def pinset(tmp_path: Path) -> PreparedPinset:
+    return PreparedPinset.cached(PINS, tmp_path)
+
+
+@pytest.fixture
+def port(pinset: PreparedPinset) -> Iterator[int]:
+    with fake_ipfs(pinset) as address:
+        yield port_of(address)
+
+
+def test_prepared_snapshot_has_each_pin_once_and_in_no_order(pinset) -> None:
+    pins = [decode_pin(value, cid) for cid, value in read_records([pinset.snapshot.read_bytes()])]
+
+    by_age = sorted(pins, key=lambda pin: pin.timestamp)
+    assert [(pinset.cid(n), pinset.name(n), {"user": f"u{n:03}"}) for n in range(PINS)] == [
+        (pin.cid_text, pin.name, dict(pin.metadata)) for pin in by_age
+    ]
+    assert pins not in (by_age, sorted(pins, key=lambda pin: pin.cid))
+    assert all(pin.cid_text in pinset and pin.is_everywhere for pin in pins)
+    assert pinset.cid(PINS) not in pinset
+
+
+def test_stand_in_for_kubo_lists_only_prepared_and_added_pins(pinset, port) -> None:
+    old, first, second = pinset.cid(7), random_cid().decode(), random_cid().decode()
+    some = f"POST /api/v0/pin/ls?names=true&arg={old}&arg={first}&arg={second}"
+    with pytest.raises(InvalidRun, match=f"{first}.* is not pinned"):
+        call(port, some)
+    assert 1 == call(port, f"{some}&stream=true").count(b"\n")
+
+    call(port, f"POST /api/v0/pin/add?name=ours&arg={first}&arg={second}")
+
+    assert 2 == call(port, some).count(b'"ours"')
+    listed = call(port, "POST /api/v0/pin/ls?stream=true&type=recursive").decode()
+    assert (PINS + 2, 1, 1) == (listed.count("\n"), listed.count(old), listed.count(second))
+    assert b"" == call(port, "POST /api/v0/pin/ls?stream=true&type=direct")
+
+
+@pytest.mark.parametrize("size", range(1, 9))
+def test_texts_are_counted_once_wherever_the_chunks_end(size) -> None:
+    data = b"pinned\nerror\npinned pinned\n"
+    chunks = (data[start : start + size] for start in range(0, len(data), size))
+
+    assert [3, 3, 1] == count_in(chunks, [b"\n", b"pinned", b"error"])
+
+
+def test_failed_step_is_recorded_and_the_next_one_runs(monkeypatch, capsys) -> None:
+    def wrong() -> None:
+        raise InvalidRun("a wrong answer")
+
+    monkeypatch.setattr(steps, "wait_until_idle", lambda _: None)
+    results, metrics = Results(), [Metric(name, "s") for name in "abc"]
+    runner = steps.Steps(PythonDaemons([]), results, "Python")
+
+    runner.run(metrics[0], wrong, with_writes=False)
+    runner.run(metrics[1], lambda: 5, with_writes=False, check=wrong)
+    runner.run(metrics[2], lambda: 7, with_writes=False)
+
+    assert [{}, {}, {"Python": [7]}] == [results.values[metric] for metric in metrics]
+    assert {(metric, "Python"): "a wrong answer" for metric in metrics[:2]} == results.failures
+    assert "Python, a: FAILED: a wrong answer" in capsys.readouterr().out
