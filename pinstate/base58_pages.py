@@ -15,7 +15,8 @@ from typing import Final
 
 from pinstate.limits import PAGE_PINS
 
-_DIGIT_OF_VALUE: Final = b"123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz".ljust(256)
+ALPHABET: Final = b"123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
+_DIGIT_OF_VALUE: Final = ALPHABET.ljust(256)
 _DIGITS: Final = 64
 _DIGIT_BYTES: Final = 2
 

@@ -17,8 +17,6 @@ import string
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-import base58
-
 from pinstate import base32, base58_pages
 from pinstate.limits import MAX_CID_TEXT_CHARS, MAX_DIAGNOSTIC_CHARS, PAGE_PINS
 
@@ -29,6 +27,7 @@ _RAW_SHA256_PREFIX: Final = b"\x01\x55\x12\x20"
 _RAW_IDENTITY_PREFIX: Final = b"\x01\x55\x00"
 _USUAL_V1: Final = re.compile(rb"\x01[\0-\x7f]\x12\x20.{32}", re.DOTALL)
 """A codec of one byte, and sha2-256."""
+_BASE58_VALUES: Final = bytes.maketrans(base58_pages.ALPHABET, bytes(range(58)))
 _MAX_VARINT_BYTES: Final = 9
 _USUAL_V1_BYTES: Final = range(36, 40)
 """With a hash of 32 bytes, and varints of up to three bytes more than the shortest."""
@@ -263,6 +262,14 @@ def _base36(digits: str) -> bytes:
     return bytes(zeros) + number.to_bytes((number.bit_length() + 7) // 8, "big")
 
 
+def _base58(digits: str) -> bytes:
+    number = 0
+    for value in digits.encode().translate(_BASE58_VALUES):
+        number = number * 58 + value
+    zeros = len(digits) - len(digits.lstrip("1"))
+    return bytes(zeros) + number.to_bytes((number.bit_length() + 7) // 8)
+
+
 def _base64(digits: str) -> bytes:
     return base64.b64decode(digits + "=" * (-len(digits) % 4))
 
@@ -282,7 +289,7 @@ _BASE16: Final = _Multibase("base16", frozenset(string.hexdigits), _base16)
 _BASE32: Final = _Multibase("base32", frozenset(string.ascii_letters + "234567"), _base32)
 _BASE32HEX: Final = _Multibase("base32hex", _ALPHANUMERIC - set("wxyzWXYZ"), _base32hex)
 _BASE36: Final = _Multibase("base36", _ALPHANUMERIC, _base36)
-_BASE58: Final = _Multibase("base58", _ALPHANUMERIC - set("0OIl"), base58.b58decode)
+_BASE58: Final = _Multibase("base58", _ALPHANUMERIC - set("0OIl"), _base58)
 _BASE64: Final = _Multibase("base64", _ALPHANUMERIC | set("+/"), _base64)
 _BASE64URL: Final = _Multibase("base64url", _ALPHANUMERIC | set("-_"), _base64url)
 _MULTIBASES: Final = {

@@ -21,7 +21,7 @@ from pinstate.limits import MAX_DIAGNOSTIC_CHARS
 from pinstate.multiaddr_check import parse_multiaddr
 from pinstate.pin import NANOSECONDS_PER_S, ZERO_TIME_UNIX_S, Pin, PinMode, PinType
 
-_TYPE_NAMES: Final[dict[int, str]] = {
+TYPE_NAMES: Final[dict[int, str]] = {
     PinType.DATA: "pin",
     PinType.META: "meta-pin",
     PinType.CLUSTER_DAG: "clusterdag-pin",
@@ -29,7 +29,7 @@ _TYPE_NAMES: Final[dict[int, str]] = {
     PinType.DATA | PinType.META | PinType.CLUSTER_DAG | PinType.SHARD: "all",
     PinType.BAD: "bad-type",
 }
-_TYPES: Final[dict[object, int]] = {name: number for number, name in _TYPE_NAMES.items()}
+_TYPES: Final[dict[object, int]] = {name: number for number, name in TYPE_NAMES.items()}
 _MODE_NAMES: Final[dict[int, str]] = {PinMode.RECURSIVE: "recursive", PinMode.DIRECT: "direct"}
 _MODES: Final[dict[object, int]] = {name: mode for mode, name in _MODE_NAMES.items()}
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -53,14 +53,14 @@ def pin_to_json(pin: Pin) -> dict[str, object]:
         "name": _printable(pin.name),
         "mode": _MODE_NAMES.get(pin.mode, "recursive"),
         "shard_size": pin.shard_size,
-        "user_allocations": _texts(pin.user_allocations, _peer_text),
+        "user_allocations": _texts(pin.user_allocations, peer_text),
         "expire_at": time_text(pin.expire_at),
         "metadata": _metadata_object(pin.metadata),
         "pin_update": _cid_text(pin.pin_update),
         "origins": _texts(pin.origins, _multiaddr_text),
         "cid": _cid_text(pin.cid),
-        "type": _TYPE_NAMES.get(pin.type, "bad-type"),
-        "allocations": _texts(pin.allocations, _peer_text),
+        "type": TYPE_NAMES.get(pin.type, "bad-type"),
+        "allocations": _texts(pin.allocations, peer_text),
         "max_depth": pin.max_depth,
         "reference": _cid_text(pin.reference),
         "timestamp": time_text(pin.timestamp),
@@ -112,7 +112,7 @@ def _cid_text(cid: bytes | None) -> str | None:
 
 
 @lru_cache(maxsize=1024)
-def _peer_text(peer: bytes) -> str:
+def peer_text(peer: bytes) -> str:
     return base58.b58encode(peer).decode("ascii")
 
 
@@ -150,12 +150,14 @@ def parse_time(value: object) -> int | None:
         ValueError: ``value`` is not such a text.
 
     """
+    if value == _ZERO_TIME:
+        return None
     match = _TIME.match(_read_text(value))
     if match is None:
         raise ValueError("expected a time like 2026-01-02T03:04:05Z (RFC 3339)")
     date, clock, fraction, zone = match.groups()
     moment = datetime.fromisoformat(f"{date}T{clock}{zone.upper()}")
-    seconds = (moment - _EPOCH) // timedelta(seconds=1)
+    seconds = int(moment.timestamp())
     nanos = int((fraction or "").ljust(9, "0"))
     if seconds == ZERO_TIME_UNIX_S and nanos == 0:
         return None
@@ -193,9 +195,9 @@ def _read_name_in(names: Mapping[object, int]) -> Callable[[object], int]:
 
 def _read_list(read: Callable[[object], bytes]) -> Callable[[object], tuple[bytes, ...]]:
     def read_all(value: object) -> tuple[bytes, ...]:
-        if isinstance(value, str) or not isinstance(value, Iterable):
-            raise ValueError("expected a list")  # noqa: TRY004 - as in _read_text
-        return tuple(read(item) for item in value)
+        if type(value) is not list and (isinstance(value, str) or not isinstance(value, Iterable)):
+            raise ValueError("expected a list")
+        return tuple(map(read, value))
 
     return read_all
 
