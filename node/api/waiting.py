@@ -128,10 +128,12 @@ class Waiter:
         deadline = limit or math.inf
         left, pause_s = list(cids), FIRST_POLL_S
         count, is_explained = 0, False
+        # An earlier answer would prove nothing, and each poll may take a request for each CID.
+        await self.sleep(max(0, min(_APPLIED_S, deadline - started)))
         while True:
             waited_s = self.now() - started
             remaining = await self._not_unpinned(left)
-            if waited_s > _APPLIED_S:
+            if waited_s >= _APPLIED_S:
                 left = list(dict.fromkeys(cid for cid, _, _ in remaining))
                 if not left:
                     return
@@ -149,8 +151,9 @@ class Waiter:
     async def _not_unpinned(self, cids: list[str]) -> list[tuple[str, str, PeerStatus]]:
         """Return the CID, the peer ID and the status for each member that may still hold a CID."""
         # A Go daemon calls a removed CID unpinned without asking the members. Only its list asks them.
+        wanted = set(cids)
         async with aclosing(self.statuses(_UNPINNING)) as statuses:
-            listed = {status.cid: status async for status in statuses if status.cid in cids}
+            listed = {status.cid: status async for status in statuses if status.cid in wanted}
         return [
             (cid, peer_id, peer)
             for cid in cids

@@ -163,3 +163,10 @@ def test_local_recover_is_not_sent_to_another_peer(run: Run, daemon: FakeDaemon)
     ran = run("--host", f"{daemon.url},{daemon.url}/other", "pin", "recover", "--local")
 
     assert (2, True) == (ran.code, "--host" in ran.err)
+
+
+def test_pin_rm_asks_once_for_a_pin_that_is_removed_in_time(run: Run, daemon: FakeDaemon) -> None:
+    daemon.answers[STATUS] = _status("unpinned")
+
+    assert 0 == run("--host", daemon.url, "pin", "rm", CID_V0, "--wait").code
+    assert 1 == [request.name for request in daemon.requests].count(STATUS)
