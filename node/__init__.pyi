@@ -23,6 +23,8 @@ from .api.results import IPFSInfo as IPFSInfo
 from .api.results import PeerInfo as PeerInfo
 from .api.results import PeerStatus as PeerStatus
 from .api.results import PinStatus as PinStatus
+from .api.results import SearchHit as SearchHit
+from .api.results import SearchPage as SearchPage
 from .api.store import AsyncContentStore as AsyncContentStore
 from .api.store import ContentStore as ContentStore
 from .client.clients import AsyncClusterClient as AsyncClusterClient

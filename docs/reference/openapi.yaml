@@ -121,6 +121,9 @@ paths:
       operationId: listPins
       tags: [Pins]
       summary: List the pinset
+      description: |
+        If a Python daemon cannot finish the list, the last line is `error: ` and the reason, which is not JSON.
+        `GET /raft/search` finds pins by name, metadata, holder and time.
       parameters:
         - name: filter
           in: query
@@ -178,6 +181,82 @@ paths:
             X-Raft-Last-Contact: {$ref: "#/components/headers/X-Raft-Last-Contact"}
             X-Raft-Leader: {$ref: "#/components/headers/X-Raft-Leader"}
             X-Raft-Consistency: {$ref: "#/components/headers/X-Raft-Consistency"}
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Error"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        default: {$ref: "#/components/responses/Other"}
+  /raft/search:
+    get:
+      operationId: searchPins
+      tags: [Pins]
+      summary: Search the pinset
+      description: |
+        Python only. Returns a page of the pins that meet all conditions, the newest first. With `name-prefix` or `q`,
+        the pins are in the order of their names. An unknown or repeated parameter is an error.
+      parameters:
+        - name: name
+          in: query
+          description: "The whole name. An empty one finds the pins without a name."
+          schema: {type: string}
+        - name: name-prefix
+          in: query
+          description: "The start of the name."
+          schema: {type: string}
+        - name: ignore-case
+          in: query
+          description: "Applies to `name` and `name-prefix`."
+          schema: {type: boolean, default: false}
+        - name: q
+          in: query
+          description: "A pinned CID, or else the start of a name in any case. It excludes `name-prefix`."
+          schema: {type: string}
+        - name: meta-KEY
+          in: query
+          description: A parameter for each entry that the metadata must have, such as `meta-owner=ann`.
+          style: form
+          explode: true
+          schema: {type: object, propertyNames: {pattern: ^meta-.}, additionalProperties: {type: string}}
+        - name: holder
+          in: query
+          description: "The ID of a peer or the name of a member that is to hold the content."
+          schema: {type: string}
+        - name: since
+          in: query
+          description: "The earliest `created`: a time in RFC 3339, or a date, which means 0:00 UTC."
+          schema: {type: string}
+        - name: before
+          in: query
+          description: "`created` is earlier than this time or date."
+          schema: {type: string}
+        - name: filter
+          in: query
+          description: "Types of pins, as for `GET /allocations`."
+          schema: {type: string, default: all}
+        - name: limit
+          in: query
+          description: "The most hits on the page."
+          schema: {type: integer, minimum: 1, maximum: 1000, default: 100}
+        - name: cursor
+          in: query
+          description: "That of the previous page. It needs the same conditions and the same daemon."
+          schema: {type: string}
+        - {$ref: "#/components/parameters/consistency"}
+        - {$ref: "#/components/parameters/timeout"}
+      responses:
+        "200":
+          description: One page.
+          headers:
+            X-Raft-Applied-Index: {$ref: "#/components/headers/X-Raft-Applied-Index"}
+            X-Raft-Last-Contact: {$ref: "#/components/headers/X-Raft-Last-Contact"}
+            X-Raft-Leader: {$ref: "#/components/headers/X-Raft-Leader"}
+            X-Raft-Consistency: {$ref: "#/components/headers/X-Raft-Consistency"}
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/SearchPage"}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "421":
+          description: The cursor is from another peer.
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Error"}
@@ -1250,6 +1329,27 @@ components:
         `not-done` means that nothing was changed, and so does `no-leader`. `unknown` means that the change may have been
         made. It is harmless to add or remove the same pin again.
       enum: [not-done, no-leader, unknown]
+    SearchPage:
+      description: One page of the results of a search.
+      type: object
+      required: [hits, cursor]
+      properties:
+        hits:
+          type: array
+          items:
+            type: object
+            required: [pin, created, holders]
+            properties:
+              pin: {$ref: "#/components/schemas/Pin"}
+              created:
+                type: string
+                format: date-time
+                description: When this peer got the pin. It is unique on this peer, and may differ on others.
+              holders:
+                type: object
+                additionalProperties: {type: string}
+                description: The names of the peers that are to hold the content, by peer ID.
+        cursor: {type: [string, "null"], description: "For the next page, or null on the last one."}
     Pin:
       description: An entry of the pinset.
       type: object

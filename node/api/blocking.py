@@ -51,6 +51,7 @@ class BlockingCluster(ABC):
     unpin = _blocking(Cluster.unpin)
     get = _blocking(Cluster.get)
     pins = _iterating(Cluster.pins)
+    search = _blocking(Cluster.search)
     status = _blocking(Cluster.status)
     peers = _blocking(Cluster.peers)
     add_peer = _blocking(Cluster.add_peer)

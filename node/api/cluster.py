@@ -5,8 +5,10 @@ from __future__ import annotations
 import logging
 import os
 from abc import ABC, abstractmethod
-from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing, contextmanager
+from datetime import date
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -30,7 +32,8 @@ from node.api.pin_query import (
     checked_seconds,
     checked_text,
 )
-from node.api.results import PeerInfo, PinStatus
+from node.api.results import PeerInfo, PinStatus, SearchPage
+from node.api.search_query import DEFAULT_HITS, search_query
 from node.api.upload import Upload, part_of_bytes, parts_of_path
 from node.api.waiting import FIRST_POLL_S, LAG_S, PART_TYPES, Waiter
 from pinstate.cid import cid_text, parse_cid
@@ -197,6 +200,59 @@ class Cluster(ABC):
                         yield pin
                 return
 
+    async def search(
+        self,
+        *,
+        name: str | None = None,
+        name_prefix: str | None = None,
+        ignore_case: bool = False,
+        metadata: Mapping[str, str] | None = None,
+        holder: str | None = None,
+        since: date | str | None = None,
+        before: date | str | None = None,
+        limit: int = DEFAULT_HITS,
+        cursor: str | None = None,
+        local: bool = False,
+        timeout_s: float | None = None,
+    ) -> SearchPage:
+        """Return a page of the pins that meet all given conditions, as fresh as those of :meth:`get`.
+
+        The newest pin is first. With ``name_prefix``, the pins are in the order of their names.
+
+        Args:
+            name: The whole name.
+            name_prefix: The start of the name.
+            ignore_case: Applies to ``name`` and ``name_prefix``.
+            metadata: The pin has all these keys with these values.
+            holder: The name or ID of a peer that is to hold the content.
+            since: The earliest ``created``: a ``datetime`` with a time zone, a ``date`` (0:00 UTC), or
+                either one as text in RFC 3339.
+            before: ``created`` is earlier than this.
+            limit: The most hits on the page, up to 1000.
+            cursor: That of the previous page. The conditions must be the same.
+            local: As in :meth:`get`.
+            timeout_s: For the whole call.
+
+        Raises:
+            Unsupported: only Go daemons or those of an earlier release answer.
+            Unavailable: no leader answers, or the peer that wrote ``cursor`` does not.
+
+        """
+        if type(limit) is not int:
+            raise InvalidRequest(f"limit must be an int, not {type(limit).__name__}")
+        query = {"limit": str(limit)} | search_query(
+            name=name,
+            name_prefix=name_prefix,
+            ignore_case=ignore_case,
+            metadata=metadata,
+            holder=holder,
+            since=since,
+            before=before,
+            cursor=cursor,
+        )
+        with _reading():
+            return await self._read(self._search, query, self._call_s(timeout_s), is_local=local)
+
     async def status(self, cid: str, *, timeout_s: float | None = None) -> PinStatus:
         """Ask the members what they do about a CID. It is ``unpinned`` if the pinset lacks it.
 
@@ -289,14 +345,25 @@ class Cluster(ABC):
         return self._call_s(max(deadline - self._now(), limits.CLIENT_POLL_S))
 
     async def _find(self, cid: str, timeout_s: float, *, is_local: bool) -> Pin | None:
-        deadline = self._now() + timeout_s
         try:
-            if not is_local:
-                with _ignoring_go_leader():
-                    return await self._get(cid, _LINEARIZABLE, timeout_s)
-            return await self._get(cid, {}, self._left_s(deadline))
+            return await self._read(partial(self._get, cid), {}, timeout_s, is_local=is_local)
         except NotFound:
             return None
+
+    async def _read(
+        self,
+        read: Callable[[Mapping[str, str], float], Awaitable[_T]],
+        query: dict[str, str],
+        timeout_s: float,
+        *,
+        is_local: bool,
+    ) -> _T:
+        """Read with the leader's confirmation, unless ``is_local`` or the leader is a Go peer."""
+        deadline = self._now() + timeout_s
+        if not is_local:
+            with _ignoring_go_leader():
+                return await read(query | _LINEARIZABLE, timeout_s)
+        return await read(query, self._left_s(deadline))
 
     async def _upload_of(self, content: object, deadline: float, *, has_hidden: bool) -> Upload:
         def check_time(_: int) -> None:
@@ -381,6 +448,10 @@ class Cluster(ABC):
     @abstractmethod
     def _pins(self, query: Mapping[str, str], timeout_s: float) -> AsyncGenerator[Pin, None]:
         """``GET /allocations``. ``query`` may have ``consistency`` and ``filter``."""
+
+    @abstractmethod
+    async def _search(self, query: Mapping[str, str], timeout_s: float) -> SearchPage:
+        """``GET /raft/search``."""
 
     @abstractmethod
     async def _status(self, cid: str, timeout_s: float) -> PinStatus:

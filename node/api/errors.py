@@ -22,8 +22,12 @@ from raft_over_libp2p import errors as raft_errors
 if TYPE_CHECKING:
     from pinstate.pin import Pin
 
+BROKEN_LIST: Final = b"error: "
+"""The start of the last line of a list of pins that a daemon could not finish. The reason follows."""
 _INVALID_STATUSES: Final = frozenset({400, 401, 403, 405, 413, 414, 431, 501})
 _NOT_FOUND: Final = 404
+_MISDIRECTED: Final = 421
+"""The cursor of a search is from another daemon. So a client tries the next one."""
 _UNAVAILABLE: Final = 503
 _GO_LEADER: Final = "does not support linearisable reads of its followers"
 """The end of the message of ``ReadIndexUnsupported``. Released daemons give no other sign of it."""
@@ -85,8 +89,8 @@ def error_of(status: int, outcome: str, message: str) -> ClusterError:
         return NotDone(message, status=status)  # Neither time nor another Python daemon helps.
     if status in _INVALID_STATUSES:
         return InvalidRequest(message, status=status)
-    kind = {_NOT_FOUND: NotFound, _UNAVAILABLE: Unavailable}.get(status, NotDone)
-    return kind(message, status=status)
+    kinds = {_NOT_FOUND: NotFound, _MISDIRECTED: Unavailable, _UNAVAILABLE: Unavailable}
+    return kinds.get(status, NotDone)(message, status=status)
 
 
 def is_go_leader_refusal(status: int, message: str) -> bool:

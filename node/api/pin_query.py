@@ -52,8 +52,6 @@ def checked_query(
     """
     least, most = _factors(replication)
     lifetime_s = None if expire_in_s is None else checked_seconds("expire_in_s", expire_in_s)
-    if not isinstance(metadata, Mapping | None) or "" in (metadata or {}):
-        raise InvalidRequest("metadata must be a mapping, and its keys must not be empty")
     return query_of(
         {
             "name": checked_text("name", name),
@@ -62,12 +60,19 @@ def checked_query(
             EXPIRE_IN: lifetime_s and f"{lifetime_s:f}s",
             "user_allocations": [checked_peer_id(each) for each in _texts("holders", holders)],
             "origins": _texts("origins", origins),
-            "metadata": {
-                checked_text("a key of metadata", key): checked_text("a value of metadata", value)
-                for key, value in (metadata or {}).items()
-            },
+            "metadata": checked_metadata(metadata),
         }
     )
+
+
+def checked_metadata(metadata: Mapping[str, str] | None) -> dict[str, str]:
+    """Return ``metadata`` if a query can hold it."""
+    if not isinstance(metadata, Mapping | None) or "" in (metadata or {}):
+        raise InvalidRequest("metadata must be a mapping, and its keys must not be empty")
+    return {
+        checked_text("a key of metadata", key): checked_text("a value of metadata", value)
+        for key, value in (metadata or {}).items()
+    }
 
 
 def _factors(replication: object) -> tuple[int, int]:

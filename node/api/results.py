@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 from msgspec import Struct, field
 
+from node.api.search_query import PageInJSON
 from node.escaping import escape_controls
+
+if TYPE_CHECKING:
+    from pinstate.pin import Pin
 
 _ResultT = TypeVar("_ResultT", bound=Struct)
 
@@ -73,6 +78,36 @@ class PeerInfo(Struct, frozen=True, kw_only=True):
     ipfs: IPFSInfo = IPFSInfo()
     error: str = ""
     """Why the member could not be asked."""
+
+
+class SearchHit(Struct, frozen=True, kw_only=True):
+    """A pin that a search found."""
+
+    pin: Pin
+    created: datetime
+    """When the peer that answered got the pin. It is unique on that peer, and may differ on others."""
+    holders: Mapping[str, str]
+    """The names of the peers that are to hold the content, by peer ID. ``status`` tells whether they do."""
+
+
+class SearchPage(Struct, frozen=True, kw_only=True):
+    """One page of the results of a search."""
+
+    hits: tuple[SearchHit, ...]
+    cursor: str | None
+    """The argument of ``search`` for the next page. None on the last page."""
+
+
+def search_page_from_json(fields: object) -> SearchPage:
+    """Return the page in an answer of ``GET /raft/search``; raises ValueError."""
+    from pinstate.pin_json import pin_from_json
+
+    page = msgspec.convert(fields, PageInJSON)
+    hits = (
+        SearchHit(pin=pin_from_json(hit.pin), created=hit.created, holders=hit.holders)
+        for hit in page.hits
+    )
+    return SearchPage(hits=tuple(hits), cursor=page.cursor)
 
 
 def result_from_json(fields: object, kind: type[_ResultT]) -> _ResultT:

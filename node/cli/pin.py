@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-import shutil
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
-from urllib.parse import quote
 
 import click
 
 from node.api.errors import ClusterError
 from node.api.pin_query import query_of
 from node.cli import waiting
-from node.cli.console import print_answer, print_json, warn
+from node.cli.console import print_answer
 from node.cli.leftovers import leftovers_command
 from node.cli.options import Options, api_options, combined
 from node.cli.pin_list import SKIP, change_list
+from node.cli.pin_ls import ls_command
 from node.cli.pin_options import (
     EXPIRY,
     NAME,
@@ -30,16 +29,12 @@ from node.cli.repair import repair_command
 from node.client.answers import Unreachable
 from node.client.daemons import pin_path
 from node.errors import ExitCode, NodeError
-from node.escaping import escape_controls
 
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
 
 
-_NOT_CONFIRMED: Final = frozenset({503, 504})
-"""HTTP statuses of a read that no leader confirmed. The peer's own copy can still be read."""
 _DONE: Final = {"POST": "added", "DELETE": "removed"}
-_PIPE_COLUMNS: Final = 1000
 _waiting = combined(
     click.option("--no-status", "--ns", is_flag=True, help="Do not ask who holds the content."),
     click.option(
@@ -64,6 +59,7 @@ def pin_command() -> None:
     """Add, remove and list pins, and show who holds their content."""
 
 
+pin_command.add_command(ls_command)
 pin_command.add_command(status_command)
 pin_command.add_command(recover_command)
 pin_command.add_command(repair_command)
@@ -154,31 +150,6 @@ def pin_import(options: Options, *, file: BinaryIO, skip: int) -> None:
         change_list(client, "POST", file, {}, skip=skip, options=options)
 
 
-@pin_command.command("ls")
-@click.argument("cids", nargs=-1, metavar="[CID...]")
-@click.option(
-    "--filter",
-    "types",
-    metavar="TYPES",
-    help="Comma-separated: pin, meta-pin, clusterdag-pin, shard-pin, all.",
-)
-@click.option("--local", is_flag=True, help="Read the peer's own copy without asking the leader.")
-@api_options
-def pin_ls(options: Options, *, cids: tuple[str, ...], types: str | None, local: bool) -> None:
-    """List all pins, or those of the given CIDs.
-
-    The list contains every pin that was acknowledged before the command started. If no leader
-    answers, it is the peer's own copy, which may be out of date, and a warning is printed.
-    """
-    with options.client() as client:
-        pins = _pins(client, cids, types, is_local=local)
-        if options.is_json:
-            for pin in pins:
-                print_json(pin)
-        else:
-            _print_pins(pins)
-
-
 def _change_each(
     client: JSONClient,
     method: str,
@@ -224,63 +195,3 @@ def _stdin(flags: Mapping[str, Any]) -> BinaryIO:
     if flags["wait"]:
         raise click.UsageError("--wait does not work with a list; use `raft-node pin status`")
     return sys.stdin.buffer
-
-
-def _pins(
-    client: JSONClient, cids: Sequence[str], types: str | None, *, is_local: bool
-) -> Iterator[dict[str, object]]:
-    """Yield pins from a linearisable read, or from the peer's own copy if no leader answers."""
-    filters = {"filter": types} if types else {}
-    consistency = {} if is_local else {"consistency": "linearizable"}
-    try:
-        yield from _read_pins(client, cids, filters | consistency)
-    except ClusterError as error:
-        if is_local or error.status not in _NOT_CONFIRMED:
-            raise
-        warn(f"this is the peer's own copy, which may be out of date: {error}")
-        yield from _read_pins(client, cids, filters)
-
-
-def _read_pins(
-    client: JSONClient, cids: Sequence[str], params: dict[str, str]
-) -> Iterator[dict[str, object]]:
-    if not cids:
-        yield from client.stream("/allocations", params)
-    for cid in cids:
-        yield client.get(f"/allocations/{quote(cid, safe='')}", params)
-
-
-def _print_pins(pins: Iterator[dict[str, object]]) -> None:
-    """Print pins as they arrive. Fixed column widths make that possible for millions of pins."""
-    count = 0
-    for pin in pins:
-        if not count:
-            _print_row(("CID", "NAME", "MODE", "ALLOCATED", "ADDED", "EXPIRES"), is_heading=True)
-        count += 1
-        _print_row(_pin_row(pin), is_heading=False)
-    if sys.stdout.isatty():
-        click.secho(f"{count} pins", fg="cyan", err=True)
-
-
-def _print_row(cells: Sequence[str], *, is_heading: bool) -> None:
-    """Print the cells that fit into one line of the terminal; in a pipe, print all."""
-    width = shutil.get_terminal_size().columns if sys.stdout.isatty() else _PIPE_COLUMNS
-    line = ""
-    for cell, size in zip(cells, (59, 18, 9, 10, 20, 20), strict=True):
-        if len(line) + size > width:
-            break
-        line += f"{escape_controls(cell):<{size}}  "
-    click.secho(line.rstrip(), bold=is_heading or None)
-
-
-def _pin_row(pin: dict[str, object]) -> tuple[str, ...]:
-    expiry = str(pin.get("expire_at", ""))
-    allocations = pin.get("allocations")
-    return (
-        str(pin.get("cid", "")),
-        str(pin.get("name", "")) or "-",
-        str(pin.get("mode", "")),
-        str(len(allocations)) if isinstance(allocations, list) and allocations else "everywhere",
-        str(pin.get("timestamp", ""))[:20],
-        "never" if not expiry or expiry.startswith("0001-") else expiry[:20],
-    )

@@ -56,14 +56,15 @@ def fields_of(flags: Mapping[str, Any]) -> PinFields:
         "replication_factor_min": both or flags.get("replication_min"),
         "replication_factor_max": both or flags.get("replication_max"),
         EXPIRE_IN: lifetime_s and f"{lifetime_s:f}s",
-        "metadata": dict(map(_pair, flags.get("metadata", ()))),
+        "metadata": dict(map(metadata_pair, flags.get("metadata", ()))),
         "user_allocations": _list(flags.get("allocations")),
         "origins": _list(flags.get("origins")),
     }
     return {name: value for name, value in fields.items() if value}
 
 
-def _pair(text: str) -> tuple[str, str]:
+def metadata_pair(text: str) -> tuple[str, str]:
+    """Return the key and the value of a ``--metadata`` option."""
     key, equals, value = text.partition("=")
     if not equals or not key:
         raise click.UsageError(f"--metadata must have the form KEY=VALUE, not {text!r}")

@@ -10,15 +10,24 @@ from http import HTTPStatus
 from typing import Any, Final, TypeVar
 
 import httpx
+import msgspec
 
 from node import limits
-from node.api.errors import ClusterError, OutcomeUnknown, Unavailable, Unsupported, error_of
+from node.api.errors import (
+    BROKEN_LIST,
+    ClusterError,
+    OutcomeUnknown,
+    Unavailable,
+    Unsupported,
+    error_of,
+)
 from node.errors import ExitCode
 
 _T = TypeVar("_T")
 
 CONNECTION_ERRORS: Final = (httpx.TransportError, OSError)
 """httpx passes some errors of TLS on as they are."""
+_DECODER: Final = msgspec.json.Decoder()
 _OUTCOMES: Final = ("not-done", "no-leader", "unknown")
 
 
@@ -59,21 +68,42 @@ class Answer:
                     if line:
                         yield parse(json.loads(line))
         except (*CONNECTION_ERRORS, ValueError, RecursionError) as error:
-            raise self.broken(f"the list from {self.url} is incomplete: {reason(error)}") from error
+            raise self._incomplete(error) from error
+
+    async def batches(self, parse: Callable[[Any], _T]) -> AsyncGenerator[list[_T], None]:
+        """Yield what :meth:`objects` does, in lists. This is faster for a long answer."""
+        try:
+            async with aclosing(self._blocks(limits.MAX_CLIENT_ITEM_BYTES)) as blocks:
+                async for block in blocks:
+                    yield [parse(value) for value in _values_in(block)]
+        except (*CONNECTION_ERRORS, ValueError, RecursionError) as error:
+            raise self._incomplete(error) from error
 
     async def lines(self, max_line_bytes: int) -> AsyncGenerator[bytes, None]:
         """Yield the lines of the body without their ends; raises ValueError if one is too long."""
+        async with aclosing(self._blocks(max_line_bytes)) as blocks:
+            async for block in blocks:
+                for line in block.split(b"\n"):
+                    if len(line) > max_line_bytes:
+                        raise _too_long(max_line_bytes)
+                    yield line.removesuffix(b"\r")
+
+    async def _blocks(self, max_line_bytes: int) -> AsyncGenerator[bytes, None]:
+        """Yield the whole lines that have arrived, without the end of the last one."""
         rest = bytearray()
         async for chunk in self.chunks:
-            for number, part in enumerate(chunk.split(b"\n")):
-                if number:
-                    yield bytes(rest).removesuffix(b"\r")
-                    rest.clear()
-                rest += part
-                if len(rest) > max_line_bytes:
-                    raise ValueError(f"a line is longer than {max_line_bytes} bytes")
+            lines, end, start = chunk.rpartition(b"\n")
+            if end:
+                yield bytes(rest) + lines
+                rest.clear()
+            rest += start
+            if len(rest) > max_line_bytes:
+                raise _too_long(max_line_bytes)
         if rest:
             yield bytes(rest)
+
+    def _incomplete(self, error: Exception) -> ClusterError:
+        return self.broken(f"the list from {self.url} is incomplete: {reason(error)}")
 
     def broken(self, message: str, exit_code: ExitCode | None = None) -> ClusterError:
         """Return the error for an answer that cannot be used. A change may then be done."""
@@ -115,6 +145,20 @@ class Answer:
     def _foreign(self) -> ClusterError:
         message = f"{self.request.url} is not the HTTP API of a cluster peer"
         return self.broken(message, ExitCode.UNREACHABLE)
+
+
+def _values_in(lines: bytes) -> list[Any]:
+    try:
+        return _DECODER.decode_lines(lines)
+    except msgspec.DecodeError as error:
+        last = lines.rpartition(b"\n")[2]
+        if last.startswith(BROKEN_LIST):
+            raise ValueError(last.removeprefix(BROKEN_LIST).decode(errors="replace")) from error
+        raise ValueError(str(error)) from error
+
+
+def _too_long(max_line_bytes: int) -> ValueError:
+    return ValueError(f"a line is longer than {max_line_bytes} bytes")
 
 
 def _lack_of_route(body: Mapping[str, Any]) -> str:

@@ -6,6 +6,7 @@ import json
 import os
 import ssl
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
 from typing import Final, TypeAlias, TypeVar
@@ -15,7 +16,14 @@ from node.api.cluster import Cluster
 from node.api.errors import InvalidRequest, Unsupported
 from node.api.events import Event
 from node.api.pin_query import checked_cid, checked_seconds, checked_text
-from node.api.results import PeerInfo, PinStatus, result_from_json
+from node.api.results import (
+    PeerInfo,
+    PinStatus,
+    SearchPage,
+    result_from_json,
+    search_page_from_json,
+)
+from node.api.search_query import SEARCH_PATH
 from node.api.upload import Upload
 from node.client.addresses import base_url, trust_only
 from node.client.answers import Answer
@@ -79,15 +87,25 @@ class HTTPCluster(Cluster):
         call = _call("GET", f"/allocations/{cid}", query, timeout_s)
         return await self._daemons.fetch(call, _pin_of)
 
-    def _pins(self, query: Mapping[str, str], timeout_s: float) -> AsyncGenerator[Pin, None]:
+    async def _pins(self, query: Mapping[str, str], timeout_s: float) -> AsyncGenerator[Pin, None]:
         call = _call("GET", "/allocations", {"filter": "all", **query}, timeout_s)
-        return self._list(call, _pin_of)
+        call = replace(call, pause_s=timeout_s)
+        batches = self._daemons.stream(call, lambda answer: answer.batches(_pin_of))
+        async with aclosing(batches):
+            async for batch in batches:
+                for pin in batch:
+                    yield pin
+
+    async def _search(self, query: Mapping[str, str], timeout_s: float) -> SearchPage:
+        call = _call("GET", SEARCH_PATH, query, timeout_s)
+        return await self._daemons.fetch(call, search_page_from_json)
 
     async def _status(self, cid: str, timeout_s: float) -> PinStatus:
         return await self._daemons.fetch(_call("GET", pin_path(cid), {}, timeout_s), _status_of)
 
     def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:
-        return self._list(_call("GET", "/pins", {"filter": wanted}, timeout_s), _status_of)
+        call = replace(_call("GET", "/pins", {"filter": wanted}, timeout_s), pause_s=timeout_s)
+        return self._daemons.stream(call, lambda answer: answer.objects(_status_of))
 
     async def _peers(self, timeout_s: float) -> list[PeerInfo]:
         async def read(answer: Answer) -> AsyncGenerator[list[PeerInfo], None]:
@@ -118,10 +136,6 @@ class HTTPCluster(Cluster):
 
     def _watch(self) -> AsyncGenerator[Event, None]:
         return watch(self._daemons, self._timeout_s)
-
-    def _list(self, call: Call, parse: Callable[[object], _T]) -> AsyncGenerator[_T, None]:
-        call = replace(call, pause_s=call.timeout_s)
-        return self._daemons.stream(call, lambda answer: answer.objects(parse))
 
     def _now(self) -> float:
         return self._daemons.transport.now()

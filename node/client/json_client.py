@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import AsyncGenerator, Generator, Iterator, Mapping
+from collections.abc import AsyncGenerator, Callable, Generator, Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
+
+import msgspec
 
 from node import limits
 from node.client.answers import CONNECTION_ERRORS, Answer, reason
@@ -18,6 +20,7 @@ from node.client.transport import iterate_now, run_now
 if TYPE_CHECKING:
     from node.api.upload import Upload
 
+_S = TypeVar("_S", bound=msgspec.Struct)
 _T = TypeVar("_T", bound="dict[str, Any] | list[Any]")
 
 
@@ -43,6 +46,11 @@ class JSONClient:
     def get(self, path: str, params: Mapping[str, str] | None = None) -> dict[str, Any]:
         """Return the JSON object at ``path``."""
         return self._fetch(self._call("GET", path, params), dict)
+
+    def get_as(self, kind: type[_S], path: str, params: Mapping[str, str]) -> _S:
+        """Return the JSON object at ``path``, which must have the fields of ``kind``."""
+        parse: Callable[[object], _S] = partial(msgspec.convert, type=kind)
+        return run_now(self.daemons.fetch(self._call("GET", path, params), parse))
 
     def get_list(self, path: str) -> list[Any]:
         """Return the JSON list at ``path``."""
@@ -85,6 +93,15 @@ class JSONClient:
                 call, lambda answer: answer.objects(parse, limits.MAX_CLIENT_ANSWER_BYTES)
             )
         )
+
+    def batches(
+        self, path: str, params: Mapping[str, str]
+    ) -> Generator[list[dict[str, Any]], None, None]:
+        """Yield the objects of :meth:`stream` in lists, which is faster for a long answer."""
+        call = self._call("GET", path, params)
+        call = replace(call, pause_s=self.timeout_s + (MARGIN_S if call.daemon_s else 0))
+        parse = partial(_of_kind, dict)
+        return iterate_now(self.daemons.stream(call, lambda answer: answer.batches(parse)))
 
     @contextmanager
     def download(

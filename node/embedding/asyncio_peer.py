@@ -89,6 +89,7 @@ class AsyncioClusterPeer(PeerHandle):
     unpin = _calling(Cluster.unpin)
     get = _calling(Cluster.get)
     pins = _iterating(Cluster.pins)
+    search = _calling(Cluster.search)
     status = _calling(Cluster.status)
     peers = _calling(Cluster.peers)
     add_peer = _calling(Cluster.add_peer)

@@ -14,21 +14,28 @@ from keys.peer_id import PeerID
 from node.api.cluster import Cluster
 from node.api.errors import ClusterError, NotFound, OutcomeUnknown, Unavailable, error_of
 from node.api.events import Event
-from node.api.results import PeerInfo, PinStatus, result_from_json
+from node.api.results import (
+    PeerInfo,
+    PinStatus,
+    SearchPage,
+    result_from_json,
+    search_page_from_json,
+)
 from node.api.upload import Upload
 from node.consensus.interface import pinset_of
 from node.content.cluster_pins import NotPinned
 from node.content.pin_status import pin_status_of, pin_statuses
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, Failure
-from node.http.json_objects import in_batches
-from node.http.pin_options import pin_options
+from node.http.pin_options import pin_options, wanted_types
 from node.http.rest.add import AddHandlers
 from node.http.rest.peers import PeerHandlers
 from node.http.rest.pin_status import wanted_statuses
-from node.http.rest.pins import PinHandlers, wanted_types
+from node.http.rest.pins import PinHandlers
+from node.http.rest.search import SearchHandlers
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin
+from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
 
 T = TypeVar("T")
@@ -49,6 +56,7 @@ class LocalCluster(Cluster):
         self._uploads = AddHandlers(backend)
         self._members = PeerHandlers(backend)
         self._paths = PinHandlers(backend)
+        self._searches = SearchHandlers(backend)
         self._metrics_due: dict[PeerID, float] = {}
         """The time by which the first metrics of each member must have arrived."""
 
@@ -115,11 +123,18 @@ class LocalCluster(Cluster):
 
     async def _pins(self, query: Mapping[str, str], timeout_s: float) -> AsyncGenerator[Pin, None]:
         types = wanted_types(query.get("filter", "all"))
-        for batch in in_batches((await self._pinset(query, timeout_s)).list()):
-            await trio.lowlevel.checkpoint()
-            for pin in batch:
-                if pin.type in types:
-                    yield pin
+        state = await self._pinset(query, timeout_s)
+        with _as_cluster_error():
+            for page in state.pages():
+                await trio.lowlevel.checkpoint()
+                for cid, value in page:
+                    if (pin := decode_pin(value, cid)).type in types:
+                        yield pin
+
+    async def _search(self, query: Mapping[str, str], timeout_s: float) -> SearchPage:
+        with _limited(timeout_s):
+            await self._pinset(query, timeout_s)
+            return search_page_from_json(await self._searches.find(QueryParams(query)))
 
     async def _pinset(self, query: Mapping[str, str], timeout_s: float) -> PinState:
         with _limited(timeout_s):

@@ -55,7 +55,10 @@ class Relay(Generic[T]):
             try:
                 async with aclosing(self._start(peer)) as items:
                     async for item in items:
-                        await self._send.send(item)
+                        try:  # A checkpoint for each item would take longer than reading a pin.
+                            self._send.send_nowait(item)
+                        except trio.WouldBlock:
+                            await self._send.send(item)
             except Exception as error:  # noqa: BLE001 - raised by take
                 self._error = error
             else:

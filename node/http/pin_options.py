@@ -24,6 +24,13 @@ from pinstate.pin_json import parse_time, pin_from_json
 
 _META: Final = "meta-"
 _MODES: Final = {"recursive": PinMode.RECURSIVE, "direct": PinMode.DIRECT}
+_FILTERS: Final = {
+    "all": frozenset(PinType),
+    "pin": frozenset({PinType.DATA}),
+    "meta-pin": frozenset({PinType.META}),
+    "clusterdag-pin": frozenset({PinType.CLUSTER_DAG}),
+    "shard-pin": frozenset({PinType.SHARD}),
+}
 _MAX_UINT64: Final = 2**64 - 1
 _MAX_INT32: Final = 2**31 - 1
 _JSON_FIELDS: Final = (
@@ -73,6 +80,16 @@ def timeout_of(query: QueryParams, default_s: float) -> float:
     return seconds
 
 
+def wanted_types(text: str) -> frozenset[int]:
+    """Return the pin types that the filter ``text`` names."""
+    wanted: frozenset[int] = frozenset()
+    for name in text.split(","):
+        if name not in _FILTERS:
+            raise APIError(400, f"invalid filter value {name[:40]!r}; known: {', '.join(_FILTERS)}")
+        wanted |= _FILTERS[name]
+    return wanted
+
+
 def pin_options(query: QueryParams, *, defaults: ReplicationFactors, now_ns: int) -> Pin:
     """Return a pin with the options in ``query``, but without CID and allocations.
 
@@ -103,7 +120,7 @@ def pin_options(query: QueryParams, *, defaults: ReplicationFactors, now_ns: int
         shard_size=_number(query, "shard-size", 0, 0, _MAX_UINT64),
         user_allocations=_peers(query.get("user-allocations")),
         expire_at=_expiry(query, now_ns),
-        metadata=_metadata(query),
+        metadata=metadata_of(query),
         pin_update=cid_of(update) if update else None,
         origins=_origins(query.get("origins")),
     )
@@ -212,7 +229,8 @@ def _expiry(query: QueryParams, now_ns: int) -> int | None:
     return None
 
 
-def _metadata(query: QueryParams) -> dict[str, str]:
+def metadata_of(query: QueryParams) -> dict[str, str]:
+    """Return the options ``meta-KEY=VALUE``."""
     return {
         key.removeprefix(_META): value
         for key, value in query.multi_items()

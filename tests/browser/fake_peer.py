@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -208,13 +208,15 @@ class FakePeer:
 
 
 @asynccontextmanager
-async def serving(folder: Path, **settings: object) -> AsyncIterator[FakePeer]:
+async def serving(
+    folder: Path, routes: Sequence[Route] = (), **settings: object
+) -> AsyncIterator[FakePeer]:
     """Serve a peer with the daemon's own HTTP server until the block ends."""
     peer = FakePeer()
     config = api_config(folder, listen_multiaddrs=("/ip4/127.0.0.1/tcp/0",), **settings)
     server = APIServer.bind(config)
     peer.url = server.urls[0]
-    routes = [*PageHandlers(peer.history).routes(), Route("/raft/overview", peer.answer)]
+    routes = [*routes, *PageHandlers(peer.history).routes(), Route("/raft/overview", peer.answer)]
     async with trio.open_nursery() as nursery:
         await nursery.start(server.run, build_application(routes, config), peer.stop)
         yield peer

@@ -55,6 +55,8 @@ PUBLIC = {
         "PinRemoved",
         "PinStatus",
         "RpcClient",
+        "SearchHit",
+        "SearchPage",
         "StatusChanged",
         "Unavailable",
         "Unsupported",

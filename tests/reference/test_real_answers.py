@@ -171,6 +171,11 @@ def _pins(rest: Caller, first: Daemon) -> None:
     rest("GET /allocations", params={"filter": "unknown"}, status=400)
     rest("GET /allocations/{cid}", A, params=linearizable)
     rest("GET /allocations/{cid}", C, status=404)
+    conditions = {"holder": first.peer_id, "meta-owner": "ann", "since": "2020-01-01", "limit": 1}
+    cursor = rest("GET /raft/search", params=linearizable | conditions)["cursor"]
+    assert rest("GET /raft/search", params=conditions | {"cursor": cursor})["cursor"] is None
+    rest("GET /raft/search", params={"cursor": "a" * 32}, status=421)
+    rest("GET /raft/search", params={"since": "soon"}, status=400)
     rest("DELETE /pins/{cid}", B)
     rest("DELETE /pins/{cid}", B, status=404)
     rest("GET /raft/snapshot")
@@ -318,6 +323,7 @@ def _without_quorum(rest: Caller, second: Daemon) -> None:
     soon = {"timeout": "50ms"}
     assert "no-leader" == rest("POST /pins/{cid}", D, params=soon, status=503)["outcome"]
     rest("GET /allocations", params=soon | {"consistency": "linearizable"}, status=503)
+    rest("GET /raft/search", params=soon | {"consistency": "linearizable"}, status=503)
     rest("POST /raft/repair", params=soon, status=503)
     rest.until(bool, "GET /health/alerts")
     for route in ("GET /raft/overview", "GET /raft/status", "GET /peers", "POST /ipfs/gc"):

@@ -1,6 +1,7 @@
 """The web page at ``/``. It loads nothing from other sites.
 
-The page shows ``GET /raft/overview``, and draws its charts from ``GET /raft/history``.
+The page shows ``GET /raft/overview``, and draws its charts from ``GET /raft/history``. Its search box asks
+``GET /raft/search``.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ _MEDIA_TYPES: Final = {
     "main.js": "text/javascript",
     "charts.js": "text/javascript",
     "elements.js": "text/javascript",
+    "requests.js": "text/javascript",
+    "search.js": "text/javascript",
     "sections.js": "text/javascript",
     "text.js": "text/javascript",
     "icon.svg": "image/svg+xml",

@@ -2,11 +2,12 @@
 
 import { Charts } from "./charts.js";
 import { element, replace } from "./elements.js";
+import { get, refusal } from "./requests.js";
+import { suggestHolders } from "./search.js";
 import * as sections from "./sections.js";
 import { clock } from "./text.js";
 
 const POLL_MS = 2000;
-const ANSWER_MS = 10_000;
 const STALE_MS = 6000;
 
 const SECTIONS = ["headline", "problems", "leader", "tolerance", "members", "pins", "events"];
@@ -18,15 +19,6 @@ let answeredAt = performance.now();
 let failure = "";
 let wasPaused = false; // Since the latest answer.
 
-async function get(path) {
-  // Without a user and password, which the page's own URL may contain, and fetch() refuses.
-  const url = new URL(path, location.origin + location.pathname);
-  const response = await fetch(url, { cache: "no-store", signal: AbortSignal.timeout(ANSWER_MS) });
-  const body = await response.json();
-  if (!response.ok) throw new Error(body.message);
-  return body;
-}
-
 async function poll() {
   try {
     const overview = await get("raft/overview");
@@ -37,13 +29,13 @@ async function poll() {
     wasPaused = false;
     showAnswer();
   } catch (error) {
-    // Browsers word a refused connection differently, and none says more than "no response".
-    failure = ["TypeError", "TimeoutError", "SyntaxError"].includes(error.name) ? "" : error.message;
+    failure = refusal(error);
   }
 }
 
 function showAnswer() {
   for (const name of SECTIONS) replace(name, sections[name](answer));
+  suggestHolders(answer);
   replace("commits", charts.commits());
   replace("latency", charts.latency());
   document.getElementById("content").hidden = false;

@@ -19,6 +19,7 @@ from node.http.rest.peers import PeerHandlers
 from node.http.rest.pin_status import PinStatusHandlers
 from node.http.rest.pins import PinHandlers
 from node.http.rest.raft import RaftHandlers
+from node.http.rest.search import SearchHandlers
 from node.http.rest.snapshot import SnapshotHandlers
 from node.http.rest.watch import WatchHandlers
 
@@ -35,6 +36,7 @@ def build_app(backend: Backend) -> Starlette:
         HealthHandlers(backend),
         MetricsHandlers(backend),
         RaftHandlers(backend),
+        SearchHandlers(backend),
         SnapshotHandlers(backend),
         CheckHandlers(backend),
         MoveHandlers(backend),

@@ -22,13 +22,15 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from node.api.errors import BROKEN_LIST
 from node.consensus.interface import pinset_of
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
-from node.http.json_objects import StreamResponse, in_batches, json_response
-from node.http.pin_options import cid_of, pin_options, timeout_of
-from pinstate.pin import Pin, PinType
+from node.http.json_objects import StreamResponse, json_response
+from node.http.pin_options import cid_of, pin_options, timeout_of, wanted_types
+from pinstate.pin import Pin
 from pinstate.pin_json import pin_to_json
+from pinstate.pin_lines import json_lines
 from pinstate.state import PinState
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.core.status import CoreStatus
@@ -37,13 +39,6 @@ from raft_over_libp2p.errors import NoState
 _NOT_PINNED: Final = "pin is not part of the pinset"
 _PIN_PATH: Final = re.compile(r"/pins/((?:Qm|b)\w+)")
 _NAMESPACES: Final = frozenset({"ipfs", "ipns", "ipld"})
-_FILTERS: Final = {
-    "all": frozenset(PinType),
-    "pin": frozenset({PinType.DATA}),
-    "meta-pin": frozenset({PinType.META}),
-    "clusterdag-pin": frozenset({PinType.CLUSTER_DAG}),
-    "shard-pin": frozenset({PinType.SHARD}),
-}
 _CONSISTENCIES: Final = frozenset({"local", "linearizable"})
 
 
@@ -120,18 +115,18 @@ class PinHandlers:
 
     async def _list(self, request: Request) -> StreamResponse:
         types = wanted_types(request.query_params.get("filter") or "all")
-        state, headers = await self._read_pinset(request.query_params)
+        state, headers = await self.read_pinset(request.query_params)
         return StreamResponse(_in_json(state, types), headers)
 
     async def _get(self, request: Request) -> Response:
         cid = cid_of(request.path_params["cid"])
-        state, headers = await self._read_pinset(request.query_params)
+        state, headers = await self.read_pinset(request.query_params)
         pin = state.get(cid)
         if pin is None:
             raise APIError(404, _NOT_PINNED, headers=headers)
         return json_response(pin_to_json(pin), headers)
 
-    async def _read_pinset(self, query: QueryParams) -> tuple[PinState, dict[str, str]]:
+    async def read_pinset(self, query: QueryParams) -> tuple[PinState, dict[str, str]]:
         """Return the pinset with the requested consistency, and headers that tell its freshness."""
         consistency = query.get("consistency", "local")
         if consistency not in _CONSISTENCIES:
@@ -156,21 +151,15 @@ def freshness_headers(core: CoreStatus) -> dict[str, str]:
     }
 
 
-def wanted_types(text: str) -> frozenset[int]:
-    """Return the pin types that the filter ``text`` names."""
-    wanted: frozenset[int] = frozenset()
-    for name in text.split(","):
-        if name not in _FILTERS:
-            raise APIError(400, f"invalid filter value {name[:40]!r}; known: {', '.join(_FILTERS)}")
-        wanted |= _FILTERS[name]
-    return wanted
-
-
-async def _in_json(
-    state: PinState, types: frozenset[int]
-) -> AsyncGenerator[list[dict[str, object]]]:
-    for batch in in_batches(state.list()):
-        if found := [pin_to_json(pin) for pin in batch if pin.type in types]:
-            yield found
-        else:
+async def _in_json(state: PinState, types: frozenset[int]) -> AsyncGenerator[bytes]:
+    has_begun = False
+    try:
+        for page in state.pages():
+            if lines := json_lines(page, types):
+                has_begun = True
+                yield lines
             await trio.lowlevel.checkpoint()
+    except EXPECTED_ERRORS as error:
+        if has_begun:  # Most clients drop the trailer. None can overlook a line that is no JSON.
+            yield BROKEN_LIST + " ".join(str(error).split()).encode(errors="replace") + b"\n"
+        raise

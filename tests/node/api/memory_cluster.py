@@ -63,6 +63,9 @@ class MemoryCluster(Cluster):
         for cid in self.stored:
             yield await self._get(cid, query, timeout_s)
 
+    async def _search(self, query, timeout_s):
+        await self._record(query, timeout_s)
+
     async def _status(self, cid, timeout_s):
         if self.read_error:
             raise self.read_error

@@ -1,0 +1,243 @@
+"""``raft-node pin ls``: lists and searches pins. It prints them as they arrive, and keeps none."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import accumulate
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from urllib.parse import quote
+
+import click
+import msgspec
+
+from node.api.errors import ClusterError
+from node.api.search_query import MAX_HITS, SEARCH_PATH, HitInJSON, PageInJSON, search_query
+from node.cli.console import warn
+from node.cli.options import Options, api_options, combined
+from node.cli.pin_options import metadata_pair
+from node.escaping import escape_controls
+
+if TYPE_CHECKING:
+    from node.client.json_client import JSONClient
+
+_T = TypeVar("_T")
+_Batch: TypeAlias = list[dict[str, Any]]
+
+_NOT_CONFIRMED: Final = frozenset({503, 504})
+"""HTTP statuses of a read that no leader confirmed. The peer's own copy can still be read."""
+_PIPE_COLUMNS: Final = 1000
+_PIN_COLUMNS: Final = {
+    "CID": 59,
+    "NAME": 18,
+    "MODE": 9,
+    "ALLOCATED": 10,
+    "ADDED": 20,
+    "EXPIRES": 20,
+}
+_HIT_COLUMNS: Final = {"CID": 59, "NAME": 18, "CREATED": 20, "HOLDERS": 7}
+_CONTROLS_IN_JSON: Final = re.compile(r"[\x7f-\x9f]")
+"""JSON encoders escape only the other control characters."""
+
+_conditions = combined(
+    click.option("--name", "-n", metavar="NAME", help="Only pins with this name."),
+    click.option("--name-prefix", metavar="TEXT", help="Only pins whose name begins with this."),
+    click.option("--ignore-case", "-i", is_flag=True, help="For --name and --name-prefix."),
+    click.option(
+        "--metadata",
+        multiple=True,
+        metavar="KEY=VALUE",
+        help="Only pins with this metadata. May be repeated.",
+    ),
+    click.option("--holder", metavar="NAME|ID", help="Only pins that this peer is to hold."),
+    click.option(
+        "--since",
+        metavar="TIME",
+        help="Only pins created at or after a date (UTC) or a time in RFC 3339.",
+    ),
+    click.option("--before", metavar="TIME", help="Only pins created before a date or time."),
+    click.option(
+        "--limit",
+        type=click.IntRange(min=1),
+        metavar="N",
+        help="Print at most this many pins, and a cursor if there are more.",
+    ),
+    click.option("--cursor", metavar="TEXT", help="Continue the search that printed this cursor."),
+)
+
+
+@click.command("ls")
+@click.argument("cids", nargs=-1, metavar="[CID...]")
+@click.option(
+    "--filter",
+    "types",
+    metavar="TYPES",
+    help="Comma-separated: pin, meta-pin, clusterdag-pin, shard-pin, all.",
+)
+@_conditions
+@click.option("--local", is_flag=True, help="Read the peer's own copy without asking the leader.")
+@api_options
+def ls_command(
+    options: Options,
+    *,
+    cids: tuple[str, ...],
+    types: str | None,
+    local: bool,
+    limit: int | None,
+    **conditions: object,
+) -> None:
+    """List all pins, those of the given CIDs, or those that a search finds.
+
+    The list contains every pin that was acknowledged before the command started. If no leader
+    answers, it is the peer's own copy, which may be out of date, and a warning is printed.
+
+    A search prints the newest pins first, or with --name-prefix in the order of their names. It needs
+    a Python daemon.
+    """
+    search = _query_of(conditions)
+    if cids and (search or limit):
+        raise click.UsageError("give CIDs or the options of a search, not both")
+    query = search | ({"filter": types} if types else {})
+    with options.client() as client:
+        if search or limit:
+            _print_hits(client, query, limit, is_local=local, is_json=options.is_json)
+        else:
+            _print_pins(client, cids, query, is_local=local, is_json=options.is_json)
+
+
+def _query_of(conditions: Mapping[str, Any]) -> dict[str, str]:
+    if conditions["ignore_case"] and conditions["name"] is conditions["name_prefix"] is None:
+        raise click.UsageError("--ignore-case needs --name or --name-prefix")
+    metadata: dict[str, str] = {}
+    for key, value in map(metadata_pair, conditions["metadata"]):
+        if metadata.setdefault(key, value) != value:
+            raise click.UsageError(f"--metadata has two values for {key!r}, and a pin has only one")
+    return search_query(**{**conditions, "metadata": metadata})
+
+
+def _freshest(
+    read: Callable[[dict[str, str]], Iterator[_T]], query: dict[str, str], *, is_local: bool
+) -> Iterator[_T]:
+    """Yield from a linearisable read, or from the peer's own copy if no leader answers."""
+    has_begun = False
+    try:
+        for item in read(query if is_local else query | {"consistency": "linearizable"}):
+            has_begun = True
+            yield item
+    except ClusterError as error:
+        if is_local or has_begun or error.status not in _NOT_CONFIRMED:
+            raise
+        warn(f"this is the peer's own copy, which may be out of date: {error}")
+        yield from read(query)
+
+
+def _print_pins(
+    client: JSONClient, cids: Sequence[str], query: dict[str, str], *, is_local: bool, is_json: bool
+) -> None:
+    def read(params: dict[str, str]) -> Iterator[_Batch]:
+        if not cids:
+            yield from client.batches("/allocations", params)
+        for cid in cids:
+            yield [client.get(f"/allocations/{quote(cid, safe='')}", params)]
+
+    table = _Table(_PIN_COLUMNS)
+    for pins in _freshest(read, query, is_local=is_local):
+        if is_json:
+            _print_json(pins)
+        else:
+            table.print([_pin_row(pin) for pin in pins])
+    if not is_json:
+        table.print_count()
+
+
+def _print_hits(
+    client: JSONClient, query: dict[str, str], limit: int | None, *, is_local: bool, is_json: bool
+) -> None:
+    def read(params: dict[str, str]) -> Iterator[PageInJSON]:
+        left = limit or sys.maxsize
+        while True:
+            page = client.get_as(
+                PageInJSON, SEARCH_PATH, params | {"limit": str(min(left, MAX_HITS))}
+            )
+            yield page
+            left -= len(page.hits)
+            if page.cursor is None or left <= 0:
+                return
+            params = query | {"cursor": page.cursor}
+
+    table, cursor = _Table(_HIT_COLUMNS), None
+    for page in _freshest(read, query, is_local=is_local):
+        cursor = page.cursor
+        if is_json:
+            _print_json([hit.pin for hit in page.hits])
+        else:
+            table.print([_hit_row(hit) for hit in page.hits])
+    if not is_json:
+        table.print_count()
+    if cursor:
+        click.echo(f"more pins match; continue with --cursor {escape_controls(cursor)}", err=True)
+
+
+def _print_json(pins: _Batch) -> None:
+    lines = [msgspec.json.format(msgspec.json.encode(pin), indent=0) + b"\n" for pin in pins]
+    text = b"".join(lines).decode()
+    if not text.isascii() or "\x7f" in text:
+        text = _CONTROLS_IN_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+    click.echo(text, nl=False, color=True)  # Without ``color``, click searches the text for styles.
+
+
+class _Table:
+    """Prints rows as they arrive. Fixed widths make that possible for millions of pins.
+
+    A terminal gets the columns that fit, and a pipe gets all.
+    """
+
+    def __init__(self, columns: Mapping[str, int]) -> None:
+        space = shutil.get_terminal_size().columns if sys.stdout.isatty() else _PIPE_COLUMNS
+        ends = accumulate(width + 2 for width in columns.values())
+        self._widths = [
+            width for width, end in zip(columns.values(), ends, strict=True) if end - 2 <= space
+        ] or [0]
+        self._format = "  ".join(f"{{:<{width}}}" for width in self._widths).format
+        self._heading = self._format(*columns).rstrip()
+        self._count = 0
+
+    def print(self, rows: Sequence[Sequence[str]]) -> None:
+        if rows and not self._count:
+            click.secho(self._heading, bold=True)
+        self._count += len(rows)
+        click.echo("".join([self._line(row).rstrip() + "\n" for row in rows]), nl=False)
+
+    def print_count(self) -> None:
+        if sys.stdout.isatty():
+            click.secho(f"{self._count} pin{'s' * (self._count != 1)}", fg="cyan", err=True)
+
+    def _line(self, cells: Sequence[str]) -> str:
+        line = self._format(*cells)
+        if line.isascii() and line.isprintable():
+            return line
+        from rich.cells import cell_len  # A Chinese character takes two columns.
+
+        pairs = zip(map(escape_controls, cells), self._widths, strict=False)
+        return "  ".join(text + " " * (width - cell_len(text)) for text, width in pairs)
+
+
+def _pin_row(pin: Mapping[str, object]) -> tuple[str, ...]:
+    expiry = str(pin.get("expire_at", ""))
+    allocations = pin.get("allocations")
+    return (
+        str(pin.get("cid", "")),
+        str(pin.get("name", "")) or "-",
+        str(pin.get("mode", "")),
+        str(len(allocations)) if isinstance(allocations, list) and allocations else "everywhere",
+        str(pin.get("timestamp", ""))[:20],
+        "never" if not expiry or expiry.startswith("0001-") else expiry[:20],
+    )
+
+
+def _hit_row(hit: HitInJSON) -> tuple[str, ...]:
+    cid, name, _, allocated, *_ = _pin_row(hit.pin)
+    holders = allocated if allocated == "everywhere" else ", ".join(sorted(hit.holders.values()))
+    return cid, name, f"{hit.created.isoformat()[:19]}Z", holders

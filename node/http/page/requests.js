@@ -1,0 +1,25 @@
+// Requests to the peer that serves the page.
+
+const ANSWER_MS = 10_000;
+
+/** Return the text of the answer. Throw an error with the peer's message if it refuses. */
+export async function getText(path, parameters = []) {
+  // Without a user and password, which the page's own URL may contain, and fetch() refuses.
+  const url = new URL(path, location.origin + location.pathname);
+  url.search = new URLSearchParams(parameters);
+  const response = await fetch(url, { cache: "no-store", signal: AbortSignal.timeout(ANSWER_MS) });
+  const text = await response.text();
+  if (!response.ok) throw new Error(JSON.parse(text).message);
+  return text;
+}
+
+/** Return the JSON value in the answer. */
+export async function get(path, parameters) {
+  return JSON.parse(await getText(path, parameters));
+}
+
+/** Return the peer's message in an error of a request, or "" if the peer did not respond. */
+export function refusal(error) {
+  // Browsers word a refused connection differently, and none says more than "no response".
+  return ["TypeError", "TimeoutError", "SyntaxError"].includes(error.name) ? "" : error.message;
+}

@@ -1,0 +1,94 @@
+"""``/raft/search``: finds pins in this peer's indexes, one page at a time."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from dataclasses import replace
+from functools import cache
+from typing import Final
+
+import msgspec
+import trio
+from starlette.datastructures import QueryParams
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from keys.peer_id import PeerID
+from node.api.search_query import SEARCH_PATH
+from node.http.backend import Backend
+from node.http.json_objects import in_batches
+from node.http.rest.pins import PinHandlers
+from node.http.search_options import cursor_of, limit_of, place_of, search_of
+from node.pinset.search import Hit, PinSearch
+from pinstate.cid import InvalidCid, parse_cid
+from pinstate.pin_json import peer_text, pin_to_json, time_text
+
+_NANOSECONDS_PER_MS: Final = 1_000_000
+_LAST_MS: Final = 253_402_300_799_999
+"""The end of the year 9999. RFC 3339 has no later time."""
+
+
+class SearchHandlers:
+    """Handlers of searches."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._consensus = backend.consensus
+        self._directory = backend.directory
+        self._pins = PinHandlers(backend)
+
+    def routes(self) -> list[Route]:
+        return [Route(SEARCH_PATH, self._search, methods=["GET"])]
+
+    async def _search(self, request: Request) -> Response:
+        _, headers = await self._pins.read_pinset(request.query_params)
+        body = msgspec.json.encode(await self.find(request.query_params)) + b"\n"
+        return Response(body, media_type="application/json", headers=headers)
+
+    async def find(self, query: QueryParams) -> dict[str, object]:
+        """Return the page that ``query`` asks for, in JSON. It is from this peer's own copy."""
+        own, members = self._consensus.peer_id, self._consensus.peers()
+        search, limit = search_of(query, members, self._directory), limit_of(query)
+        after = place_of(query["cursor"], search, own) if "cursor" in query else None
+        hits = await self._of_cid(query["q"], search) if "q" in query and not after else []
+        if not hits:
+            async with aclosing(self._consensus.index.find(search, after)) as pages:
+                async for page in pages:
+                    hits += page
+                    if len(hits) > limit:
+                        break
+        cursor = cursor_of(hits[limit - 1].place, search, own) if len(hits) > limit else None
+        return {"hits": await self._in_json(hits[:limit], members), "cursor": cursor}
+
+    async def _of_cid(self, text: str, search: PinSearch) -> list[Hit]:
+        """Return the pin of the CID in ``text``, if it meets the other conditions."""
+        try:
+            cid = parse_cid(text.removeprefix("/ipfs/").removeprefix("ipfs://"))
+        except InvalidCid:
+            return []
+        hit = await self._consensus.index.get(cid)
+        return [hit] if hit and replace(search, name_prefix="").admits(hit) else []
+
+    async def _in_json(self, hits: list[Hit], members: list[PeerID]) -> list[object]:
+        everyone = [peer.multihash for peer in members]
+        name_of = cache(self._name_of)
+        found: list[object] = []
+        for batch in in_batches(hits):
+            for pin, created_ms in batch:
+                holders = everyone if pin.is_everywhere else pin.allocations or ()
+                created_ns = min(max(created_ms, 0), _LAST_MS) * _NANOSECONDS_PER_MS
+                found.append(
+                    {
+                        "pin": pin_to_json(pin),
+                        "created": time_text(created_ns),
+                        "holders": {peer_text(peer): name_of(peer) for peer in holders},
+                    }
+                )
+            await trio.lowlevel.checkpoint()
+        return found
+
+    def _name_of(self, multihash: bytes) -> str:
+        try:
+            return self._directory.name_of(PeerID(multihash))
+        except ValueError:  # The pinset accepts any bytes as an allocation.
+            return peer_text(multihash)
