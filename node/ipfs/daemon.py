@@ -10,6 +10,7 @@ from collections.abc import (
     AsyncIterable,
     AsyncIterator,
     Callable,
+    Collection,
     Iterator,
     Mapping,
     Sequence,
@@ -54,6 +55,12 @@ _FIRST_KUBO_WITH_NAMES: Final = 38
 """Since 0.38, ``pin/ls`` tells the name of a single pin."""
 _MAX_ORIGINS: Final = 10
 """Origins of a pin that are connected to, as in IPFS Cluster."""
+LIST_PAGE_PINS: Final = 256
+"""Pins in one page of a list."""
+_LIST_PAUSE_S: Final = 0.002
+"""Before more of a list is read that arrives slowly. The daemon sends each pin in a packet of its own."""
+_LISTED_PER_QUESTION: Final = 32
+"""The daemon lists about this many pins in the time in which it answers a question about one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -113,6 +120,8 @@ class IPFSDaemon:
         self.tells_names = True
         """False if :meth:`identity` found a daemon that is too old for the names of pins."""
         self._http = http
+        self._pin_counts = dict.fromkeys(PinMode, math.inf)
+        """About how many pins the daemon has. This decides only how it is asked."""
         self._config = config
         self._request_timeout_s = config.ipfs_request_timeout_s
 
@@ -204,6 +213,19 @@ class IPFSDaemon:
             )
         if not is_pinned:
             raise IPFSError("the IPFS daemon ended the pin without a result")
+        self._pin_counts[PinMode.RECURSIVE if query["recursive"] == "true" else PinMode.DIRECT] += 1
+
+    async def pin_present(self, cids: Sequence[bytes], *, name: str) -> list[bytes]:
+        """Pin ``cids`` recursively in one call, and return those that the daemon's answer names.
+
+        The daemon pins them in order, and fails at the first root block that it lacks. It keeps the
+        pins before that one, but does not name them. It searches the network for other missing blocks.
+        """
+        texts = {cid_text(cid): cid for cid in cids}
+        query = {"arg": list(texts), "recursive": "true", "name": name, "offline": "true"}
+        named = await self._ask("pin/add", query, lambda answer: set(answer.get("Pins") or ()))
+        self._pin_counts[PinMode.RECURSIVE] += len(named)
+        return [cid for text, cid in texts.items() if text in named]
 
     async def why_stalled(self) -> str:
         """Explain a pin that made no progress for ``pin_timeout_s``."""
@@ -251,23 +273,58 @@ class IPFSDaemon:
         held = await self.held(cid)
         return held.mode if held else None
 
-    async def pins(self, mode: PinMode) -> AsyncIterator[bytes]:
-        """Yield the CIDs that are pinned with ``mode``."""
-        async with aclosing(self.named_pins(mode, with_names=False)) as pins:
-            async for cid, _ in pins:
-                yield cid
+    async def pinned_among(self, cids: Sequence[bytes]) -> dict[bytes, PinMode]:
+        """Return the modes of those of ``cids`` that are pinned now.
 
-    async def named_pins(
-        self, mode: PinMode, *, with_names: bool
-    ) -> AsyncGenerator[tuple[bytes, str]]:
+        No cheap command tells that for many CIDs. ``pin/ls`` stops at the first one that is not pinned,
+        except with the type "all", which reads every pinned block. So this reads the whole list of a
+        mode while it is short, and otherwise sends one question for each CID, all at once.
+        """
+        texts = {cid_text(cid): cid for cid in cids}
+        held: dict[bytes, PinMode] = {}
+        # A direct pin can become recursive between the two questions, but not the other way round.
+        for mode in (PinMode.DIRECT, PinMode.RECURSIVE) if texts else ():
+            is_short = self._pin_counts[mode] <= _LISTED_PER_QUESTION * len(texts)
+            pinned = await (
+                self._short_list(mode) if is_short else self._ask_each(mode, list(texts))
+            )
+            held |= {cid: mode for text, cid in texts.items() if text in pinned}
+        return held
+
+    async def _short_list(self, mode: PinMode) -> Collection[str]:
+        self._pin_counts[mode] = math.inf  # The list may have become too long for one answer.
+        query = {"type": mode.name.lower()}
+        pinned = await self._ask("pin/ls", query, lambda answer: (answer.get("Keys") or {}).keys())
+        self._pin_counts[mode] = len(pinned)
+        return pinned
+
+    async def _ask_each(self, mode: PinMode, texts: Sequence[str]) -> Collection[str]:
+        queries = [{"arg": text, "type": mode.name.lower()} for text in texts]
+        errors = await self._http.post_each("pin/ls", queries, timeout_s=self._request_timeout_s)
+        for error in map(IPFSError, filter(None, errors)):
+            if not _says_not_pinned(error):
+                raise error
+        return {text for text, error in zip(texts, errors, strict=False) if not error}
+
+    async def pin_pages(
+        self, mode: PinMode, *, with_names: bool = False
+    ) -> AsyncGenerator[list[tuple[bytes, str]]]:
         """Yield the CIDs that are pinned with ``mode``, and their names. These cost the daemon time."""
         # The type "all" would take very long: it includes each block of the recursive pins.
         query = {"type": mode.name.lower(), "stream": "true", "names": str(with_names).lower()}
-        async with self._http.post("pin/ls", query, timeout_s=self._request_timeout_s) as answers:
-            async for answer in answers:
-                with _checked("pin/ls", answer):
-                    cid = parse_cid(answer["Cid"])
-                yield cid, str(answer.get("Name", ""))
+        count = 0
+        async with self._http.post("pin/ls", query, timeout_s=self._request_timeout_s) as exchange:
+            while answers := await exchange.next_page():
+                count += len(answers)
+                for start in range(0, len(answers), LIST_PAGE_PINS):
+                    page = answers[start : start + LIST_PAGE_PINS]
+                    with _checked("pin/ls", page):
+                        pins = [(parse_cid(pin["Cid"]), pin.get("Name", "")) for pin in page]
+                    yield pins
+                    await trio.lowlevel.checkpoint()
+                if len(answers) < LIST_PAGE_PINS < count:
+                    await trio.sleep(_LIST_PAUSE_S)
+        self._pin_counts[mode] = count
 
     # -- content
 

@@ -8,11 +8,20 @@ output is read.
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from collections.abc import (
+    AsyncIterable,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Any, Final, TypeAlias
 from urllib.parse import urlencode
 
+import msgspec
 import trio
 from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
 
@@ -25,6 +34,7 @@ Query: TypeAlias = Mapping[str, object]
 
 _READ_BYTES: Final = 64 * 1024
 _OK: Final = 200
+_JSON_OBJECTS: Final = msgspec.json.Decoder(dict[str, Any])
 
 
 class HTTPClient:
@@ -72,6 +82,18 @@ class HTTPClient:
         async with self.post(command, query, timeout_s=timeout_s) as exchange:
             return await exchange.read()
 
+    async def post_each(
+        self, command: str, queries: Sequence[Query], *, timeout_s: float
+    ) -> list[str]:
+        """Send ``command`` once for each query, without waiting for answers in between.
+
+        Return the error of each command, which is empty after a success. Raises ``IPFSUnavailable``.
+        """
+        heads = (self._head(command, query, {"Content-Length": "0"}) for query in queries)
+        async with self._exchange(timeout_s, len(queries)) as exchange:
+            await exchange.send(b"".join(heads))
+            return await exchange.errors()
+
     async def upload(
         self,
         command: str,
@@ -98,10 +120,11 @@ class HTTPClient:
                 yield answer
 
     @asynccontextmanager
-    async def _exchange(self, timeout_s: float) -> AsyncIterator[Exchange]:
-        with _reported(), trio.fail_after(min(timeout_s, limits.IPFS_CONNECT_S)):
-            stream = self._idle_connection() or await self._connect()
-        exchange = Exchange(stream, timeout_s)
+    async def _exchange(self, timeout_s: float, requests: int = 1) -> AsyncIterator[Exchange]:
+        if (stream := self._idle_connection()) is None:
+            with _reported(), trio.fail_after(min(timeout_s, limits.IPFS_CONNECT_S)):
+                stream = await self._connect()
+        exchange = Exchange(stream, timeout_s, requests)
         try:
             yield exchange
         finally:
@@ -130,7 +153,10 @@ class HTTPClient:
 class Exchange:
     """A request on a connection, and an async iterator over the JSON objects of its response."""
 
-    def __init__(self, stream: trio.SocketStream, timeout_s: float) -> None:
+    def __init__(self, stream: trio.SocketStream, timeout_s: float, requests: int = 1) -> None:
+        self._requests = requests
+        self._errors: list[str] = []
+        """For each complete response, its error or an empty text."""
         self._stream = stream
         self._timeout_s = timeout_s
         self._parser = HttpResponseParser(self)
@@ -184,6 +210,32 @@ class Exchange:
             await self._receive()
         return answer
 
+    async def next_page(self) -> list[dict[str, Any]]:
+        """Wait for answers, and return all that have arrived. After the last one, return none."""
+        while True:
+            self._parse()
+            end = self._body.rfind(b"\n") + 1 if self._status == _OK else 0
+            lines = bytes(self._body[:end])
+            del self._body[:end]
+            if lines.strip():
+                try:
+                    return _JSON_OBJECTS.decode_lines(lines)
+                except (ValueError, RecursionError):
+                    return [_decode(line) for line in lines.split(b"\n") if line]
+            self._check()
+            if self._is_complete:
+                return []
+            await self._receive()
+
+    async def errors(self) -> list[str]:
+        """Wait for the responses to all requests, and return the error of each."""
+        while True:
+            self._parse()
+            self._check_size()
+            if self._is_complete:
+                return self._errors
+            await self._receive()
+
     async def read(self) -> bytes:
         """Return the whole body of the response, which need not be JSON."""
         while True:
@@ -219,12 +271,13 @@ class Exchange:
                 self._parser.feed_data(data)
 
     def _check(self) -> None:
+        self._check_size()
+        if self._is_complete and self._errors[-1]:
+            raise IPFSError(self._errors[-1])
+
+    def _check_size(self) -> None:
         if len(self._body) > limits.MAX_IPFS_ANSWER_BYTES:
             raise IPFSError(f"an answer has over {limits.MAX_IPFS_ANSWER_BYTES} bytes")
-        if self._is_complete and self._status != _OK:
-            raise IPFSError(_error_message(self._status, bytes(self._body)))
-        if self._is_complete and self._stream_error:
-            raise IPFSError(self._stream_error)
 
     # httptools calls these methods.
 
@@ -242,7 +295,13 @@ class Exchange:
 
     def on_message_complete(self) -> None:
         self._body += b"\n"
-        self._is_complete = True
+        is_ok = self._status == _OK
+        self._errors.append(
+            self._stream_error if is_ok else _error_message(self._status, self._body)
+        )
+        self._is_complete = len(self._errors) >= self._requests
+        if not self._is_complete:
+            self._body, self._stream_error = bytearray(), ""
 
 
 @contextmanager
@@ -266,10 +325,10 @@ def _decode(line: bytes) -> dict[str, Any]:
     return answer
 
 
-def _error_message(status: int, body: bytes) -> str:
+def _error_message(status: int, body: bytearray) -> str:
     """Return the message in an error response, which is JSON or plain text."""
     try:
-        return str(json.loads(body)["Message"])
+        return str(json.loads(body)["Message"]) or f"HTTP status {status}"
     except (ValueError, TypeError, KeyError):
         text = body.decode("utf-8", "replace").strip()
         return f"the IPFS daemon answered with HTTP status {status}: {text[:200]}"

@@ -11,19 +11,34 @@ The tracker then treats the store like a daemon, with the same rules. Invariants
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterable,
+    Iterator,
+)
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Any, Final, TypeVar
 
 import trio
 
 from keys.peer_id import PeerID
-from node import limits
 from node.api.store import AsyncContentStore, ContentStore
 from node.config.settings import IPFSConfig
 from node.errors import IPFSError
-from node.ipfs.daemon import HeldPin, IPFSDaemon, NoProviderError, RepoStat, http_client
+from node.ipfs.daemon import (
+    LIST_PAGE_PINS,
+    HeldPin,
+    IPFSDaemon,
+    NoProviderError,
+    RepoStat,
+    http_client,
+)
 from node.ipfs.http_client import HTTPClient
 from node.rpc.peer_description import IPFSDescription
 from pinstate.cid import cid_text, parse_cid
@@ -165,19 +180,40 @@ class StoreConnector(IPFSDaemon):
             is_stored = await self._answer(lambda: self._store.has(cid_text(cid)))
         return HeldPin(PinMode.RECURSIVE, None) if is_stored and cid not in unsure else None
 
-    async def named_pins(self, mode: PinMode, **_: object) -> AsyncGenerator[tuple[bytes, str]]:
+    async def pin_pages(
+        self, mode: PinMode, **_: object
+    ) -> AsyncGenerator[list[tuple[bytes, str]]]:
         if mode is not PinMode.RECURSIVE:
             return
+        # A task reads the list, so that no cancel scope spans a ``yield``.
+        send, pages = trio.open_memory_channel[list[str] | IPFSError](1)
+        reading = trio.CancelScope()
+        with self._changed_meanwhile() as unsure, pages:
+            self._calls.start_soon(self._send_list, send, reading)
+            try:
+                while (page := await self._answer(pages.receive)) != []:
+                    if isinstance(page, IPFSError):
+                        raise page
+                    yield [(c, "") for c in map(_cid_or_none, page) if c and c not in unsure]
+            finally:
+                reading.cancel()
 
-        async def read() -> list[str]:
-            return _texts(await self._store.list())
-
-        with self._changed_meanwhile() as unsure:
-            for count, text in enumerate(await self._answer(read), 1):
-                if (cid := _cid_or_none(text)) and cid not in unsure:
-                    yield cid, ""
-                if count % limits.TRACKER_CHUNK_PINS == 0:
-                    await trio.lowlevel.checkpoint()
+    async def _send_list(
+        self, send: trio.MemorySendChannel[list[str] | IPFSError], reading: trio.CancelScope
+    ) -> None:
+        """Send the store's list in pages, and then an empty page or an error."""
+        with reading, send, suppress(trio.BrokenResourceError):
+            try:
+                with _as_ipfs_error():
+                    if isinstance(self._store, _InThreads):
+                        await self._store.send_list(send.send)
+                    else:
+                        for page in _pages(await self._store.list()):
+                            await send.send(page)
+            except IPFSError as error:
+                await send.send(error)
+            else:
+                await send.send([])
 
     async def repo_stat(self) -> RepoStat:
         async def read() -> int:
@@ -209,7 +245,7 @@ class StoreConnector(IPFSDaemon):
             self._unsure = [other for other in self._unsure if other is not unsure]
 
 
-class _InThreads(AsyncContentStore):
+class _InThreads:
     """Calls a ``ContentStore`` in threads. Slow pins leave threads for the questions."""
 
     def __init__(self, store: ContentStore) -> None:
@@ -223,8 +259,14 @@ class _InThreads(AsyncContentStore):
     async def unpin(self, cid: str) -> None:
         await _in_thread(lambda: self._store.unpin(cid), self._changes)
 
-    async def list(self) -> Iterable[str]:
-        return await _in_thread(lambda: _texts(self._store.list()), self._questions)
+    async def send_list(self, send: Callable[[list[str]], Awaitable[None]]) -> None:
+        """Iterate in one thread, because the list may be the cursor of a database."""
+
+        def read() -> None:
+            for page in _pages(self._store.list()):
+                trio.from_thread.run(send, page)
+
+        await _in_thread(read, self._questions)
 
     async def free_bytes(self) -> int:
         return await _in_thread(self._store.free_bytes, self._questions)
@@ -247,11 +289,13 @@ def _as_ipfs_error() -> Iterator[None]:
         raise IPFSError(text.encode(errors="replace").decode()) from error
 
 
-def _texts(cids: Iterable[Any]) -> list[str]:
-    texts = list(cids)
-    if not all(isinstance(text, str) for text in texts):
-        raise TypeError("list() must return CIDs as str")
-    return texts
+def _pages(cids: Iterable[Any]) -> Iterator[list[str]]:
+    # A set in the store's memory may change while it is read.
+    texts = iter(list(cids) if isinstance(cids, Collection) else cids)
+    while page := list(islice(texts, LIST_PAGE_PINS)):
+        if not all(isinstance(text, str) for text in page):
+            raise TypeError("list() must return CIDs as str")
+        yield page
 
 
 def _cid_or_none(text: str) -> bytes | None:

@@ -14,9 +14,10 @@ Invariants:
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Callable, Container, Sequence
+from contextlib import ExitStack, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
@@ -69,17 +70,18 @@ class Custody:
         self._earlier_uploads_until = 0.0
         """The end of the wait for the commits of uploads from before the start."""
 
-    @contextmanager
-    def open(self, record: Path, *, inline: bool) -> Iterator[None]:
+    @asynccontextmanager
+    async def open(self, record: Path, *, inline: bool) -> AsyncIterator[None]:
         """Use the file ``record`` during the block."""
         raft = self._consensus.raft
-        try:
-            with PinRecord.open(
-                record, lambda: raft.applied_index, inline=inline
-            ) as self._open_record:
+        opening = PinRecord.open(record, lambda: raft.applied_index, inline=inline)
+        with ExitStack() as stack:
+            enter = partial(stack.enter_context, opening)
+            self._open_record = enter() if inline else await trio.to_thread.run_sync(enter)
+            try:
                 yield
-        finally:
-            self._open_record = None
+            finally:
+                self._open_record = None
 
     @property
     def _record(self) -> PinRecord:
@@ -117,57 +119,78 @@ class Custody:
         """Whether :meth:`sort` has run in this history."""
         return self._has_history.is_set() and self._first_pinset is None
 
-    async def list_daemon(self) -> Mapping[bytes, PinMode]:
-        """Return the daemon's pins. Once in each history, this also restores lost entries of the record.
+    @property
+    def first_pinset(self) -> PinState | None:
+        """The argument of :meth:`sort` and :meth:`end_sorting` for a comparison that begins now."""
+        return self._first_pinset
 
-        It does not do so at each start, because ``ipfs pin update`` copies the name to the operator's pin.
+    @property
+    def must_search(self) -> bool:
+        """Whether lost entries of the record are still to be found by the names of the daemon's pins.
+
+        That happens once in each history, and not at each start, because ``ipfs pin update`` copies the
+        name to the operator's pin.
         """
-        held, found = {}, []
-        is_first = not self._record.is_searched
-        for mode in PinMode:
-            async with aclosing(self._ipfs.named_pins(mode, with_names=is_first)) as pins:
-                async for cid, name in pins:
-                    held[cid] = mode
-                    if is_first and name == self._name and not self.is_recorded(cid):
-                        found.append(cid)
-                    if len(found) == limits.RECORD_PAGE_PINS:
-                        await self._record.add_found(found)
-                        found = []
-        if is_first:
-            await self._record.add_found(found)
-            await self._record.end_search()
-        return held
+        return not self._record.is_searched
 
-    async def sort(self, held: Mapping[bytes, PinMode]) -> None:
-        """Let recorded pins that are in the pinset join this history, and have all of them reviewed."""
-        first = self._first_pinset
-        for page in self._record.pages():
+    async def search(self, named_pins: Sequence[tuple[bytes, str]]) -> None:
+        """Record those of a page of the daemon's pins that have this peer's name."""
+        await self._record.add_found([cid for cid, name in named_pins if name == self._name])
+
+    async def end_search(self) -> None:
+        """Record that :meth:`search` has seen all pins of the daemon."""
+        await self._record.end_search()
+
+    async def sort(
+        self,
+        after: bytes,
+        last: bytes,
+        first: PinState | None,
+        *,
+        wanted: Container[bytes],
+        held: Callable[[Sequence[bytes]], Container[bytes]],
+    ) -> None:
+        """Let the recorded pins in a range of CIDs join this history if they are in the pinset.
+
+        Those that are not ``wanted`` are reviewed. ``held`` tells which CIDs the daemon may have pinned.
+        """
+        while page := self._record.outlines(after, last):
+            after = page[-1][0]
+            if cids := [cid for cid, is_plain in page if not (is_plain and cid in wanted)]:
+                on_daemon = held(cids)
+                pinset, joining, gone = self._pinset(), [], []
+                for entry in filter(self._must_join, self._record.entries(cids).values()):
+                    if pin := pinset.get(entry.cid) or (first.get(entry.cid) if first else None):
+                        joining.append(pin)
+                    elif entry.cid not in on_daemon:
+                        gone.append(entry.cid)
+                await self._join(joining)
+                await self._record.remove_earlier(gone)
+                for cid in cids:
+                    self._review(cid)
+            if after == last:
+                return
             await trio.lowlevel.checkpoint()
-            pinset, joining, gone = self._pinset(), [], []
-            for cid in [entry.cid for entry in page if self._must_join(entry)]:
-                if pin := pinset.get(cid) or (first.get(cid) if first else None):
-                    joining.append(pin)
-                elif cid not in held:
-                    gone.append(cid)
-            await self._join(joining)
-            await self._record.remove_earlier(gone)
-            for entry in page:
-                self._review(entry.cid)
+
+    def end_sorting(self, first: PinState | None) -> None:
+        """Note that :meth:`sort` has covered all CIDs."""
         if self._first_pinset is first:
             self._first_pinset = None
 
     async def join(self, *pins: Pin) -> None:
         """Let ``pins``, which are in the pinset, join this history if they are recorded."""
-        joining = [pin for pin in pins if self._must_join(self._record.get(pin.cid))]
+        entries = self._record.entries([pin.cid for pin in pins])
+        joining = [pin for pin in pins if self._must_join(entries.get(pin.cid))]
         await self._join(joining)
         for pin in joining:
             self._in_doubt_until.pop(pin.cid, None)
 
     async def _join(self, pins: list[Pin]) -> None:
-        now = self._clock()
-        await self._record.join(
-            (pin.cid, self._mode_of(pin), 0 < (pin.expire_at or 0) <= now) for pin in pins
-        )
+        now, groups = self._clock(), defaultdict(list)
+        for pin in pins:
+            groups[self._mode_of(pin), 0 < (pin.expire_at or 0) <= now].append(pin.cid)
+        for (mode, is_expired), cids in groups.items():
+            await self._record.join(cids, mode, is_expired=is_expired)
 
     def _must_join(self, entry: Entry | None) -> bool:
         return entry is not None and (
@@ -248,6 +271,35 @@ class Custody:
                 progress=progress,
             )
 
+    def may_batch(self, pin: Pin) -> bool:
+        """Tell whether :meth:`pin_present` takes ``pin``.
+
+        A batch records pins that it may not make. Only their names tell them from later ones of the
+        operator.
+        """
+        return (
+            self._ipfs.tells_names and bool(pin.max_depth) and not (pin.pin_update or pin.origins)
+        )
+
+    async def pin_present(self, pins: Sequence[Pin], stored: Callable[[bytes], None]) -> None:
+        """Pin content that is on the daemon already. Call ``stored`` for each pin that it confirms."""
+        with ExitStack() as locks:
+            free = {}
+            for pin in pins:
+                if not (lock := self._lock(pin.cid)).locked() and pin.cid not in self._uploads:
+                    lock.acquire_nowait()
+                    locks.callback(lock.release)
+                    free[pin.cid] = pin
+            held = await self._ipfs.pinned_among(list(free))
+            recursive = [cid for cid, mode in held.items() if mode is PinMode.RECURSIVE]
+            await self.join(*(free[cid] for cid in recursive))
+            for cid in recursive:
+                stored(cid)
+            if new := [cid for cid in free if cid not in held]:
+                await self._record.add(new, PinMode.RECURSIVE, is_named=True, is_upload=False)
+                for cid in await self._ipfs.pin_present(new, name=self._name):
+                    stored(cid)
+
     def _mode_of(self, pin: Pin) -> PinMode:
         return PinMode.RECURSIVE if self._ipfs.is_store else mode_of(pin)
 
@@ -262,7 +314,7 @@ class Custody:
             return held.name or ""
         is_named, is_upload = self._ipfs.tells_names, cid in self._uploads
         if not (held and entry and not entry.is_current and is_upload):  # A leftover stays one.
-            await self._record.add(cid, mode, is_named=is_named, is_upload=is_upload)
+            await self._record.add([cid], mode, is_named=is_named, is_upload=is_upload)
         return self._name if is_named else ""
 
     async def unpin(self, cid: bytes, is_allowed: Callable[[Pin | None], bool]) -> bool:
@@ -375,7 +427,7 @@ class Custody:
     async def leftovers(self) -> AsyncIterator[list[tuple[bytes, PinMode]]]:
         """Yield the leftovers in batches, each with its mode. Raises ``RaftError`` unless in sync."""
         await self._sync_sorted()
-        for page in self._record.pages():
+        for page in self._record.pages() if self._record.earlier_count else ():
             await trio.lowlevel.checkpoint()
             batch = []
             for entry in filter(self._is_leftover, page):

@@ -1,8 +1,7 @@
-"""The operations of a pin tracker, and the queue in which they wait for a worker."""
+"""A pin or an unpin that a tracker has not finished."""
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -42,20 +41,26 @@ class Operation:
     """The most blocks that an attempt has fetched."""
     progress_time: float | None = None
     """When the first attempt began or the last new block arrived, on trio's clock."""
+    is_held: bool = False
+    """Whether the IPFS daemon has listed the content since this pin was queued."""
+    is_running: bool = False
+    """Whether a worker or a batch has taken it. In a batch, it keeps the status of a queued pin."""
+    lane: str = ""
+    """The queue in which it waits on disk. This object is then only a copy."""
     _scope: trio.CancelScope | None = None
 
     def __post_init__(self) -> None:
         self._set_status(TrackerStatus.PIN_QUEUED, TrackerStatus.UNPIN_QUEUED)
 
     @property
-    def is_running(self) -> bool:
-        """Whether a worker runs it."""
-        return self._scope is not None
-
-    @property
     def has_failed(self) -> bool:
         """Whether it ended with an error."""
         return bool(self.status & ANY_ERROR)
+
+    @property
+    def is_error(self) -> bool:
+        """Whether users see an error status."""
+        return bool(self.error) and (self.is_pin or self.has_failed)
 
     @property
     def reported_status(self) -> TrackerStatus:
@@ -70,12 +75,12 @@ class Operation:
     @contextmanager
     def running(self, pin: Pin | None) -> Iterator[None]:
         """Mark the operation as running until the block ends. :meth:`interrupt` cancels the block."""
-        self.pin = pin
+        self.pin, self.is_running = pin, True
         self.attempts += 1
         self._set_status(TrackerStatus.PINNING, TrackerStatus.UNPINNING)
         with trio.CancelScope() as self._scope:
             yield
-        self._scope = None
+        self._scope, self.is_running = None, False
 
     def interrupt(self) -> None:
         """Require that the running operation is repeated.
@@ -89,62 +94,9 @@ class Operation:
 
     def fail(self, error: str) -> None:
         """Mark the operation as failed."""
-        self.error = error
+        self.error = error or "the IPFS daemon gave no reason"
         self._set_status(TrackerStatus.PIN_ERROR, TrackerStatus.UNPIN_ERROR)
 
     def _set_status(self, of_pin: TrackerStatus, of_unpin: TrackerStatus) -> None:
         self.status = of_pin if self.is_pin else of_unpin
         self.since = time_ns()
-
-
-class OperationQueue:
-    """Waiting operations. Pins with priority come first.
-
-    Every second operation taken is the newest one. So a new pin does not wait until thousands of
-    older ones are done.
-
-    Operations wait until the first call of :meth:`resume`.
-    """
-
-    def __init__(self) -> None:
-        self._priority_pins: OrderedDict[bytes, Operation] = OrderedDict()
-        self._other_pins: OrderedDict[bytes, Operation] = OrderedDict()
-        self._takes_newest = False
-        self._is_paused = True
-        self._workers = trio.lowlevel.ParkingLot()
-
-    @property
-    def pin_count(self) -> int:
-        """The number of waiting pins."""
-        return len(self._priority_pins) + len(self._other_pins)
-
-    def pause(self) -> None:
-        """Let the operations wait for :meth:`resume`."""
-        self._is_paused = True
-
-    def resume(self) -> None:
-        """Give operations to the workers."""
-        if self._is_paused:
-            self._is_paused = False
-            self._workers.unpark_all()
-
-    def put(self, operation: Operation) -> None:
-        """Add ``operation``, and wake a worker."""
-        self._group(operation)[operation.cid] = operation
-        self._workers.unpark()
-
-    def discard(self, operation: Operation) -> None:
-        """Remove ``operation`` if it waits here."""
-        self._group(operation).pop(operation.cid, None)
-
-    async def take(self) -> Operation:
-        """Wait for an operation, and remove it from the queue."""
-        while True:
-            for group in (self._priority_pins, self._other_pins):
-                if group and not self._is_paused:
-                    self._takes_newest = not self._takes_newest
-                    return group.popitem(last=self._takes_newest)[1]
-            await self._workers.park()
-
-    def _group(self, operation: Operation) -> OrderedDict[bytes, Operation]:
-        return self._priority_pins if operation.is_priority else self._other_pins

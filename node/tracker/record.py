@@ -1,15 +1,18 @@
 """The record of what this peer pinned on its IPFS daemon, and in which history of the pinset."""
 
+# ruff: noqa: S608 - only constants and question marks are put into statements
+
 from __future__ import annotations
 
 import errno
 import logging
 import sqlite3
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
+from itertools import islice
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import trio
 
@@ -45,6 +48,14 @@ _SETUP: Final = """
     CREATE TRIGGER IF NOT EXISTS moved AFTER UPDATE OF history ON pins BEGIN
         UPDATE history SET earlier_pins = earlier_pins + (new.history < number) - (old.history < number);
     END;
+    CREATE TABLE IF NOT EXISTS totals (pins INTEGER);
+    INSERT INTO totals SELECT (SELECT count(*) FROM pins) WHERE NOT EXISTS (SELECT * FROM totals);
+    CREATE TRIGGER IF NOT EXISTS one_more AFTER INSERT ON pins BEGIN
+        UPDATE totals SET pins = pins + 1;
+    END;
+    CREATE TRIGGER IF NOT EXISTS one_less AFTER DELETE ON pins BEGIN
+        UPDATE totals SET pins = pins - 1;
+    END;
     -- The table of commit 0725d88 names no history. That release ignores the new tables.
     CREATE TABLE IF NOT EXISTS pinned (cid BLOB PRIMARY KEY) WITHOUT ROWID;
     INSERT OR IGNORE INTO pins (cid) SELECT cid FROM pinned;
@@ -55,8 +66,9 @@ _SELECT: Final = (
     "SELECT cid, history = number, mode, is_named, is_upload, joined_expired FROM pins, history"
 )
 
-_Write: TypeAlias = tuple[str, Sequence[Sequence[object]]]
-"""A statement, and its parameters for each execution."""
+_Write: TypeAlias = tuple[str, Sequence[object]]
+"""A statement and its parameters. A thread that ran a statement for each row would wait for the GIL
+after each of them."""
 
 
 class Entry(NamedTuple):
@@ -98,6 +110,8 @@ class PinRecord:
 
         After a migration, it takes over what the Go peer pinned (``PINNED_BY_GO``). Each change is
         stored with the ``applied_index`` of the log. With ``inline``, no thread is used.
+
+        Opening reads the whole file to find damage, so call this in a thread.
         """
         try:
             record = cls(path, applied_index, inline=inline)
@@ -131,23 +145,26 @@ class PinRecord:
                 on_error.callback(self._writer.close)
                 self._writer.executescript(_SETUP)
                 self._writer.execute("SELECT count(*) FROM pins")  # This finds damaged pages.
-                self._reader = sqlite3.connect(path)  # It never waits for the writer's disk.
+                # The reader never waits for the writer's disk.
+                self._reader = sqlite3.connect(path, check_same_thread=False)
                 on_error.pop_all()
         except (OSError, sqlite3.Error) as error:
-            raise _storage_error(f"cannot read {path}", error) from error
+            raise storage_error(f"cannot read {path}", error) from error
 
     def _take_over(self, file: Path) -> None:
         """Add the CIDs in ``file`` if it exists, and delete it."""
         try:
             with file.open() as lines, self._writer:
-                cids = ((parse_cid(text),) for line in lines for text in line.split())
-                self._writer.executemany("INSERT OR IGNORE INTO pins (cid) VALUES (?)", cids)
+                cids = (parse_cid(text) for line in lines for text in line.split())
+                while page := list(islice(cids, limits.RECORD_PAGE_PINS)):
+                    rows = marks(len(page), "(?)")
+                    self._writer.execute(f"INSERT OR IGNORE INTO pins (cid) VALUES {rows}", page)
             self._writer.execute("PRAGMA wal_checkpoint")  # This makes them durable.
             file.unlink()
         except FileNotFoundError:
             pass
         except (OSError, ValueError, sqlite3.Error) as error:
-            raise _storage_error(f"cannot take over {file}", error) from error
+            raise storage_error(f"cannot take over {file}", error) from error
 
     # -- reading
 
@@ -155,6 +172,21 @@ class PinRecord:
         """Return the entry of ``cid``, if there is one."""
         rows = self._read(f"{_SELECT} WHERE cid = ?", cid)
         return Entry(*rows[0]) if rows else None
+
+    def entries(self, cids: Sequence[bytes]) -> dict[bytes, Entry]:
+        """Return the entries of a page of CIDs."""
+        rows = self._read(f"{_SELECT} WHERE cid IN ({marks(len(cids))})", *cids) if cids else []
+        return {row[0]: Entry(*row) for row in rows}
+
+    def outlines(self, after: bytes, last: bytes) -> list[tuple[bytes, bool]]:
+        """Return a page of the CIDs up to ``last``, and whether each is an ordinary current entry."""
+        return self._read(
+            "SELECT cid, history = number AND NOT is_upload AND NOT joined_expired "
+            "FROM pins, history WHERE cid > ? AND cid <= ? ORDER BY cid LIMIT ?",
+            after,
+            last,
+            limits.RECORD_PAGE_PINS,
+        )
 
     def pages(self) -> Iterator[list[Entry]]:
         """Yield all entries, a few at a time. The record may change meanwhile."""
@@ -174,11 +206,11 @@ class PinRecord:
         """Whether :meth:`end_search` was called in the current history."""
         return bool(self._read("SELECT is_searched FROM history")[0][0])
 
-    def _read(self, query: str, *parameters: object) -> list[sqlite3.Row]:
+    def _read(self, query: str, *parameters: object) -> list[Any]:
         try:
             return self._reader.execute(query, parameters).fetchall()
         except sqlite3.Error as error:
-            raise _storage_error(f"cannot read {self._path}", error) from error
+            raise storage_error(f"cannot read {self._path}", error) from error
 
     # -- changing
 
@@ -199,67 +231,76 @@ class PinRecord:
         statement = "UPDATE history SET log_id = ?, cluster_id = ?"
         if not is_same:
             statement += (
-                ", number = number + 1, is_searched = 0, earlier_pins = (SELECT count(*) FROM pins)"
+                ", number = number + 1, is_searched = 0, earlier_pins = (SELECT pins FROM totals)"
             )
-        await self._write(statement, [(history.log_id, history.cluster_id)])
+        await self._write(statement, (history.log_id, history.cluster_id))
         self._history = history
         return not is_same
 
-    async def add(self, cid: bytes, mode: PinMode, *, is_named: bool, is_upload: bool) -> None:
-        """Record a pin of the current history, before it is made."""
-        await self._write(
-            "INSERT INTO pins VALUES (?, (SELECT number FROM history), ?, ?, ?, 0) "
+    async def add(
+        self, cids: Sequence[bytes], mode: PinMode, *, is_named: bool, is_upload: bool
+    ) -> None:
+        """Record pins of the current history, before they are made."""
+        await self._write_each(
+            "INSERT INTO pins SELECT column1, number, ?, ?, ?, 0 FROM ({cids}), history WHERE true "
             "ON CONFLICT (cid) DO UPDATE SET "
             "history = excluded.history, mode = excluded.mode, is_named = excluded.is_named, "
             "is_upload = excluded.is_upload, joined_expired = 0",
-            [(cid, mode, is_named, is_upload)],
+            (mode, is_named, is_upload),
+            cids,
         )
 
-    async def add_found(self, cids: Iterable[bytes]) -> None:
+    async def add_found(self, cids: Sequence[bytes]) -> None:
         """Record pins that have this peer's name on the IPFS daemon. Their history is not known."""
-        statement = "INSERT OR IGNORE INTO pins (cid, is_named) VALUES (?, 1)"
-        await self._write(statement, [(cid,) for cid in cids])
+        statement = "INSERT OR IGNORE INTO pins (cid, is_named) SELECT column1, 1 FROM ({cids})"
+        await self._write_each(statement, (), cids)
 
     async def end_search(self) -> None:
         """Record that :meth:`add_found` has got all such pins."""
-        await self._write("UPDATE history SET is_searched = 1", [()])
+        await self._write("UPDATE history SET is_searched = 1", ())
 
-    async def join(self, pins: Iterable[tuple[bytes, PinMode, bool]]) -> None:
-        """Move the entries of ``pins`` into the current history, because its pinset contains them.
-
-        Each item has the CID of a pin, its mode, and whether its expiry has passed.
-        """
-        await self._write(
+    async def join(self, cids: Sequence[bytes], mode: PinMode, *, is_expired: bool) -> None:
+        """Move the entries of ``cids`` into the current history, because its pinset contains them."""
+        await self._write_each(
             "UPDATE pins SET history = (SELECT number FROM history), "
             "mode = ifnull(mode, ?), is_upload = 0, "
             "joined_expired = ? AND (joined_expired OR history < (SELECT number FROM history)) "
-            "WHERE cid = ?",
-            [(mode, is_expired, cid) for cid, mode, is_expired in pins],
+            "WHERE cid IN ({cids})",
+            (mode, is_expired),
+            cids,
         )
 
     async def leave(self, cid: bytes) -> None:
         """Take a pin out of the current history, so that only the operator can remove it."""
-        await self._write("UPDATE pins SET history = 0 WHERE cid = ?", [(cid,)])
+        await self._write("UPDATE pins SET history = 0 WHERE cid = ?", (cid,))
 
     async def set_upload(self, cid: bytes, *, is_upload: bool) -> None:
         """Change ``Entry.is_upload``."""
-        await self._write("UPDATE pins SET is_upload = ? WHERE cid = ?", [(is_upload, cid)])
+        await self._write("UPDATE pins SET is_upload = ? WHERE cid = ?", (is_upload, cid))
 
     async def remove(self, cid: bytes) -> None:
         """Forget ``cid``, after it was unpinned."""
-        await self._write("DELETE FROM pins WHERE cid = ?", [(cid,)])
+        await self._write("DELETE FROM pins WHERE cid = ?", (cid,))
 
-    async def remove_earlier(self, cids: Iterable[bytes]) -> None:
+    async def remove_earlier(self, cids: Sequence[bytes]) -> None:
         """Forget those of ``cids`` that are not of the current history."""
-        statement = "DELETE FROM pins WHERE cid = ? AND history < (SELECT number FROM history)"
-        await self._write(statement, [(cid,) for cid in cids])
+        statement = (
+            "DELETE FROM pins WHERE cid IN ({cids}) AND history < (SELECT number FROM history)"
+        )
+        await self._write_each(statement, (), cids)
 
-    async def _write(self, statement: str, rows: Sequence[Sequence[object]]) -> None:
+    async def _write_each(
+        self, statement: str, parameters: Sequence[object], cids: Sequence[bytes]
+    ) -> None:
+        """Run ``statement`` with a table of ``cids``, at most a few hundred, in place of ``{cids}``."""
+        if cids:
+            table = f"VALUES {marks(len(cids), '(?)')}"
+            await self._write(statement.format(cids=table), (*parameters, *cids))
+
+    async def _write(self, statement: str, parameters: Sequence[object]) -> None:
         await trio.lowlevel.checkpoint_if_cancelled()
-        if not rows:
-            return
         transaction = self._next
-        transaction.writes.append((statement, rows))
+        transaction.writes.append((statement, parameters))
         with trio.CancelScope(shield=True):  # A write must not happen after its caller has left.
             async with self._is_writing:
                 if transaction is self._next:
@@ -271,13 +312,13 @@ class PinRecord:
                             self._commit, transaction, self._applied_index()
                         )
         if transaction.error is not None:
-            raise _storage_error(f"cannot write {self._path}", transaction.error)
+            raise storage_error(f"cannot write {self._path}", transaction.error)
 
     def _commit(self, transaction: _Transaction, applied_index: int) -> None:
         try:
             with self._writer:
-                for statement, rows in transaction.writes:
-                    self._writer.executemany(statement, rows)
+                for statement, parameters in transaction.writes:
+                    self._writer.execute(statement, parameters)
                 self._writer.execute("UPDATE history SET applied_index = ?", (applied_index,))
         except sqlite3.Error as error:
             transaction.error = error
@@ -292,7 +333,13 @@ def has_entries(path: Path) -> bool:
     return False
 
 
-def _storage_error(what: str, cause: Exception) -> StorageError:
+def marks(count: int, mark: str = "?") -> str:
+    """Return the SQL for ``count`` parameters, or for as many rows of the form ``mark``."""
+    return ",".join([mark] * count)
+
+
+def storage_error(what: str, cause: Exception) -> StorageError:
+    """Return ``DiskFull`` or ``StorageError`` for an error of SQLite or of the file system."""
     is_full = (
         getattr(cause, "errno", None) == errno.ENOSPC
         or getattr(cause, "sqlite_errorcode", None) == sqlite3.SQLITE_FULL

@@ -17,9 +17,11 @@ from typing import Protocol
 import trio
 
 from node import limits
+from node.tracker import limits as tracker_limits
 from node.tracker.backlog import Backlog
 from node.tracker.custody import Custody
 from node.tracker.operations import Operation
+from node.tracker.queues import OperationQueue, Operations
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError
 
@@ -36,41 +38,70 @@ class Witnesses(Protocol):
         ...
 
 
+class _Waiting:
+    """Unpins of one kind. If there are too many for ``backlog``, they take turns in it."""
+
+    def __init__(self, operations: Operations, name: str) -> None:
+        self.backlog = Backlog()
+        self._operations: dict[bytes, Operation] = {}
+        self._overflow = OperationQueue(operations, name)
+
+    def get(self, cid: bytes) -> Operation | None:
+        return self._operations.get(cid)
+
+    def put(self, operation: Operation, after_s: float = 0) -> None:
+        if len(self._operations) < tracker_limits.QUEUE_MEMORY_PINS:
+            self._operations[operation.cid] = operation
+            self.backlog.add(operation.cid, after_s=after_s)
+        else:
+            self._overflow.put(operation)
+
+    def discard(self, operation: Operation) -> None:
+        self._overflow.discard(operation)
+        if self._operations.pop(operation.cid, None):
+            self.backlog.discard(operation.cid)
+            for successor in self._overflow.take_parked(1) or self._overflow.take_oldest(1):
+                self.put(successor)
+
+    def end_turn(self, operation: Operation) -> None:
+        if self._overflow and self.get(operation.cid) is operation:
+            self.discard(operation)
+            self.put(operation)
+
+
 class Releases:
     """The unpins that wait for their evidence."""
 
-    def __init__(self, custody: Custody, release: Callable[[Operation], None]) -> None:
+    def __init__(
+        self, custody: Custody, operations: Operations, release: Callable[[Operation], None]
+    ) -> None:
         """``release`` is called with each operation that may run."""
         self.ipfs_id = ""
         """This peer's IPFS daemon. A member that shares it holds no other copy."""
         self._custody = custody
         self.holders: Witnesses | None = None
         self._release = release
-        self._operations: dict[bytes, Operation] = {}
         # A holder that does not answer must not delay removals.
-        self._removed, self._moved = Backlog(), Backlog()
+        self._removed, self._moved = _Waiting(operations, "removed"), _Waiting(operations, "moved")
 
     def put(self, operation: Operation, *, after_s: float = 0) -> None:
         """Look for the evidence for ``operation``."""
-        self._operations[operation.cid] = operation
-        (self._moved if operation.moved else self._removed).add(operation.cid, after_s=after_s)
+        (self._moved if operation.moved else self._removed).put(operation, after_s)
 
-    def discard(self, cid: bytes) -> None:
-        """Forget the operation on ``cid``, if it waits here."""
-        self._operations.pop(cid, None)
-        self._removed.discard(cid)
-        self._moved.discard(cid)
+    def discard(self, operation: Operation) -> None:
+        """Forget ``operation``, if it waits here."""
+        (self._moved if operation.moved else self._removed).discard(operation)
 
     async def run(self) -> None:
         """Release pins until cancelled."""
+        check_removed = partial(self._check, self._removed, 0)
+        check_moved = partial(self._check, self._moved, limits.DUTIES_PAUSE_S)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._removed.run, partial(self._check, 0), limits.RECORD_PAGE_PINS)
-            await self._moved.run(
-                partial(self._check, limits.DUTIES_PAUSE_S), limits.DUTIES_BATCH_PINS
-            )
+            nursery.start_soon(self._removed.backlog.run, check_removed, limits.RECORD_PAGE_PINS)
+            await self._moved.backlog.run(check_moved, limits.DUTIES_BATCH_PINS)
 
-    async def _check(self, pause_s: float, cids: list[bytes]) -> None:
-        operations = [self._operations[cid] for cid in cids]
+    async def _check(self, waiting: _Waiting, pause_s: float, cids: list[bytes]) -> None:
+        operations = [operation for cid in cids if (operation := waiting.get(cid))]
         moved = [operation.moved for operation in operations if operation.moved]
         try:
             await self._custody.sync()
@@ -78,14 +109,16 @@ class Releases:
             stored = await self._stored_elsewhere(moved)
             for operation in operations:
                 cid = operation.cid
-                if self._operations.get(cid) is not operation:
+                if waiting.get(cid) is not operation:
                     continue
                 is_kept = self._custody.is_kept(cid)
                 operation.error = "an upload may still need this pin" if is_kept else ""
                 if not is_kept and (operation.moved is None or cid in stored):
-                    self.discard(cid)
+                    waiting.discard(operation)
                     operation.confirmed_time = trio.current_time()
                     self._release(operation)
+                elif operation.moved:
+                    waiting.end_turn(operation)
         except RaftError as error:
             logger.debug("%d pins are not released yet: %s", len(cids), error)
             for operation in operations:

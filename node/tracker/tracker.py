@@ -2,28 +2,28 @@
 
 from __future__ import annotations
 
-import logging
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import replace
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import aclosing, suppress
 from pathlib import Path
 from time import time_ns
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from node import limits
 from node.config.settings import TrackerConfig
 from node.errors import IPFSError
-from node.ipfs.daemon import HeldPin, IPFSDaemon, short_question
-from node.rpc.peer_description import IPFSDescription
-from node.tracker.custody import Custody, covers
-from node.tracker.interface import QUEUED, USUAL, PinInfo, TrackerStatus
-from node.tracker.operations import Operation
+from node.ipfs.daemon import IPFSDaemon, short_question
+from node.tracker.comparisons import Comparisons
+from node.tracker.custody import Custody
+from node.tracker.interface import USUAL, PinInfo, TrackerStatus
+from node.tracker.queues import Operations
 from node.tracker.releases import Witnesses
+from node.tracker.share import Share
+from node.tracker.statuses import Statuses
 from node.tracker.workers import Workers
 from pinstate.log_op import LogOp, LogOpType
-from pinstate.pin import Pin, PinMode, PinType
+from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Change, Changes
 from raft_over_libp2p.errors import ProposalRefused, StorageError
@@ -31,22 +31,10 @@ from raft_over_libp2p.errors import ProposalRefused, StorageError
 if TYPE_CHECKING:
     from node.consensus import Consensus
 
-logger = logging.getLogger(__name__)
-
-_Held: TypeAlias = Mapping[bytes, PinMode]
-"""The pins of the IPFS daemon."""
-
-_KNOWN_BY_DAEMON: Final = (
-    TrackerStatus.PINNED
-    | TrackerStatus.UNEXPECTEDLY_UNPINNED
-    | TrackerStatus.CLUSTER_ERROR
-    | TrackerStatus.PIN_QUEUED
-)
 _RECOVERABLE: Final = (
     TrackerStatus.PIN_ERROR | TrackerStatus.UNPIN_ERROR | TrackerStatus.UNEXPECTEDLY_UNPINNED
 )
 _PIN_TYPES: Final = frozenset({LogOpType.PIN, LogOpType.UNPIN})
-_WITHOUT_OPERATION: Final = _KNOWN_BY_DAEMON | TrackerStatus.REMOTE | TrackerStatus.SHARDED
 
 
 class IPFSTracker:
@@ -67,39 +55,51 @@ class IPFSTracker:
         self.custody = Custody(
             consensus, ipfs, pinset=self._catch_up, review=self._review, clock=clock
         )
-        self._clock = clock
         self._consensus = consensus
         self._ipfs = ipfs
-        self._peername = peername
         self._record_path = record
         self._is_inline = inline
         self._changes: Changes[PinState, LogOp] | None = None
-        self._state = PinState()
+        self._share = Share(consensus.peer_id, ipfs, self._catch_up)
+        scratch = record.with_name(f"{record.name}.scratch")
+        self._operations = Operations(scratch, self._report_loss)
         self._workers = Workers(
             self.custody,
             ipfs,
             config,
-            find=self._find,
-            wanted=self._wanted,
+            self._share,
+            self._operations,
+            touch=self._touch,
             report_outage=self._report_outage,
             clock=clock,
         )
-        self._identity = IPFSDescription()
-        self._outage = ""
-        """Why the daemon does not answer."""
-        self._reasons_to_compare = 1
-        """Number of events, such as an outage, that require a comparison of all pins with the pinset."""
+        self._comparisons = Comparisons(
+            self.custody,
+            ipfs,
+            self._share,
+            self._operations,
+            self._workers,
+            scratch=scratch,
+            on_loss=self._report_loss,
+        )
+        self._statuses = Statuses(
+            consensus,
+            ipfs,
+            self.custody,
+            self._share,
+            self._operations,
+            comparisons=self._comparisons,
+            peername=peername,
+            clock=clock,
+        )
 
     @property
     def failures(self) -> tuple[int, str]:
-        latest = max(
-            self._workers.failed.values(), key=lambda operation: operation.since, default=None
-        )
-        return len(self._workers.failed), latest.error if latest else ""
+        return self._operations.failures
 
     @property
     def outage(self) -> str:
-        return self._outage if self._ipfs.is_configured else ""
+        return self._statuses.outage if self._ipfs.is_configured else ""
 
     @property
     def queue_length(self) -> int:
@@ -108,7 +108,7 @@ class IPFSTracker:
     @property
     def pinning(self) -> Sequence[PinInfo]:
         running = sorted(self._workers.running, key=lambda operation: operation.since)
-        return [self._info(o.cid, o.pin, o, {}, "") for o in running if o.pin is not None]
+        return [self._statuses.info(o.cid, o.pin, o) for o in running if o.pin is not None]
 
     def rely_on(self, holders: Witnesses) -> None:
         """Ask ``holders`` about moved pins. Until this is called, they stay on the daemon."""
@@ -124,79 +124,50 @@ class IPFSTracker:
             StorageError: the record cannot be read.
 
         """
-        with self.custody.open(self._record_path, inline=self._is_inline):
-            self._changes = self._consensus.changes()
-            try:
-                await self._consensus.ready()  # An older pinset may lack pins that must stay.
-                await self._enter_history()
-            except ProposalRefused:
-                return
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._watch_daemon)
-                nursery.start_soon(self._workers.run)
-                async for change in self._changes:
-                    self._follow(change)
+        self._changes = changes = self._consensus.changes()
+        try:
+            async with (
+                self.custody.open(self._record_path, inline=self._is_inline),
+                trio.open_nursery() as nursery,
+            ):
+                nursery.start_soon(self._comparisons.run)  # Statuses need it before the first sync.
+                if await self._get_ready():
+                    nursery.start_soon(self._watch_daemon)
+                    nursery.start_soon(self._workers.run)
+                    async for change in changes:
+                        self._follow(change)
                 nursery.cancel_scope.cancel()
+        finally:
+            self._changes, self._statuses.outage = None, "the pin tracker does not run"
+            self._operations.close()
+
+    async def _get_ready(self) -> bool:
+        """Wait for the first sync. Return False if this peer shuts down before."""
+        try:
+            await self._consensus.ready()  # An older pinset may lack pins that must stay.
+            await self._enter_history()
+        except ProposalRefused:
+            return False
+        return True
 
     async def _enter_history(self) -> None:
         while True:
             try:
                 return await self.custody.enter_history()
             except StorageError as error:
-                self._outage = str(error)
+                self._statuses.outage = str(error)
                 await trio.sleep(limits.IPFS_CHECK_INTERVAL_S)
 
     # -- what the interface asks for
 
     async def status(self, cid: bytes) -> PinInfo:
-        pin = self._catch_up().get(cid)
-        held, outage = None, self._outage
-        before = self._workers.operations.get(cid)
-        depends_on_daemon = before is None or before.is_queued_pin
-        if depends_on_daemon and (pin is None or self._is_ours(pin)) and not outage:
-            try:
-                with short_question():
-                    held = await self._ipfs.held(cid)
-            except IPFSError as error:
-                outage = str(error)
-        after = self._workers.operations.get(cid)
-        operation = after or before
-        # If an operation began or ended meanwhile, the daemon's answer may be out of date.
-        modes = {cid: held.mode} if held and after is before else {}
-        info = self._info(cid, self._state.get(cid) if operation else pin, operation, modes, outage)
-        return self._unpinned(info, held, outage) if info.status == TrackerStatus.UNPINNED else info
-
-    def _unpinned(self, info: PinInfo, held: HeldPin | None, outage: str) -> PinInfo:
-        """Add to the status of a CID that is not in the pinset whether its pin is really gone."""
-        if held and not self._consensus.raft.is_in_sync:
-            return replace(
-                info, status=TrackerStatus.CLUSTER_ERROR, error="this peer is not in sync"
-            )
-        if held and (reason := self.custody.why_it_stays(info.cid, held)):
-            return replace(info, error=f"it stays pinned on the IPFS daemon: {reason}")
-        if held or (outage and self._ipfs.is_configured and self.custody.is_recorded(info.cid)):
-            return replace(info, status=TrackerStatus.UNPIN_QUEUED, error=outage)
-        if outage and self._identity.id:  # The operator may have a pin there.
-            return replace(info, error=f"the IPFS daemon was not checked: {outage}")
-        return info
+        return await self._statuses.status(cid)
 
     async def status_all(self, wanted: TrackerStatus | None = None) -> AsyncIterator[PinInfo]:
-        self._catch_up()
-        # A pin that is finished while the daemon lists its pins may be missing in that list.
-        state, operations = self._state, self._workers.operations.copy()
-        held: _Held = {}
-        outage = self._outage
-        if not outage and (wanted is None or wanted & _KNOWN_BY_DAEMON):
-            try:
-                held = {cid: mode for mode in PinMode async for cid in self._ipfs.pins(mode)}
-            except IPFSError as error:
-                outage = str(error)
-        for count, (cid, pin) in enumerate(_listed(state, operations, wanted), 1):
-            info = self._info(cid, pin, operations.get(cid), held, outage)
-            if wanted is None or info.status & wanted:
-                yield info
-            if count % limits.TRACKER_CHUNK_PINS == 0:
-                await trio.lowlevel.checkpoint()
+        async with aclosing(self._statuses.pages(wanted, is_fresh=True)) as pages:
+            async for page in pages:
+                for info in page:
+                    yield info
 
     async def unusual(
         self, wanted: TrackerStatus | None = None, *, is_fresh: bool
@@ -207,15 +178,18 @@ class IPFSTracker:
         batch comes at least every second, and may be empty. With ``is_fresh``, the IPFS daemon lists its
         pins first, if a ``wanted`` status depends on that. Otherwise its latest list counts, and the time
         does not grow with the number of usual pins.
+
+        After a start, an outage or a snapshot, no list counts until the daemon has given a new one. A
+        call waits for that list only if a ``wanted`` status depends on it.
         """
-        del is_fresh
-        async for info in self.status_all(wanted):
-            if not info.status & USUAL:
-                yield [info]
+        unusual = ~USUAL if wanted is None else wanted & ~USUAL
+        async with aclosing(self._statuses.pages(unusual, is_fresh=is_fresh)) as pages:
+            async for page in pages:
+                yield page
 
     def usual(self, pin: Pin) -> PinInfo:
         """Return the status of ``pin`` if nothing is left to do for it."""
-        return self._info(pin.cid, pin, None, {pin.cid: PinMode.RECURSIVE}, "")
+        return self._statuses.info(pin.cid, pin, None, is_held=True)
 
     async def recover(self, cid: bytes) -> PinInfo:
         info = await self.status(cid)
@@ -224,160 +198,84 @@ class IPFSTracker:
         )
 
     async def recover_all(self) -> AsyncIterator[PinInfo]:
-        async for info in self.status_all(_RECOVERABLE):
-            yield self._retry(info.cid)
+        async with aclosing(self._statuses.pages(_RECOVERABLE, is_fresh=True)) as pages:
+            async for page in pages:
+                for count, info in enumerate(page, 1):
+                    yield self._retry(info.cid)
+                    if count % limits.TRACKER_CHUNK_PINS == 0:
+                        await trio.lowlevel.checkpoint()
 
     def _retry(self, cid: bytes) -> PinInfo:
-        self._workers.plan(cid, self._wanted(cid))
-        return self._info(cid, self._state.get(cid), self._workers.operations.get(cid), {}, "")
-
-    def _info(
-        self, cid: bytes, pin: Pin | None, operation: Operation | None, held: _Held, outage: str
-    ) -> PinInfo:
-        since = pin.timestamp if pin is not None else None
-        error, attempts = "", 0
-        if operation and operation.is_queued_pin and pin and covers(held.get(cid), pin):
-            operation = None  # The daemon holds the content already, so the worker will do nothing.
-        if operation is not None:
-            status, since = self._status_during(operation, pin), operation.since
-            if status != TrackerStatus.REMOTE:
-                attempts = operation.attempts
-                error = operation.error or (self._outage if status & QUEUED else "")
-        elif pin is None:
-            status = TrackerStatus.UNPINNED
-        elif pin.type == PinType.META:
-            status = TrackerStatus.SHARDED
-        elif not self._is_ours(pin):
-            status = TrackerStatus.REMOTE
-        elif outage:
-            status, error = TrackerStatus.CLUSTER_ERROR, outage
-        elif covers(held.get(cid), pin):
-            status = TrackerStatus.PINNED
-        elif self._reasons_to_compare:  # The comparison will queue the pin.
-            status = TrackerStatus.PIN_QUEUED
-        else:
-            # The text is that of IPFS Cluster.
-            status, error = (
-                TrackerStatus.UNEXPECTEDLY_UNPINNED,
-                "the item should be pinned but it is not",
-            )
-        return PinInfo(
-            cid=cid,
-            status=status,
-            since=since or self._clock(),
-            peer=self._consensus.peer_id,
-            peername=self._peername,
-            ipfs_id=self._identity.id,
-            ipfs_addresses=self._identity.remote_addresses,
-            error=error,
-            attempts=attempts,
-            is_priority=operation.is_priority if operation else False,
-            blocks=operation.blocks if operation else 0,
-            pin=pin or Pin(),
-        )
-
-    def _status_during(self, operation: Operation, pin: Pin | None) -> TrackerStatus:
-        """Return the status of ``pin``. It may have changed since ``operation`` began."""
-        if operation.moved and pin is not None and not operation.has_failed:
-            return TrackerStatus.PIN_QUEUED if self._is_ours(pin) else TrackerStatus.REMOTE
-        return operation.reported_status
+        self._workers.plan(cid, self._share.wanted(cid))
+        return self._statuses.info(cid, self._share.state.get(cid), self._operations.get(cid))
 
     # -- following the pinset
-
-    def _is_ours(self, pin: Pin) -> bool:
-        if pin.type == PinType.META or not self._ipfs.is_configured:
-            return False
-        return pin.is_everywhere or self._consensus.peer_id.multihash in (pin.allocations or ())
-
-    def _find(self, cid: bytes) -> Pin | None:
-        return self._state.get(cid)
-
-    def _wanted(self, cid: bytes) -> Pin | None:
-        """Return the pin of ``cid`` if this peer must store it."""
-        pin = self._state.get(cid)
-        return pin if pin is not None and self._is_ours(pin) else None
 
     def _catch_up(self) -> PinState:
         """Queue what the latest changes of the pinset require, and return the pinset."""
         change = self._changes.take() if self._changes is not None else None
         if change is not None:
             self._follow(change)
-        return self._state
+        return self._share.state
 
     def _follow(self, change: Change[PinState, LogOp]) -> None:
-        self._state = change.state
+        self._share.state = change.state
         if change.ops is None:
-            self._reasons_to_compare += 1
+            self._comparisons.doubt()
             return
         newest = {op.subject.cid: op for op in change.ops if op.type in _PIN_TYPES}
         for cid, op in newest.items():
-            is_wanted = op.type == LogOpType.PIN and self._is_ours(op.subject)
+            is_wanted = op.type == LogOpType.PIN and self._share.contains(op.subject)
             self._workers.restart(cid)
             self._workers.plan(cid, op.subject if is_wanted else None)
 
     def _review(self, cid: bytes) -> None:
         self._catch_up()
-        if self._wanted(cid) is None:
+        if self._share.wanted(cid) is None:
             self._workers.plan(cid, None)
+
+    def _touch(self, cid: bytes) -> None:
+        self._comparisons.touch(cid)
 
     # -- the IPFS daemon
 
     async def _watch_daemon(self) -> None:
         """Find out when the daemon stops, comes back or was replaced."""
+        has_comparison_failed = False
         while True:
             try:
-                with short_question():
-                    identity = await self._ipfs.identity()
-                if identity.id != self._identity.id:
-                    self._reasons_to_compare += 1
-                self._identity, self._workers.releases.ipfs_id = identity, identity.id
-                with suppress(ProposalRefused):  # This peer is shut down.
-                    if self._consensus.raft.is_in_sync:  # The cluster may have got its ID.
-                        await self.custody.enter_history()
-                if self._reasons_to_compare or not self.custody.is_sorted:
-                    await self._compare()
-                self._outage = ""
-                self._workers.resume()
+                await self._check_daemon()
+                if self._comparisons.is_due:
+                    if not has_comparison_failed:  # New pins do not wait for a long comparison.
+                        self._resume(with_unpins=False)
+                    has_comparison_failed = True
+                    await self._comparisons.repair()
+                has_comparison_failed = False
+                self._resume(with_unpins=True)
             except (IPFSError, StorageError) as error:
                 self._report_outage(error)
             await trio.sleep(limits.IPFS_CHECK_INTERVAL_S)
 
+    async def _check_daemon(self) -> None:
+        with short_question():
+            identity = await self._ipfs.identity()
+        if identity.id != self._statuses.identity.id:
+            self._comparisons.doubt()
+        self._statuses.identity, self._workers.releases.ipfs_id = identity, identity.id
+        with suppress(ProposalRefused):  # This peer is shut down.
+            if self._consensus.raft.is_in_sync:  # The cluster may have got its ID.
+                await self.custody.enter_history()
+
+    def _resume(self, *, with_unpins: bool) -> None:
+        self._statuses.outage = ""
+        self._workers.resume(with_unpins=with_unpins)
+
     def _report_outage(self, error: Exception) -> None:
-        self._outage = str(error)
-        self._reasons_to_compare += 1
+        self._statuses.outage = str(error)
+        self._comparisons.doubt()
         self._workers.pause()
 
-    async def _compare(self) -> None:
-        """Queue the pins that the daemon lacks, and those that it must not hold any more."""
-        reasons = self._reasons_to_compare
-        state = self._state
-        held = await self.custody.list_daemon()
-        missing = 0
-        for count, pin in enumerate(state.unordered(), 1):
-            is_missing = self._is_ours(pin) and not covers(held.get(pin.cid), pin)
-            missing += is_missing
-            if is_missing or pin.cid in self._workers.operations:
-                self._workers.plan(
-                    pin.cid, self._wanted(pin.cid)
-                )  # The pinset may have changed meanwhile.
-            if count % limits.RECORD_PAGE_PINS == 0:
-                await trio.lowlevel.checkpoint()
-        if missing:
-            logger.info("the IPFS daemon lacks %d pins; pinning them", missing)
-        for count, cid in enumerate(list(self._workers.failed), 1):
-            self._review(cid)
-            if count % limits.TRACKER_CHUNK_PINS == 0:
-                await trio.lowlevel.checkpoint()
-        await self.custody.sort(held)
-        self._reasons_to_compare -= reasons
-
-
-def _listed(
-    state: PinState, operations: Mapping[bytes, Operation], wanted: TrackerStatus | None
-) -> Iterator[tuple[bytes, Pin | None]]:
-    """Yield the CIDs, with their pins, that can have a ``wanted`` status."""
-    if wanted is None or wanted & _WITHOUT_OPERATION:
-        yield from ((pin.cid, pin) for pin in state.unordered())
-        yield from ((cid, None) for cid in operations if cid not in state)
-    else:
-        yield from ((cid, state.get(cid)) for cid in operations)
+    def _report_loss(self, error: StorageError) -> None:
+        """Handle the loss of a scratch database. The next comparison finds its work again."""
+        self._report_outage(error)
+        self._comparisons.abort(error)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
+from typing import Final
 
 import trio
 
@@ -12,12 +13,18 @@ from node.config.settings import TrackerConfig
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, NoProviderError
 from node.tracker.backlog import Backlog
+from node.tracker.batches import Batches
 from node.tracker.custody import Custody, mode_of
 from node.tracker.interface import TrackerStatus
-from node.tracker.operations import Operation, OperationQueue
+from node.tracker.operations import Operation
+from node.tracker.queues import OperationQueue, Operations
 from node.tracker.releases import Releases
+from node.tracker.share import Share
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from raft_over_libp2p.errors import RaftError
+
+_FAILED: Final = "failed"
+"""The lane of the operations that wait for ``recover``."""
 
 
 class Workers:
@@ -25,7 +32,8 @@ class Workers:
 
     A CID has at most one operation, which one worker runs. The worker looks up in the pinset what to
     do. If the pinset requires something else meanwhile, the operation is cancelled and queued again.
-    So the result does not depend on the order of events. An unpin first waits in ``Releases``.
+    So the result does not depend on the order of events. An unpin first waits in ``Releases``, and a
+    new pin in ``Batches``.
     """
 
     def __init__(
@@ -33,42 +41,44 @@ class Workers:
         custody: Custody,
         ipfs: IPFSDaemon,
         config: TrackerConfig,
+        share: Share,
+        operations: Operations,
         *,
-        find: Callable[[bytes], Pin | None],
-        wanted: Callable[[bytes], Pin | None],
+        touch: Callable[[bytes], None],
         report_outage: Callable[[Exception], None],
         clock: Callable[[], int],
     ) -> None:
-        """``find`` returns the pin of a CID, and ``wanted`` does so only if this peer must store it."""
+        """``touch`` is called with each CID that is planned anew, or whose operation has ended."""
         self._custody = custody
         self._ipfs = ipfs
         self._config = config
-        self._find = find
-        self._wanted = wanted
+        self._share = share
+        self._operations = operations
+        self._touch = touch
         self._report_outage = report_outage
         self._clock = clock
-        self.operations: dict[bytes, Operation] = {}
-        """Those that are queued, run or have failed."""
-        self.failed: dict[bytes, Operation] = {}
-        """Those whose last attempt failed. There may be a million others."""
         self.running: set[Operation] = set()
-        self._queue = OperationQueue()
-        self._slow_queue = OperationQueue()
+        self._queue = OperationQueue(operations, "fetch")
+        self._slow_queue = OperationQueue(operations, "slow")
         """Retries, and pins that fetched nothing while others waited. They have workers of their own."""
-        self._unpin_queue = OperationQueue()
+        self._unpin_queue = OperationQueue(operations, "unpin")
         self._stalled = Backlog()
         """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
-        self.releases = Releases(self._custody, self._unpin_queue.put)
+        self.releases = Releases(custody, operations, self._unpin_queue.put)
+        self._batches = Batches(
+            custody, share, operations, self._queue, end=self._end, report_outage=report_outage
+        )
 
     @property
     def queue_length(self) -> int:
         """The number of pins that wait for a worker."""
-        return self._queue.pin_count + self._slow_queue.pin_count
+        return len(self._batches) + len(self._queue) + len(self._slow_queue)
 
     async def run(self) -> None:
         """Run operations from the first :meth:`resume` until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.releases.run)
+            nursery.start_soon(self._batches.run)
             nursery.start_soon(self._stalled.run, self._time_out, limits.RECORD_PAGE_PINS)
             for _ in range(self._config.concurrent_pins):
                 nursery.start_soon(self._work, self._queue)
@@ -79,82 +89,90 @@ class Workers:
 
     def pause(self) -> None:
         """Begin no operation until :meth:`resume`."""
-        self._queue.pause()
-        self._slow_queue.pause()
-        self._unpin_queue.pause()
+        for queue in (self._batches.queue, self._queue, self._slow_queue, self._unpin_queue):
+            queue.pause()
 
-    def resume(self) -> None:
+    def resume(self, *, with_unpins: bool) -> None:
         """Let the waiting operations run."""
-        self._queue.resume()
-        self._slow_queue.resume()
-        self._unpin_queue.resume()
+        for queue in (self._batches.queue, self._queue, self._slow_queue):
+            queue.resume()
+        if with_unpins:
+            self._unpin_queue.resume()
 
     # -- planning
 
     def plan(self, cid: bytes, pin: Pin | None) -> None:
         """Queue an operation that makes ``pin``, or with None one that removes the cluster's pin."""
-        old = self.operations.get(cid)
+        self._touch(cid)
+        old = self._operations.get(cid)
         if old is not None:
             if old.is_running:
                 if pin is None or _task(old.pin) != _task(pin):
                     old.interrupt()  # The worker calls this method again.
                 return
-            if old.status == TrackerStatus.PIN_QUEUED and pin is not None:
+            if old.status == TrackerStatus.PIN_QUEUED and pin is not None and not old.must_repeat:
                 return
             self._forget(old)
         if pin is None:
-            moved = self._find(cid)
+            moved = self._share.state.get(cid)
             if self._ipfs.is_configured and self._custody.may_release(cid, is_moved=bool(moved)):
-                self.operations[cid] = Operation(cid, is_pin=False, moved=moved)
+                new = Operation(cid, is_pin=False, moved=moved)
+                self._operations.add(new)
                 pause_s = limits.FIRST_BACKLOG_PAUSE_S if old and old.must_repeat else 0
-                self.releases.put(self.operations[cid], after_s=pause_s)
+                self.releases.put(new, after_s=pause_s)
             return
-        new = self.operations[cid] = Operation(cid, is_pin=True)
+        new = Operation(cid, is_pin=True)
         if old is not None and old.is_pin:
             new.attempts, new.is_slow = old.attempts, old.is_slow or bool(old.error)
             if not old.has_failed:
                 new.error, new.blocks, new.progress_time = old.error, old.blocks, old.progress_time
-        if new.error:
-            self.failed[cid] = new
+        self._operations.add(new)
         self._enqueue(new, pin)
 
-    def _fail(self, operation: Operation, error: str) -> None:
-        operation.fail(error)
-        self.failed[operation.cid] = operation
+    def plan_missing(self, pins: Sequence[tuple[bytes, int]]) -> None:
+        """Queue a page of pins that have no operation. Each item has a CID and the pin's timestamp."""
+        if self._config.max_pin_queue_size and (
+            self.queue_length + len(pins) > self._config.max_pin_queue_size
+        ):
+            for cid, _ in pins:
+                self.plan(cid, self._share.wanted(cid))
+            return
+        oldest = self._oldest_with_priority()
+        self._batches.queue.park_new([cid for cid, at in pins if at > oldest], is_priority=True)
+        self._batches.queue.park_new([cid for cid, at in pins if at <= oldest], is_priority=False)
+
+    def _oldest_with_priority(self) -> float:
+        return self._clock() - self._config.priority_pin_max_age_s * NANOSECONDS_PER_S
 
     def _forget(self, operation: Operation) -> None:
-        del self.operations[operation.cid]
-        self.failed.pop(operation.cid, None)
-        self._queue_of(operation).discard(operation)
-        self.releases.discard(operation.cid)
+        self._operations.remove(operation)
+        if operation.is_pin:
+            for queue in (self._batches.queue, self._queue, self._slow_queue):
+                queue.discard(operation)
+        else:
+            self._unpin_queue.discard(operation)
+            self.releases.discard(operation)
 
     def _enqueue(self, operation: Operation, pin: Pin) -> None:
         config = self._config
-        age_s = (self._clock() - (pin.timestamp or 0)) / NANOSECONDS_PER_S
-        operation.is_priority = (
-            age_s < config.priority_pin_max_age_s
-            and operation.attempts <= config.priority_pin_max_retries
-        )
-        if 0 < config.max_pin_queue_size <= self.queue_length:
-            self._fail(operation, f"{self.queue_length} pins are queued; raise max_pin_queue_size")
+        is_recent = (pin.timestamp or 0) > self._oldest_with_priority()
+        operation.is_priority = is_recent and operation.attempts <= config.priority_pin_max_retries
+        if config.max_pin_queue_size and config.max_pin_queue_size <= self.queue_length:
+            operation.fail(f"{self.queue_length} pins are queued; raise max_pin_queue_size")
+            self._operations.park(operation, _FAILED)
         else:
-            self._queue_of(operation).put(operation)
-
-    def _queue_of(self, operation: Operation) -> OperationQueue:
-        if not operation.is_pin:
-            return self._unpin_queue
-        return self._slow_queue if operation.is_slow else self._queue
+            (self._slow_queue if operation.is_slow else self._batches.queue).put(operation)
 
     def restart(self, cid: bytes) -> bool:
         """Treat a pin that fetched nothing like a new one. Tell whether there is such a pin."""
-        operation = self.operations.get(cid)
+        operation = self._operations.get(cid)
         if operation is None or not operation.is_pin or operation.has_failed:
             return False
         if not operation.is_slow or (operation.is_running and not operation.error):
             return False
-        self._slow_queue.discard(operation)
-        self.failed.pop(cid, None)
+        self._forget(operation)
         operation.is_slow, operation.error, operation.progress_time = False, "", None
+        self._operations.add(operation)
         if operation.is_running:
             operation.interrupt()
         else:
@@ -169,7 +187,7 @@ class Workers:
 
     async def _run(self, operation: Operation) -> None:
         cid = operation.cid
-        pin = self._wanted(cid)
+        pin = self._share.wanted(cid)
         self.running.add(operation)
         with operation.running(pin):
             try:
@@ -184,12 +202,18 @@ class Workers:
                 self._report_outage(error)
                 operation.interrupt()
             except (IPFSError, RaftError) as error:
-                self._fail(operation, str(error))
+                operation.fail(str(error))
         self.running.remove(operation)
+        self._end(operation)
+
+    def _end(self, operation: Operation) -> None:
         if operation.must_repeat:
-            self.plan(cid, self._wanted(cid))
-        elif not operation.has_failed:
-            self._forget(operation)
+            self.plan(operation.cid, self._share.wanted(operation.cid))
+        elif operation.has_failed:
+            self._operations.park(operation, _FAILED)
+        else:
+            self._operations.remove(operation)
+            self._touch(operation.cid)
 
     def _has_evidence(self, operation: Operation, pin: Pin | None) -> bool:
         """Tell whether the evidence that ``Releases`` found holds for the latest ``pin``."""
@@ -210,9 +234,8 @@ class Workers:
         now = trio.current_time()
         if blocks > operation.blocks or operation.progress_time is None:
             operation.blocks, operation.progress_time, operation.error = blocks, now, ""
-            self.failed.pop(operation.cid, None)
         elif (
-            self._queue.pin_count
+            self._queue
             and not operation.is_slow
             and now - operation.progress_time > limits.STALLED_PIN_S
         ):
@@ -225,14 +248,14 @@ class Workers:
         too_old = trio.current_time() - self._ipfs.pin_timeout_s
         for cid in cids:
             self._stalled.discard(cid)
-            operation = self.operations.get(cid)
+            operation = self._operations.get(cid)
             if (
                 operation
                 and operation.progress_time is not None
                 and operation.progress_time < too_old
             ):
                 operation.error = operation.error or reason
-                self.failed[cid] = operation
+                self._operations.save(operation)
 
 
 def _task(pin: Pin | None) -> object:

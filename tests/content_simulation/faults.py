@@ -49,7 +49,7 @@ FAULTS = (
             ),
             _fault(
                 "no wait",
-                "tracker.tracker:IPFSTracker.run",
+                "tracker.tracker:IPFSTracker._get_ready",
                 "await self._consensus.ready()",
                 "pass",
             ),
@@ -126,7 +126,7 @@ FAULTS = (
     # Status tells the truth.
     _fault(
         "status does not depend on Kubo",
-        "tracker.tracker:IPFSTracker._info",
+        "tracker.statuses:Statuses.info",
         "status, error = TrackerStatus.CLUSTER_ERROR, outage",
         "status = TrackerStatus.PINNED",
         "status is true",

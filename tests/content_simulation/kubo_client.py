@@ -2,14 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterable, AsyncIterator
+from collections.abc import AsyncIterable, AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager
 
 import trio
 
-from node.errors import IPFSUnavailable
+from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.http_client import Query
 from tests.content_simulation.kubo import Answers, KuboModel, Request
+
+
+class _Exchange:
+    def __init__(self, answers: Answers) -> None:
+        self._answers = answers
+
+    def __aiter__(self) -> Answers:
+        return self._answers
+
+    async def next_page(self) -> list[object]:
+        answer = await anext(self._answers, None)
+        return [] if answer is None else [answer]
 
 
 class KuboClient:
@@ -25,13 +37,28 @@ class KuboClient:
     @asynccontextmanager
     async def post(
         self, command: str, query: Query, *, timeout_s: float, body: bytes = b"", **_: str
-    ) -> AsyncIterator[Answers]:
+    ) -> AsyncIterator[_Exchange]:
         async with aclosing(self._answers(command, Request(query, body), timeout_s)) as answers:
-            yield answers
+            yield _Exchange(answers)
 
     async def read(self, command: str, query: Query, *, timeout_s: float) -> bytes:
         async with self.post(command, query, timeout_s=timeout_s) as answers:
-            return await anext(answers)
+            return await anext(aiter(answers))
+
+    async def post_each(
+        self, command: str, queries: Sequence[Query], *, timeout_s: float
+    ) -> list[str]:
+        errors = []
+        for query in queries:
+            try:
+                await self.read(command, query, timeout_s=timeout_s)
+            except IPFSUnavailable:
+                raise
+            except IPFSError as error:
+                errors.append(str(error))
+            else:
+                errors.append("")
+        return errors
 
     async def upload(
         self, command: str, query: Query, body: AsyncIterable[bytes], _: str, *, timeout_s: float

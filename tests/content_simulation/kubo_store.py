@@ -29,7 +29,8 @@ class KuboStore(AsyncContentStore):
         await self._ipfs.unpin(parse_cid(cid))
 
     async def list(self) -> list[str]:
-        return [cid_text(cid) async for cid in self._ipfs.pins(PinMode.RECURSIVE)]
+        pages = self._ipfs.pin_pages(PinMode.RECURSIVE)
+        return [cid_text(cid) async for page in pages for cid, _ in page]
 
     async def free_bytes(self) -> int:
         repo = await self._ipfs.repo_stat()

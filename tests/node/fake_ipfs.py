@@ -54,14 +54,18 @@ class FakeIPFS:
     blocks: set[bytes] = field(default_factory=set)
     missing: set[bytes] = field(default_factory=set)
     """Content that no IPFS peer provides."""
+    incomplete: set[bytes] = field(default_factory=set)
+    """Those of ``missing`` whose root block is there."""
     unpinnable: set[bytes] = field(default_factory=set)
     """Content that is malformed."""
     is_down: bool = False
     is_full: bool = False
     pin_s: float = 0
-    """How long a pin takes. It reports progress each half second."""
+    """How long a pin takes to fetch its content. It reports progress each half second."""
     unpin_s: float = 0
     """How long an unpin takes. The daemon ends it even if the connection is closed."""
+    list_s: float = 0
+    """How long it takes until the list of all pins of one mode begins."""
     is_hanging: bool = False
     """Whether it accepts requests, and never answers them."""
     pinning: list[bytes] = field(default_factory=list)
@@ -148,7 +152,10 @@ class FakeIPFS:
 
     async def _pin_ls(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
         mode = PinMode[query["type"][0].upper()]
-        if "arg" not in query:
+        if "arg" not in query and "stream" not in query:
+            yield {"Keys": {cid_text(c): {} for c, pinned in self.pinned.items() if pinned is mode}}
+        elif "arg" not in query:
+            await trio.sleep(self.list_s)
             for cid in [cid for cid, pinned in self.pinned.items() if pinned is mode]:
                 yield {
                     "Cid": cid_text(cid),
@@ -179,13 +186,20 @@ class FakeIPFS:
         yield {"Pins": query["arg"]}
 
     async def _pin_add(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
-        cid = parse_cid(query["arg"][0])
+        for text in query["arg"]:
+            async with aclosing(self._pin(parse_cid(text), query)) as answers:
+                async for progress in answers:
+                    if "progress" in query:
+                        yield progress
+        yield {"Pins": query["arg"]}
+
+    async def _pin(self, cid: bytes, query: Query) -> AsyncGenerator[Answer]:
         mode = PinMode.RECURSIVE if query["recursive"] == ["true"] else PinMode.DIRECT
         if cid in self.unpinnable:
             raise Refused("protobuf: (PBNode) invalid wireType")
         if mode is PinMode.DIRECT and self.pinned.get(cid) is PinMode.RECURSIVE:
             raise Refused(f"{cid_text(cid)} already pinned recursively")
-        if "offline" in query and cid in self.missing:
+        if "offline" in query and (self.pin_s or cid in self.missing - self.incomplete):
             raise Refused("block was not found locally (offline)")
         self.pinning.append(cid)
         try:
@@ -195,7 +209,6 @@ class FakeIPFS:
         finally:
             self.pinning.remove(cid)
         self.pinned[cid], self.names[cid] = mode, query.get("name", [""])[0]
-        yield {"Pins": [cid_text(cid)]}
 
     async def _fetch(self, cid: bytes) -> AsyncGenerator[Answer]:
         blocks = 0

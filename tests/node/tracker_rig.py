@@ -153,12 +153,18 @@ class Peer:
         await self.until(lambda: {cid(name) for name in names} <= self.ipfs.pinned.keys())
 
     async def until_idle(self) -> None:
-        await self.until(
-            lambda: not (self.tracker._reasons_to_compare or self.tracker._workers.operations)
-        )
+        await self.until(lambda: not (self.tracker._comparisons.is_due or self.tracker._operations))
 
     async def statuses(self, wanted: TrackerStatus | None = None) -> dict[bytes, TrackerStatus]:
         return {info.cid: info.status async for info in self.tracker.status_all(wanted)}
+
+    async def unusual(
+        self, wanted: TrackerStatus | None = None, *, is_fresh: bool = False
+    ) -> dict[bytes, TrackerStatus]:
+        pages = self.tracker.unusual(wanted, is_fresh=is_fresh)
+        infos = [info async for page in pages for info in page]
+        assert len(infos) == len({info.cid for info in infos})
+        return {info.cid: info.status for info in infos}
 
     async def status(self, name: object) -> TrackerStatus:
         return (await self.tracker.status(cid(name))).status

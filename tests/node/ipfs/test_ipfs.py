@@ -116,7 +116,9 @@ async def test_pins_are_listed_by_mode(ipfs: IPFSDaemon) -> None:
     await ipfs.pin(CID, max_depth=-1, progress=ignore)
     await ipfs.pin(OTHER, max_depth=0, progress=ignore)
 
-    listed = {mode: [cid async for cid in ipfs.pins(mode)] for mode in PinMode}
+    listed = {
+        mode: [cid async for page in ipfs.pin_pages(mode) for cid, _ in page] for mode in PinMode
+    }
 
     assert {PinMode.RECURSIVE: [CID], PinMode.DIRECT: [OTHER]} == listed
 
@@ -136,7 +138,9 @@ async def test_update_keeps_the_old_pin(ipfs: IPFSDaemon) -> None:
 
     await ipfs.pin(OTHER, max_depth=-1, update=CID, progress=ignore)
 
-    assert {CID, OTHER} == {cid async for cid in ipfs.pins(PinMode.RECURSIVE)}
+    assert {CID, OTHER} == {
+        cid async for page in ipfs.pin_pages(PinMode.RECURSIVE) for cid, _ in page
+    }
 
 
 async def test_update_of_what_is_not_held_is_an_ordinary_pin(ipfs: IPFSDaemon) -> None:

@@ -226,7 +226,7 @@ async def test_store_that_does_not_answer_is_an_error_and_not_an_empty_store(
             await trio.sleep_forever()
 
     async with StoreConnector.open_store(Hanging(), WITHOUT_KUBO, OWN) as connector:
-        for question in (connector.held(cid(1)), anext(connector.pins(PinMode.RECURSIVE))):
+        for question in (connector.held(cid(1)), anext(connector.pin_pages(PinMode.RECURSIVE))):
             with pytest.raises(IPFSError, match="did not answer within 300 s"):
                 await question
 
@@ -236,7 +236,7 @@ async def test_list_of_paths_is_an_error_and_not_an_empty_store() -> None:
     store.cids = {Path(text(1))}
     async with StoreConnector.open_store(store, WITHOUT_KUBO, OWN) as connector:
         with pytest.raises(IPFSError, match="must return CIDs as str"):
-            await anext(connector.pins(PinMode.RECURSIVE))
+            await anext(connector.pin_pages(PinMode.RECURSIVE))
 
 
 def test_store_whose_calls_would_never_be_awaited_is_refused() -> None:

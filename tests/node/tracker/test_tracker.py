@@ -543,7 +543,7 @@ async def test_damaged_record_is_replaced_and_keeps_pins(
 async def test_record_survives_a_crash(tmp_path: Path) -> None:
     with PinRecord.open(tmp_path / "pinned") as record:
         for name in "ab":
-            await record.add(cid(name), PinMode.RECURSIVE, is_named=True, is_upload=False)
+            await record.add([cid(name)], PinMode.RECURSIVE, is_named=True, is_upload=False)
         await record.remove(cid("a"))
 
         copytree(tmp_path, f"{tmp_path}-copy")  # What a crash leaves.

@@ -1,0 +1,252 @@
+"""Compares the pins of the IPFS daemon with the pinset, page by page.
+
+The daemon's list goes into a table on disk. The pinset is then read in the order of its CIDs. A
+comparison that *repairs* queues the missing pins, and has the record sorted. Any other only notes them
+as *lost*. Invariants:
+
+1. While ``is_known``, each pin of this peer has an operation, or is lost, or was held: the daemon
+   listed it or confirmed it since.
+2. A comparison says nothing about a CID that was planned or finished after the list was requested. Its
+   operation knows better.
+3. One comparison runs at a time. All callers that arrive meanwhile share the next one.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Container, Iterator, Sequence
+from contextlib import aclosing, contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from node.errors import IPFSError
+from node.ipfs.daemon import IPFSDaemon
+from node.tracker.custody import Custody
+from node.tracker.interface import TrackerStatus
+from node.tracker.queues import Operations
+from node.tracker.scratch import CidTable
+from node.tracker.share import Share
+from node.tracker.workers import Workers
+from pinstate.pin import NANOSECONDS_PER_S, PinMode
+from raft_over_libp2p.errors import StorageError
+
+logger = logging.getLogger(__name__)
+
+AFTER_ALL_CIDS: Final = b"\xff"
+"""A CID begins with the byte 0x01 or 0x12."""
+_TOUCHED: Final = -1
+"""In place of a mode in the daemon's list; see invariant 2."""
+
+
+@dataclass(slots=True)
+class Comparison:
+    """One comparison, and those who wait for it."""
+
+    listed: CidTable
+    lost: CidTable
+    repairs: bool = False
+    callers: int = 0
+    doubts: int = 0
+    """``Comparisons._doubts`` when it began."""
+    missing: int = 0
+    error: IPFSError | StorageError | None = None
+    ended: trio.Event = field(default_factory=trio.Event)
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+
+
+class Comparisons:
+    """Runs comparisons on request, and keeps the result of the latest one."""
+
+    def __init__(
+        self,
+        custody: Custody,
+        ipfs: IPFSDaemon,
+        share: Share,
+        operations: Operations,
+        workers: Workers,
+        *,
+        scratch: Path,
+        on_loss: Callable[[StorageError], None],
+    ) -> None:
+        self._custody = custody
+        self._ipfs = ipfs
+        self._share = share
+        self._operations = operations
+        self._workers = workers
+        self._new_table = partial(CidTable, scratch, on_loss)
+        self.lost = self._new_table()
+        """The pins of this peer that the daemon lacks, and that have no operation."""
+        self._doubts = 1
+        """The number of events so far that require a comparison."""
+        self._known_doubts = self._repaired_doubts = 0
+        self._running: Comparison | None = None
+        self._next: Comparison | None = None
+        self._requests = trio.lowlevel.ParkingLot()
+
+    @property
+    def is_known(self) -> bool:
+        """Whether a comparison began after the last :meth:`doubt`, and has ended."""
+        return self._known_doubts == self._doubts
+
+    @property
+    def is_due(self) -> bool:
+        """Whether :meth:`repair` is needed."""
+        return self._repaired_doubts != self._doubts or not self._custody.is_sorted
+
+    def doubt(self) -> None:
+        """Note that the daemon or the pinset may have changed in an unknown way."""
+        self._doubts += 1
+
+    def touch(self, cid: bytes) -> None:
+        """Note that ``cid`` was planned anew, or that its operation has ended."""
+        self.lost.discard(cid)
+        if self._running is not None:
+            self._running.listed.replace(cid, _TOUCHED)
+            self._running.lost.discard(cid)
+
+    def abort(self, error: StorageError) -> None:
+        """Let the running comparison fail."""
+        if self._running is not None:
+            self._running.error = error
+            self._running.scope.cancel()
+
+    @contextmanager
+    def request(self, *, is_fresh: bool) -> Iterator[Comparison]:
+        """Yield a comparison, which stops if all its callers leave. A fresh one has not begun yet."""
+        comparison = self._running
+        if (
+            is_fresh
+            or comparison is None
+            or comparison.doubts != self._doubts
+            or comparison.scope.cancel_called
+        ):
+            self._next = comparison = self._next or Comparison(self._new_table(), self._new_table())
+            self._requests.unpark()
+        comparison.callers += 1
+        try:
+            yield comparison
+        finally:
+            comparison.callers -= 1
+            if not comparison.callers:
+                comparison.scope.cancel()
+                if comparison is self._next:
+                    self._next = None
+
+    async def repair(self) -> None:
+        """Queue the pins that the daemon lacks, and those that it must not hold any more."""
+        with self.request(is_fresh=True) as comparison:
+            comparison.repairs = True
+            await comparison.ended.wait()
+        if comparison.error is not None:
+            raise comparison.error
+
+    async def run(self) -> None:
+        """Run the requested comparisons until cancelled."""
+        try:
+            while True:
+                if (comparison := self._next) is None:
+                    await self._requests.park()
+                else:
+                    await self._run(comparison)
+        finally:
+            await self.lost.aclose()
+
+    async def _run(self, comparison: Comparison) -> None:
+        self._share.catch_up()
+        self._running, self._next, comparison.doubts = comparison, None, self._doubts
+        try:
+            with comparison.scope:
+                await self._compare(comparison)
+                self.lost, comparison.lost = comparison.lost, self.lost
+                self._known_doubts = comparison.doubts
+                if comparison.repairs:
+                    self._repaired_doubts = comparison.doubts
+                comparison.ended.set()
+        except (IPFSError, StorageError) as error:
+            comparison.error = error
+        finally:
+            self._running = None
+            if not comparison.ended.is_set():
+                comparison.error = comparison.error or StorageError("the pin tracker does not run")
+                comparison.ended.set()
+            await comparison.listed.aclose()
+            await comparison.lost.aclose()
+
+    async def _compare(self, comparison: Comparison) -> None:
+        state, first, after = self._share.state, self._custody.first_pinset, b""
+        held = comparison.listed.values
+        await self._list_daemon(comparison)
+        for page in state.pages():
+            wanted, last = self._compare_page(comparison, page), page[-1][0]
+            await trio.lowlevel.checkpoint()
+            if comparison.repairs:
+                await self._custody.sort(after, last, first, wanted=wanted, held=held)
+            after = last
+        if comparison.repairs:
+            await self._custody.sort(after, AFTER_ALL_CIDS, first, wanted=(), held=held)
+            await self._drop_outdated_errors()
+        await trio.lowlevel.checkpoint()  # A table may have been lost.
+        if comparison.repairs:
+            self._custody.end_sorting(first)
+            if comparison.missing:
+                logger.info("the IPFS daemon lacks %d pins; pinning them", comparison.missing)
+
+    async def _list_daemon(self, comparison: Comparison) -> None:
+        searches = comparison.repairs and self._custody.must_search
+        for mode in PinMode:
+            async with aclosing(self._ipfs.pin_pages(mode, with_names=searches)) as pages:
+                async for page in pages:
+                    comparison.listed.add([cid for cid, _ in page], mode)
+                    if searches:
+                        await self._custody.search(page)
+        if searches:
+            await self._custody.end_search()
+
+    def _compare_page(
+        self, comparison: Comparison, page: Sequence[tuple[bytes, bytes]]
+    ) -> Container[bytes]:
+        """Compare a page of the pinset, and return the CIDs in it that this peer must store."""
+        cids = [cid for cid, _ in page]
+        ours = self._share.of_page(page)
+        modes, operations = comparison.listed.values(cids), self._operations.among(cids)
+        recursive, direct = int(PinMode.RECURSIVE), int(PinMode.DIRECT)
+        lacking = {
+            cid: pin
+            for cid, pin in ours.items()
+            if (mode := modes.get(cid)) != recursive and (mode != direct or pin.max_depth)
+        }
+        missing = [cid for cid in lacking if cid not in operations and modes.get(cid) != _TOUCHED]
+        if comparison.repairs:
+            comparison.missing += len(missing)
+            self._workers.plan_missing(
+                [(c, ours[c].timestamp * NANOSECONDS_PER_S) for c in missing]
+            )
+        else:
+            comparison.lost.add(missing)
+        for cid in sorted(operations):
+            operation = operations[cid]
+            if cid in ours and operation.status == TrackerStatus.PIN_QUEUED:
+                self._note_held(cid, was_held=operation.is_held, is_held=cid not in lacking)
+            elif comparison.repairs:  # The pinset may have changed since the comparison began.
+                self._workers.plan(cid, self._share.wanted(cid))
+        return ours
+
+    def _note_held(self, cid: bytes, *, was_held: bool, is_held: bool) -> None:
+        if is_held != was_held and (operation := self._operations.get(cid)):
+            operation.is_held = is_held
+            self._operations.save(operation)
+
+    async def _drop_outdated_errors(self) -> None:
+        """Plan anew for failed pins that a snapshot has removed from the pinset."""
+        after = b""
+        while cids := self._operations.after(after, with_queued=False):
+            for cid in cids:
+                operation = self._operations.get(cid)
+                if operation and operation.is_error and cid not in self._share.state:
+                    self._workers.plan(cid, None)
+            after = cids[-1]
+            await trio.lowlevel.checkpoint()

@@ -1,0 +1,23 @@
+"""Sizes and times of the pin tracker."""
+
+from __future__ import annotations
+
+from typing import Final
+
+QUEUE_MEMORY_PINS: Final = 2048
+"""Operations that each queue keeps in memory. The others wait on disk."""
+PAGE_PINS: Final = 256
+"""CIDs that are read from a scratch database at once."""
+SCRATCH_CACHE_KIB: Final = 2048
+"""Memory of each scratch database. A smaller database never writes to the disk."""
+LARGE_SCRATCH_PINS: Final = 100_000
+"""A scratch database with more rows is closed in a thread, because freeing its file takes long."""
+STATUS_PAUSE_S: Final = 0.5
+"""The longest pause between two batches of statuses while the IPFS daemon lists its pins."""
+BATCH_PINS: Final = 64
+"""CIDs in one ``pin/add``."""
+BATCH_S: Final = 2.0
+"""For that call. The pins of a slower batch go to the workers that make one pin at a time."""
+BURST_S: Final = 0.015
+"""A pin that arrives within this time after a batch waits ``GATHER_S`` for more pins."""
+GATHER_S: Final = 0.05

@@ -1,0 +1,247 @@
+"""Tells the status of pins on this peer.
+
+A listing goes through the CIDs in order, and looks at each page in one step. So it neither misses nor
+repeats a CID whose operation moves between memory and disk meanwhile.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from dataclasses import replace
+from operator import itemgetter
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from node.errors import IPFSError
+from node.ipfs.daemon import HeldPin, IPFSDaemon, short_question
+from node.rpc.peer_description import IPFSDescription
+from node.tracker import limits
+from node.tracker.comparisons import AFTER_ALL_CIDS, Comparisons
+from node.tracker.custody import Custody, covers
+from node.tracker.interface import QUEUED, USUAL, PinInfo, TrackerStatus
+from node.tracker.operations import Operation
+from node.tracker.queues import Operations
+from node.tracker.share import Share
+from pinstate.pin import Pin, PinType
+from pinstate.pin_protobuf import decode_pin
+from pinstate.state import PinState
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+_OF_MISSING_PINS: Final = TrackerStatus.UNEXPECTEDLY_UNPINNED | TrackerStatus.PIN_QUEUED
+_KNOWN_BY_DAEMON: Final = TrackerStatus.PINNED | _OF_MISSING_PINS
+_LISTED: Final = ~TrackerStatus.UNPINNED
+_SCAN_PINS: Final = 64
+"""Statuses that are created at once, in a millisecond or two."""
+
+
+class _Scan:
+    """Reads a pinset in order, in portions of any size."""
+
+    def __init__(self, state: PinState) -> None:
+        self.state = state
+        self._pages = state.pages()
+        self._page: list[tuple[bytes, bytes]] = []
+
+    def take(self, after: bytes, last: bytes) -> tuple[dict[bytes, bytes], bytes]:
+        """Return pins in a range of CIDs, and the CID up to which that is all of them."""
+        self._page = self._page or list(next(self._pages, ()))
+        end = min(_SCAN_PINS, bisect_right(self._page, last, key=itemgetter(0)))
+        taken, self._page = self._page[:end], self._page[end:]
+        pins = {cid: value for cid, value in taken if cid > after}
+        return pins, max(after, taken[-1][0]) if taken else last
+
+
+class Statuses:
+    """Creates each ``PinInfo`` of a tracker."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        ipfs: IPFSDaemon,
+        custody: Custody,
+        share: Share,
+        operations: Operations,
+        *,
+        comparisons: Comparisons,
+        peername: str,
+        clock: Callable[[], int],
+    ) -> None:
+        self.identity = IPFSDescription()
+        self.outage = ""
+        """Why the daemon does not answer."""
+        self._consensus = consensus
+        self._ipfs = ipfs
+        self._custody = custody
+        self._share = share
+        self._operations = operations
+        self._comparisons = comparisons
+        self._peername = peername
+        self._clock = clock
+
+    # -- one CID
+
+    async def status(self, cid: bytes) -> PinInfo:
+        """Return the status of ``cid``. If it depends on the daemon, ask the daemon."""
+        pin = self._share.catch_up().get(cid)
+        held, outage = None, self.outage
+        before = self._operations.get(cid)
+        since = before and before.since
+        depends_on_daemon = before is None or before.is_queued_pin
+        if depends_on_daemon and (pin is None or self._share.contains(pin)) and not outage:
+            try:
+                with short_question():
+                    held = await self._ipfs.held(cid)
+            except IPFSError as error:
+                outage = str(error)
+        after = self._operations.get(cid)
+        if operation := after or before:
+            pin = self._share.state.get(cid)
+        # If an operation began or ended meanwhile, the daemon's answer may be out of date.
+        is_current = (after and after.since) == since
+        is_held = bool(is_current and held and pin and covers(held.mode, pin))
+        info = self.info(cid, pin, operation, is_held=is_held, outage=outage)
+        return self._unpinned(info, held, outage) if info.status == TrackerStatus.UNPINNED else info
+
+    def _unpinned(self, info: PinInfo, held: HeldPin | None, outage: str) -> PinInfo:
+        """Add to the status of a CID that is not in the pinset whether its pin is really gone."""
+        if held and not self._consensus.raft.is_in_sync:
+            return replace(
+                info, status=TrackerStatus.CLUSTER_ERROR, error="this peer is not in sync"
+            )
+        if held and (reason := self._custody.why_it_stays(info.cid, held)):
+            return replace(info, error=f"it stays pinned on the IPFS daemon: {reason}")
+        if held or (outage and self._ipfs.is_configured and self._custody.is_recorded(info.cid)):
+            return replace(info, status=TrackerStatus.UNPIN_QUEUED, error=outage)
+        if outage and self.identity.id:  # The operator may have a pin there.
+            return replace(info, error=f"the IPFS daemon was not checked: {outage}")
+        return info
+
+    # -- many CIDs
+
+    async def pages(
+        self, wanted: TrackerStatus | None, *, is_fresh: bool
+    ) -> AsyncGenerator[list[PinInfo]]:
+        """Yield the ``wanted`` statuses, and an empty page now and then.
+
+        The pinset is read only for a usual status, and during an outage. With ``is_fresh``, the daemon
+        lists its pins first, if a ``wanted`` status depends on that.
+        """
+        wanted = _LISTED if wanted is None else wanted & _LISTED
+        needs_list = self._ipfs.is_configured and bool(wanted & _KNOWN_BY_DAEMON)
+        scan, after, failure = None, b"", ""
+        while after != AFTER_ALL_CIDS:
+            self._share.catch_up()
+            outage = (self.outage or failure) if self._ipfs.is_configured else ""
+            if needs_list and not outage and (is_fresh or not self._comparisons.is_known):
+                async with aclosing(self._await_list(is_fresh=is_fresh)) as pauses:
+                    async for failure in pauses:  # noqa: B007 - the last one counts
+                        yield []
+                is_fresh = False
+                continue
+            if scan is None and wanted & (USUAL | (TrackerStatus.CLUSTER_ERROR if outage else 0)):
+                scan = _Scan(self._share.state)
+            infos, last = self._page(wanted, after, scan, outage)
+            if self.outage and not outage and self._ipfs.is_configured:
+                scan = None  # A table was lost during this page, so it is read again.
+            else:
+                after = last
+                yield infos
+            await trio.lowlevel.checkpoint()
+
+    async def _await_list(self, *, is_fresh: bool) -> AsyncGenerator[str]:
+        """Wait for a comparison. Yield an empty text now and then, and at last its error, if any."""
+        with self._comparisons.request(is_fresh=is_fresh) as comparison:
+            while not (comparison.ended.is_set() or self.outage):
+                with trio.move_on_after(limits.STATUS_PAUSE_S):
+                    await comparison.ended.wait()
+                yield str(comparison.error or "")
+        yield str(comparison.error or "")
+
+    def _page(
+        self, wanted: TrackerStatus, after: bytes, scan: _Scan | None, outage: str
+    ) -> tuple[list[PinInfo], bytes]:
+        """Return statuses of CIDs that follow ``after``, and the CID up to which that is all."""
+        lost = self._comparisons.lost
+        others = self._operations.after(after, with_queued=bool(wanted & QUEUED))
+        if wanted & _OF_MISSING_PINS:
+            others = sorted({*others, *lost.after(after)})
+        most = min(_SCAN_PINS, limits.PAGE_PINS)
+        last = others[most - 1] if len(others) >= most else AFTER_ALL_CIDS
+        values, last = scan.take(after, last) if scan else ({}, last)
+        cids = sorted({*values, *(cid for cid in others if cid <= last)})
+        operations, lacking = self._operations.among(cids), lost.values(cids)
+        state, infos = self._share.state, []
+        if scan is None or scan.state is not state:
+            values = {}
+        for cid in cids:
+            pin = decode_pin(values[cid], cid) if cid in values else state.get(cid)
+            operation = operations.get(cid)
+            is_held = not outage and (operation.is_held if operation else cid not in lacking)
+            infos.append(self.info(cid, pin, operation, is_held=is_held, outage=outage))
+        mask = int(wanted)
+        return [info for info in infos if mask & int(info.status)], last
+
+    # -- the rules
+
+    def info(
+        self,
+        cid: bytes,
+        pin: Pin | None,
+        operation: Operation | None,
+        *,
+        is_held: bool = False,
+        outage: str = "",
+    ) -> PinInfo:
+        """Return the status of ``cid``. ``is_held`` tells whether the daemon's pin covers ``pin``."""
+        since = pin.timestamp if pin is not None else None
+        error, attempts = "", 0
+        if is_held and operation and operation.is_queued_pin and pin:
+            operation = None  # The daemon holds the content already, so the worker will do nothing.
+        if operation is not None:
+            status, since = self._status_during(operation, pin), operation.since
+            if status != TrackerStatus.REMOTE:
+                attempts = operation.attempts
+                error = operation.error or (self.outage if status & QUEUED else "")
+        elif pin is None:
+            status = TrackerStatus.UNPINNED
+        elif pin.type == PinType.META:
+            status = TrackerStatus.SHARDED
+        elif not self._share.contains(pin):
+            status = TrackerStatus.REMOTE
+        elif outage:
+            status, error = TrackerStatus.CLUSTER_ERROR, outage
+        elif is_held:
+            status = TrackerStatus.PINNED
+        elif self._comparisons.is_due:  # The comparison will queue the pin.
+            status = TrackerStatus.PIN_QUEUED
+        else:
+            # The text is that of IPFS Cluster.
+            status, error = (
+                TrackerStatus.UNEXPECTEDLY_UNPINNED,
+                "the item should be pinned but it is not",
+            )
+        return PinInfo(
+            cid=cid,
+            status=status,
+            since=since or self._clock(),
+            peer=self._consensus.peer_id,
+            peername=self._peername,
+            ipfs_id=self.identity.id,
+            ipfs_addresses=self.identity.remote_addresses,
+            error=error,
+            attempts=attempts,
+            is_priority=operation.is_priority if operation else False,
+            blocks=operation.blocks if operation else 0,
+            pin=pin or Pin(),
+        )
+
+    def _status_during(self, operation: Operation, pin: Pin | None) -> TrackerStatus:
+        """Return the status of ``pin``. It may have changed since ``operation`` began."""
+        if operation.moved and pin is not None and not operation.has_failed:
+            return TrackerStatus.PIN_QUEUED if self._share.contains(pin) else TrackerStatus.REMOTE
+        return operation.reported_status
