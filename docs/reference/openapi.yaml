@@ -632,7 +632,7 @@ paths:
       operationId: addPeer
       tags: [Members]
       summary: Add a member
-      description: The new peer must run and belong to no cluster. The answer comes when it is a voter.
+      description: The new peer must run and belong to no cluster. The answer comes when it is a voter. A non-voter stays one.
       parameters:
         - {$ref: "#/components/parameters/timeout"}
       requestBody:
@@ -723,6 +723,43 @@ paths:
         "503":
           $ref: "#/components/responses/Unavailable"
           description: The member cannot be reached.
+        "504": {$ref: "#/components/responses/Unknown"}
+        default: {$ref: "#/components/responses/Other"}
+  /raft/voters/{peer}:
+    parameters:
+      - {$ref: "#/components/parameters/peer"}
+    post:
+      operationId: promotePeer
+      tags: [Members]
+      summary: Give a non-voter a vote
+      description: Python only. The member gets its vote when it has caught up. Nothing changes if it is a voter.
+      parameters:
+        - {$ref: "#/components/parameters/timeout"}
+      responses:
+        "204": {description: The member is a voter.}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "404": {$ref: "#/components/responses/NotAMember"}
+        "409":
+          $ref: "#/components/responses/Conflict"
+          description: The member is down or has not caught up in time, or the leader is a Go peer.
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "504": {$ref: "#/components/responses/Unknown"}
+        default: {$ref: "#/components/responses/Other"}
+    delete:
+      operationId: demotePeer
+      tags: [Members]
+      summary: Take the vote from a member
+      description: Python only. The member must run. A leader transfers its leadership first. Nothing changes for a non-voter.
+      parameters:
+        - {$ref: "#/components/parameters/timeout"}
+      responses:
+        "204": {description: The member is a non-voter.}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "404": {$ref: "#/components/responses/NotAMember"}
+        "409":
+          $ref: "#/components/responses/Conflict"
+          description: The member or the leader may be a Go peer, or no majority of the other voters works.
+        "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/Unknown"}
         default: {$ref: "#/components/responses/Other"}
   /raft/leader/transfer:

@@ -56,6 +56,8 @@ class BlockingCluster(ABC):
     peers = _blocking(Cluster.peers)
     add_peer = _blocking(Cluster.add_peer)
     remove_peer = _blocking(Cluster.remove_peer)
+    promote_peer = _blocking(Cluster.promote_peer)
+    demote_peer = _blocking(Cluster.demote_peer)
     transfer_leadership = _blocking(Cluster.transfer_leadership)
     watch = _iterating(Cluster.watch)
 

@@ -299,6 +299,28 @@ class Cluster(ABC):
         """
         await self._remove_peer(checked_peer_id(peer_id), self._call_s(timeout_s))
 
+    async def promote_peer(self, peer_id: str, *, timeout_s: float | None = None) -> None:
+        """Make a member a voter, once it has caught up.
+
+        Raises:
+            NotFound: the peer is not a member.
+            Unsupported: only Go daemons answer.
+            NotDone: the member is down or has not caught up in time, or the leader is a Go peer.
+
+        """
+        await self._set_vote(checked_peer_id(peer_id), self._call_s(timeout_s), is_voter=True)
+
+    async def demote_peer(self, peer_id: str, *, timeout_s: float | None = None) -> None:
+        """Make a running member a non-voter. It still stores content and accepts writes.
+
+        Raises:
+            NotFound: the peer is not a member.
+            Unsupported: only Go daemons answer.
+            NotDone: the member or the leader may be a Go peer, or no majority of voters would work.
+
+        """
+        await self._set_vote(checked_peer_id(peer_id), self._call_s(timeout_s), is_voter=False)
+
     async def transfer_leadership(
         self, peer_id: str | None = None, *, timeout_s: float | None = None
     ) -> str:
@@ -472,6 +494,10 @@ class Cluster(ABC):
     @abstractmethod
     async def _remove_peer(self, peer_id: str, timeout_s: float) -> None:
         """``DELETE /peers/<peer_id>``."""
+
+    @abstractmethod
+    async def _set_vote(self, peer_id: str, timeout_s: float, *, is_voter: bool) -> None:
+        """``POST`` or ``DELETE /raft/voters/<peer_id>``."""
 
     @abstractmethod
     async def _transfer_leadership(self, peer_id: str | None, timeout_s: float) -> str:

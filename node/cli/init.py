@@ -21,6 +21,11 @@ if TYPE_CHECKING:
     help="Join a running cluster: multiaddrs of some members.",
 )
 @click.option(
+    "--non-voter",
+    is_flag=True,
+    help="With --join: store content and accept writes, but do not vote.",
+)
+@click.option(
     "--wait", is_flag=True, help="Join a running cluster: wait until a member adds this peer."
 )
 @click.option(
@@ -71,6 +76,7 @@ def init_command(
     options: Options,
     *,
     join: str,
+    non_voter: bool,
     wait: bool,
     peers: str,
     custom_secret: bool,
@@ -93,8 +99,11 @@ def init_command(
     on all machines, and name all other peers.
     """
     from node.config import load_config
+    from node.config.settings import NON_VOTER
     from node.maintenance.folder_setup import NewPeer, create_folder
 
+    if non_voter and not _split(join):
+        raise click.UsageError("--non-voter needs --join")
     folder = options.folder()
     keeps_secret = force and folder.service_json.exists()
     needs_secret = bool(join or wait) and not keeps_secret
@@ -109,6 +118,7 @@ def init_command(
         pinning_listen_multiaddrs=_addresses(pinning_listen),
         ipfs_multiaddr="" if ipfs == "none" else ipfs,
         is_rewritten=force,
+        settings={NON_VOTER: True} if non_voter else {},
     )
     was_member = folder.member_file.exists()
     made = create_folder(folder, peer)
@@ -124,7 +134,8 @@ def init_command(
         {
             "peer ID": made.peer_id,
             "folder": str(folder.path),
-            "cluster": _describe_cluster(made.members, peer),
+            "cluster": _describe_cluster(made.members, peer)
+            + (", as a non-voter" if non_voter else ""),
             "secret": _describe_secret(peer.secret_hex, is_kept=keeps_secret),
             "content": load_config(folder).ipfs.summary,
             "next": "raft-node daemon" + (f" -c {folder.path}" if options.config else ""),

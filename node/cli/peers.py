@@ -46,7 +46,7 @@ def version_command(options: Options) -> None:
 
 @click.group("peers")
 def peers_command() -> None:
-    """List, add, drain and remove members of the cluster."""
+    """List, add, promote, demote, drain and remove members of the cluster."""
 
 
 @peers_command.command("ls")
@@ -79,19 +79,57 @@ def peers_add(options: Options, *, peer: str) -> None:
 
     The peer must be running and not belong to a cluster: create its folder with `raft-node init
     --wait`. The cluster changes only if the leader can connect to the peer. The peer then receives
-    the log and becomes a voter once it has caught up. This command waits for that.
+    the log and becomes a voter once it has caught up. This command waits for that. A non-voter that
+    is added again stays one.
 
     Exit code 3 if the peer has not caught up within --timeout. `raft-node peers ls` shows its
     progress.
     """
     name = "peer_multiaddress" if peer.startswith("/") else "peer_id"
+    peer_id = peer.rpartition("/")[2]
     with options.client() as client:
         try:
             added = client.change("POST", "/peers", body={name: peer})
         except ClusterError as error:
-            raise _with_membership(error, client, peer.rpartition("/")[2]) from error
+            raise _with_membership(error, client, peer_id) from error
+        is_non_voter = _suffrages(client).get(peer_id) == "nonvoter"
     name = f"{added.get('id')} {added.get('peername') or ''}".strip()
-    print_answer(added, f"{name} is a voter", is_json=options.is_json)
+    role = "a non-voter" if is_non_voter else "a voter"
+    print_answer(added, f"{name} is {role}", is_json=options.is_json)
+
+
+@peers_command.command("promote", short_help="Give a non-voter a vote.")
+@click.argument("peer", metavar="ID|NAME")
+@api_options
+def peers_promote(options: Options, *, peer: str) -> None:
+    """Make the member with this ID or name a voter, once it has caught up.
+
+    The member must run. If it has not caught up within --timeout, it stays a non-voter, and the exit
+    code is 1. This is refused under a Go leader.
+    """
+    _set_vote(options, peer, is_voter=True)
+
+
+@peers_command.command("demote", short_help="Take the vote from a member.")
+@click.argument("peer", metavar="ID|NAME")
+@api_options
+def peers_demote(options: Options, *, peer: str) -> None:
+    """Make the member with this ID or name a non-voter. It still stores content and accepts writes.
+
+    The member must run, and a majority of the other voters must work. A leader transfers its
+    leadership first. This is refused under a Go leader, and for a Go member, which would not start
+    again.
+    """
+    _set_vote(options, peer, is_voter=False)
+
+
+def _set_vote(options: Options, peer: str, *, is_voter: bool) -> None:
+    with options.client() as client:
+        peer_id = _find_member(client, peer)
+        client.change("POST" if is_voter else "DELETE", f"/raft/voters/{peer_id}")
+    answer = {"id": peer_id, "suffrage": "voter" if is_voter else "nonvoter"}
+    role = "a voter" if is_voter else "a non-voter"
+    print_answer(answer, f"{peer} is {role}", is_json=options.is_json)
 
 
 @peers_command.command("drain", short_help="Move a member's content to other members.")
@@ -235,19 +273,26 @@ def _find_member(client: JSONClient, text: str) -> str:
     raise click.UsageError(f"{text!r} is {problem}; use an ID from `raft-node peers ls`")
 
 
+def _suffrages(client: JSONClient) -> dict[str, str]:
+    """Return the suffrage of each member by its ID; nothing if the daemon does not tell."""
+    with suppress(NodeError):
+        if status := get_status(client):
+            return {member["id"]: member["suffrage"] for member in status["members"]}
+    return {}
+
+
 def _with_membership(error: ClusterError, client: JSONClient, peer: str) -> ClusterError:
     """Return ``error``. If the outcome is unknown, add whether ``peer`` is a member now."""
     if error.exit_code is not ExitCode.OUTCOME_UNKNOWN:
         return error
-    try:
-        status = get_status(client)
-    except NodeError:
+    if not (members := _suffrages(client)):
         return error
-    members = {} if status is None else {member["id"]: member for member in status["members"]}
     if peer not in members:
         now = "it is not a member now"
-    elif members[peer]["suffrage"] == "voter":
+    elif members[peer] == "voter":
         now = "it is a voter now"
+    elif members[peer] == "nonvoter":
+        now = "it is a non-voter"
     else:
         now = "it is a member and becomes a voter once it has caught up"
     return OutcomeUnknown(f"{error}; {now}: see `raft-node peers ls`", status=error.status)

@@ -38,6 +38,9 @@ def recover_cluster_command(options: Options, *, peers_json: str, dry_run: bool)
 def _print_recovery(recovery: Recovery, options: Options, *, dry_run: bool) -> None:
     recovered = recovery.recovered
     snapshot = recovered.snapshot
+    for voter in snapshot.configuration.voters:
+        if recovered.previous.has(voter) and not recovered.previous.is_voter(voter):
+            warn(f'{voter} had no vote and gets one, because the file lacks "non_voter": true')
     if options.is_json:
         print_json(
             {

@@ -130,6 +130,10 @@ class HTTPCluster(Cluster):
     async def _remove_peer(self, peer_id: str, timeout_s: float) -> None:
         await self._daemons.fetch(_call("DELETE", f"/peers/{peer_id}", {}, timeout_s), _nothing)
 
+    async def _set_vote(self, peer_id: str, timeout_s: float, *, is_voter: bool) -> None:
+        call = _call("POST" if is_voter else "DELETE", f"/raft/voters/{peer_id}", {}, timeout_s)
+        await self._daemons.fetch(call, _nothing)
+
     async def _transfer_leadership(self, peer_id: str | None, timeout_s: float) -> str:
         call = _call("POST", "/raft/leader/transfer", {"to": peer_id} if peer_id else {}, timeout_s)
         return await self._daemons.fetch(call, _leader_of)

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 from itertools import permutations
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from node.config.deprecated import DeprecatedSettings
 from node.config.folder import Folder
@@ -21,6 +21,8 @@ from node.consensus_config import ConsensusConfig
 from node.errors import ConfigError
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.errors import LocalProtocolError
+
+NON_VOTER: Final = "consensus.raft_node.non_voter"
 
 _Values: TypeAlias = Mapping[str, Any]
 """The values of one component. ``node.config.values`` has checked their types."""
@@ -178,6 +180,8 @@ class NodeConfig(DeprecatedSettings):
     """Whether a new peer starts a cluster with the first voters, or waits to be added to one."""
     join_multiaddrs: tuple[str, ...]
     """Multiaddrs of members that a new peer asks to add it, ending in their peer IDs."""
+    is_non_voter: bool
+    """Whether a new peer asks to be added without a vote."""
     consensus: ConsensusConfig
     log_level: str
     without_effect: tuple[str, ...]
@@ -240,6 +244,7 @@ def load_config(
         init_peerset=raft["init_peerset"],
         is_bootstrapped=own["bootstrap"],
         join_multiaddrs=own["join_multiaddresses"],
+        is_non_voter=own["non_voter"],
         consensus=ConsensusConfig(
             # IPFS Cluster does not count the first attempt.
             commit_retries=raft["commit_retries"] + 1,
@@ -300,6 +305,11 @@ def _check_combinations(path: Path, cluster: _Values, raft: _Values, own: _Value
             own["bootstrap"] and own["join_multiaddresses"],
             "consensus.raft_node.join_multiaddresses",
             "can only be used if raft_node.bootstrap is false",
+        ),
+        (
+            own["non_voter"] and not own["join_multiaddresses"],
+            NON_VOTER,
+            "can only be used by a peer that joins a cluster through the address of a member",
         ),
         (
             own["previous_secret"] and not cluster["secret"],

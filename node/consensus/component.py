@@ -33,6 +33,7 @@ from node.consensus.member_addresses import keep_learning_addresses
 from node.consensus.membership import ClusterMembership
 from node.consensus.readiness import Readiness
 from node.consensus.unstored_pins import UnstoredPins
+from node.consensus.voters import Voters
 from node.consensus.write_groups import WriteGroups
 from node.consensus_config import ConsensusConfig
 from node.pinset.machine import DatabaseFSM
@@ -221,6 +222,7 @@ class Consensus:
         self._config = config
         self._forwarder = Forwarder(config)
         self._membership = ClusterMembership(self._running_oplog, self._forwarder, addresses)
+        self._voters = Voters(lambda: self.raft, self._forwarder)
         self._oplog: OpLog[PinState, LogOp] | None = None
         self._cluster_store = ClusterStore("", ServerID(str(peer_id)))
         self._opened_index = 0
@@ -532,6 +534,26 @@ class Consensus:
 
         """
         await self._membership.add(multiaddr, timeout_s=timeout_s, forwarded_by=forwarded_by)
+
+    async def add_non_voter(
+        self, multiaddr: str, *, timeout_s: float | None = None, forwarded_by: PeerID | None = None
+    ) -> None:
+        """As :meth:`log_add_peer`, but a new member gets no vote. A Go leader cannot do this."""
+        await self._membership.add_non_voter(
+            multiaddr, timeout_s=timeout_s, forwarded_by=forwarded_by
+        )
+
+    async def promote_peer(
+        self, peer: PeerID, *, timeout_s: float | None = None, forwarded_by: PeerID | None = None
+    ) -> None:
+        """Make a member a voter once it has caught up. Errors are those of :meth:`log_add_peer`."""
+        await self._voters.promote(peer, timeout_s=timeout_s, forwarded_by=forwarded_by)
+
+    async def demote_peer(
+        self, peer: PeerID, *, timeout_s: float | None = None, forwarded_by: PeerID | None = None
+    ) -> None:
+        """Make a running Python member a non-voter. Errors are those of :meth:`log_add_peer`."""
+        await self._voters.demote(peer, timeout_s=timeout_s, forwarded_by=forwarded_by)
 
     async def log_rm_peer(
         self,

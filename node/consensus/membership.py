@@ -8,6 +8,8 @@ unless that was changed meanwhile. To remove a peer, the leader changes the conf
 deletes the address. If the leader fails in between, one address is missing or superfluous, and the
 next Python leader corrects that.
 
+Adding a member again never changes its suffrage. ``node.consensus.voters`` does that.
+
 A Go leader gives a new peer a vote at once, and counts it for the quorum even if it cannot connect
 to it. So the member that is asked to add a peer first has the peer connect to the leader, and then
 waits until the peer follows the leader. If it does not, the member removes it again. A new Go peer
@@ -26,9 +28,11 @@ import trio
 
 from keys.peer_id import PeerID
 from node.consensus.forwarding import Forwarder
+from node.consensus.voters import refuse_leader
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteCall, RemoteError
 from node.rpc.error_codes import decode_error
 from node.rpc.methods import (
+    ADD_NON_VOTER,
     ADD_PEER,
     CONNECT_TO,
     LOG_ADD_PEER,
@@ -41,6 +45,7 @@ from node.rpc.wire import EMPTY_STRUCT, ErrorType, encode_bytes
 from pinstate.log_op import LogOp, LogOpType
 from raft_over_libp2p.errors import (
     ChangeConflict,
+    ChangeInProgress,
     NoLeader,
     NotAMember,
     OutcomeUnknown,
@@ -49,7 +54,7 @@ from raft_over_libp2p.errors import (
     RaftError,
 )
 from raft_over_libp2p.host.errors import DialFailed
-from raft_over_libp2p.types import ServerID
+from raft_over_libp2p.types import ServerID, Suffrage
 
 if TYPE_CHECKING:
     from node.swarm.addresses import NoAddresses, SwarmAddresses
@@ -67,6 +72,12 @@ _LOG_ADDRESS_S: Final = 5.0
 _CALL_S: Final = 10.0
 """For one call to a Go leader or to a new peer. Both answer within 5 s."""
 _RETRY_S: Final = 0.2
+
+
+def _parse(multiaddr: str) -> tuple[LogOp, PeerID, LogOp | None]:
+    """Return the operation that adds the peer, its ID, and the operation again if it has an address."""
+    op = LogOp.add_peer(multiaddr)
+    return op, PeerID.from_bytes(op.peer), None if multiaddr.startswith("/p2p/") else op
 
 
 class ClusterMembership:
@@ -143,9 +154,11 @@ class ClusterMembership:
             ValueError: ``multiaddr`` does not end in a peer ID.
 
         """
-        op = LogOp.add_peer(multiaddr)
-        peer = PeerID.from_bytes(op.peer)
-        address = None if multiaddr.startswith("/p2p/") else op
+        op, peer, address = _parse(multiaddr)
+        if self._oplog().raft.configuration().suffrage(ServerID(str(peer))) is Suffrage.NONVOTER:
+            # A leader of an earlier release would answer ``LogAddPeer`` by giving it a vote.
+            await self.add_non_voter(multiaddr, timeout_s=timeout_s, forwarded_by=forwarded_by)
+            return
         await self._forwarder.run_at_leader(
             self._oplog().raft,
             lambda left_s: self._add_as_leader(peer, address, left_s),
@@ -158,14 +171,33 @@ class ClusterMembership:
             forwarded_by=forwarded_by,
         )
 
-    async def _add_as_leader(self, peer: PeerID, op: LogOp | None, timeout_s: float) -> None:
+    async def add_non_voter(
+        self, multiaddr: str, *, timeout_s: float | None, forwarded_by: PeerID | None
+    ) -> None:
+        """As :meth:`add`, but a new member gets no vote."""
+        op, peer, address = _parse(multiaddr)
+        await self._forwarder.run_at_leader(
+            self._oplog().raft,
+            lambda left_s: self._add_as_leader(peer, address, left_s, is_voter=False),
+            RemoteCall(ADD_NON_VOTER, encode_bytes(op.multiaddr)),
+            at_go_leader=refuse_leader,
+            timeout_s=timeout_s,
+            forwarded_by=forwarded_by,
+        )
+
+    async def _add_as_leader(
+        self, peer: PeerID, op: LogOp | None, timeout_s: float, *, is_voter: bool = True
+    ) -> None:
         """Add ``peer``. Nothing is changed if this leader cannot connect to it."""
         deadline = trio.current_time() + timeout_s
         oplog = self._oplog()
         server_id = ServerID(str(peer))
         # Read before the address is logged, to detect another change in between.
         prev_index = oplog.raft.status().core.configuration_index
-        is_member = oplog.raft.configuration().is_voter(server_id)
+        is_member = oplog.raft.configuration().suffrage(server_id) in {
+            Suffrage.VOTER,
+            Suffrage.NONVOTER,
+        }
         if peer.multihash != PeerID.parse(oplog.raft.server_id).multihash and (
             op is not None or not is_member
         ):
@@ -175,13 +207,30 @@ class ClusterMembership:
         if is_member:
             return
         try:
-            await oplog.raft.join(
-                server_id, prev_index=prev_index, timeout_s=deadline - trio.current_time()
-            )
+            if is_voter:
+                await oplog.raft.join(
+                    server_id, prev_index=prev_index, timeout_s=deadline - trio.current_time()
+                )
+            else:
+                await self._commit_non_voter(server_id, deadline)
         except ProposalRefused:
             if op is not None and not oplog.raft.configuration().has(server_id):
                 await self._delete_address(peer)
             raise
+
+    async def _commit_non_voter(self, server_id: ServerID, deadline: float) -> None:
+        """Wait for other changes, because many peers may join at once. They cannot conflict with this."""
+        while True:
+            try:
+                await self._oplog().raft.add_nonvoter(
+                    server_id, timeout_s=deadline - trio.current_time()
+                )
+            except ChangeInProgress:
+                if trio.current_time() + _LOG_ADDRESS_S >= deadline:
+                    raise
+                await trio.sleep(_RETRY_S)
+            else:
+                return
 
     async def _reach(self, peer: PeerID, op: LogOp | None, timeout_s: float) -> None:
         multiaddr = op.multiaddr if op is not None else None
@@ -332,6 +381,8 @@ class ClusterMembership:
         if not configuration.has(server_id):
             raise NotAMember(f"{peer} is not a member of this cluster")
         if configuration.voters == (server_id,):
+            if any(each.suffrage is Suffrage.NONVOTER for each in configuration.servers):
+                raise ChangeConflict(f"{peer} is the only voter. Promote another member first")
             # The text of IPFS Cluster.
             raise ChangeConflict("cannot remove ourselves from a 1-peer cluster")
         await raft.remove_server(server_id, timeout_s=timeout_s)

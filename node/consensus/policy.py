@@ -12,6 +12,7 @@ from typing import Final
 from keys.peer_id import PeerID
 from node.consensus.interface import ServedConsensus
 from node.rpc.methods import (
+    ADD_NON_VOTER,
     ADD_PEER,
     CLUSTER_ID,
     CLUSTER_ID_STREAM,
@@ -19,6 +20,7 @@ from node.rpc.methods import (
     CLUSTER_VERSION,
     CONNECT_TO,
     LOG_ADD_PEER,
+    NON_VOTERS,
     WAIT_FOR_SYNC,
 )
 from node.rpc.server import Authorise
@@ -26,7 +28,9 @@ from node.rpc.wire import ServiceID, decode_bytes
 from pinstate.log_op import LogOp
 from raft_over_libp2p.errors import MalformedMessage
 
-_OPEN: Final = frozenset({CLUSTER_ID, CLUSTER_ID_STREAM, CLUSTER_VERSION, WAIT_FOR_SYNC})
+_OPEN: Final = frozenset(
+    {CLUSTER_ID, CLUSTER_ID_STREAM, CLUSTER_VERSION, NON_VOTERS, WAIT_FOR_SYNC}
+)
 """Every peer may call these; the other methods need a trusted peer."""
 
 
@@ -53,7 +57,7 @@ def _peer_to_add(service_id: ServiceID, argument: bytes) -> bytes | None:
     try:
         if service_id in {ADD_PEER, CLUSTER_PEER_ADD}:
             return decode_bytes(argument)
-        if service_id == LOG_ADD_PEER:
+        if service_id in {LOG_ADD_PEER, ADD_NON_VOTER}:
             return LogOp.add_peer(decode_bytes(argument)).peer
     except (ValueError, MalformedMessage):
         return None

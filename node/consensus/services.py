@@ -14,23 +14,27 @@ from node.consensus.joining import joining_methods, peer_add_method
 from node.consensus.member_addresses import address_method
 from node.rpc.limits import SERVED_S
 from node.rpc.methods import (
+    ADD_NON_VOTER,
     ADD_PEER,
     CLUSTER_ID,
     CLUSTER_PEER_REMOVE,
     CLUSTER_VERSION,
+    DEMOTE_PEER,
     LOG_ADD_PEER,
     LOG_IF_UNCHANGED,
     LOG_PIN,
     LOG_RM_PEER,
     LOG_UNPIN,
+    NON_VOTERS,
     PINSET,
+    PROMOTE_PEER,
     RM_PEER,
     TRANSFER_LEADERSHIP,
 )
 from node.rpc.peer_description import Describe, PeerDescription, encode_description, encode_version
 from node.rpc.server import Method
 from node.rpc.streaming import StreamingMethod
-from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, decode_bytes, encode_bytes
+from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, decode_bytes, encode_bytes, encode_object
 from node.swarm.addresses import SwarmAddresses
 from pinstate import go_msgpack
 from pinstate.multiaddr_check import parse_multiaddr
@@ -117,6 +121,10 @@ def consensus_methods(consensus: ServedConsensus) -> dict[str, Method]:
     async def log_if_unchanged(_caller: PeerID, argument: bytes) -> bytes:
         return await consensus.serve_log_if_unchanged(argument, timeout_s=SERVED_S)
 
+    async def non_voters(_caller: PeerID, _argument: bytes) -> bytes:
+        members = consensus.raft.configuration()
+        return encode_object({"ids": [each for each in members.ids if not members.is_voter(each)]})
+
     return {
         str(LOG_IF_UNCHANGED): log_if_unchanged,
         str(LOG_PIN): _method(consensus.log_pin, _pin),
@@ -124,6 +132,10 @@ def consensus_methods(consensus: ServedConsensus) -> dict[str, Method]:
         str(ADD_PEER): _method(consensus.add_peer, _peer),
         str(RM_PEER): _method(rm_peer, _peer),
         str(LOG_ADD_PEER): _method(consensus.log_add_peer, _multiaddr),
+        str(ADD_NON_VOTER): _method(consensus.add_non_voter, _multiaddr),
+        str(PROMOTE_PEER): _method(consensus.promote_peer, _peer),
+        str(DEMOTE_PEER): _method(consensus.demote_peer, _peer),
+        str(NON_VOTERS): non_voters,
         str(LOG_RM_PEER): _method(consensus.log_rm_peer, _peer),
         str(CLUSTER_PEER_REMOVE): _method(consensus.log_rm_peer, _peer),
     }

@@ -94,5 +94,7 @@ class AsyncioClusterPeer(PeerHandle):
     peers = _calling(Cluster.peers)
     add_peer = _calling(Cluster.add_peer)
     remove_peer = _calling(Cluster.remove_peer)
+    promote_peer = _calling(Cluster.promote_peer)
+    demote_peer = _calling(Cluster.demote_peer)
     transfer_leadership = _calling(Cluster.transfer_leadership)
     watch = _iterating(Cluster.watch)

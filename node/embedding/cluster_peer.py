@@ -26,6 +26,7 @@ from node.errors import FolderError
 from node.http.server.server import APIServer
 from raft_over_libp2p.errors import RaftError
 from raft_over_libp2p.host.host import libp2p_off_stderr
+from raft_over_libp2p.types import Suffrage
 
 logger = logging.getLogger(__name__)
 
@@ -34,7 +35,7 @@ JOIN_S: Final = 60.0
 
 
 class ClusterPeer(LocalCluster):
-    """A member that votes, stores content and serves the other members. Create it with :meth:`open`."""
+    """A member that stores content and serves the other members. Create it with :meth:`open`."""
 
     @staticmethod
     @asynccontextmanager
@@ -43,6 +44,7 @@ class ClusterPeer(LocalCluster):
         *,
         listen: str | Sequence[str] = (),
         join: str | Sequence[str] = (),
+        non_voter: bool = False,
         secret: ClusterSecret | str | None = None,
         ipfs: str | None = None,
         name: str | None = None,
@@ -62,6 +64,7 @@ class ClusterPeer(LocalCluster):
             folder: The peer's folder, as ``raft-node init`` creates it. It may be missing.
             listen: Multiaddrs for the other members. The default is ``/ip4/0.0.0.0/tcp/9096``.
             join: Multiaddrs of members, each ending in a peer ID. A member only connects to them.
+            non_voter: A new peer joins without a vote. This does not change a member.
             secret: The cluster's secret, 64 hexadecimal digits. A new cluster gets a random one.
             ipfs: The multiaddr or URL of Kubo's API, or ``"none"``. The default is
                 ``/ip4/127.0.0.1/tcp/5001``, and none with a ``store``.
@@ -89,6 +92,7 @@ class ClusterPeer(LocalCluster):
         arguments = PeerArguments(
             listen=listen,
             join=join,
+            non_voter=non_voter,
             secret=secret,
             ipfs=ipfs,
             name=name,
@@ -141,10 +145,10 @@ def _check_same_cluster(running: RunningPeer) -> None:
 
 
 async def _wait_until_joined(running: RunningPeer, timeout_s: float) -> None:
-    """Wait until a peer that joins is in sync. A voter does not wait, because the others may be down."""
+    """Wait until a peer that joins is in sync. A member does not wait, because the others may be down."""
     consensus = running.backend.consensus
-    is_voter = str(consensus.peer_id) in consensus.raft.configuration().voters
-    if is_voter or not running.stored.config.join_multiaddrs:
+    suffrage = consensus.raft.configuration().suffrage(consensus.raft.server_id)
+    if suffrage in {Suffrage.VOTER, Suffrage.NONVOTER} or not running.stored.config.join_multiaddrs:
         return
     try:
         await consensus.ready(timeout_s=timeout_s)

@@ -182,6 +182,12 @@ class LocalCluster(Cluster):
         with _limited(timeout_s, is_change=True):
             await self._members.remove(PeerID.parse(peer_id), timeout_s=timeout_s)
 
+    async def _set_vote(self, peer_id: str, timeout_s: float, *, is_voter: bool) -> None:
+        consensus = self._backend.consensus
+        change = consensus.promote_peer if is_voter else consensus.demote_peer
+        with _limited(timeout_s, is_change=True):
+            await change(PeerID.parse(peer_id), timeout_s=timeout_s)
+
     async def _transfer_leadership(self, peer_id: str | None, timeout_s: float) -> str:
         with _limited(timeout_s, is_change=True):
             target = None if peer_id is None else PeerID.parse(peer_id)

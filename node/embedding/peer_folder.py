@@ -18,7 +18,7 @@ from keys.cluster_secret import ClusterSecret
 from keys.errors import InvalidClusterSecret
 from node.config import Folder, NodeConfig, ServiceJSON, load_config
 from node.config.schema import JSONValue
-from node.config.settings import APIConfig
+from node.config.settings import NON_VOTER, APIConfig
 from node.embedding.stored_peer import StoredPeer, check_not_running
 from node.errors import ConfigError, FolderError
 from node.maintenance.folder_setup import NewPeer, create_folder, is_fresh
@@ -36,6 +36,7 @@ _ARGUMENTS: Final = {
     _API: "api",
     _PINNING_API: "pinning_api",
     _JOIN: "join",
+    NON_VOTER: "non_voter",
 }
 """The settings that have an argument of their own."""
 
@@ -46,6 +47,7 @@ class PeerArguments:
 
     listen: str | Sequence[str]
     join: str | Sequence[str]
+    non_voter: bool = False
     secret: ClusterSecret | str | None = field(repr=False)
     ipfs: str | None
     name: str | None
@@ -86,6 +88,7 @@ def _settings_of(arguments: PeerArguments) -> dict[str, JSONValue]:
         _API: _texts(arguments.api),
         _PINNING_API: _texts(arguments.pinning_api),
         _JOIN: _texts(arguments.join),
+        NON_VOTER: arguments.non_voter or None,
     }
     if arguments.join:
         given |= {"consensus.raft_node.bootstrap": False, "consensus.raft.init_peerset": []}

@@ -175,5 +175,6 @@ async def _join(running: RunningPeer, swarm: PeerSwarm) -> None:
         consensus.status,
         partial(running.events.add, "info", "member"),
         consensus.raft.confirm_removal,
+        is_non_voter=config.is_non_voter,
     )
     await (joiner.join() if config.join_multiaddrs else joiner.wait_for_removal())

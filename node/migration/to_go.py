@@ -23,11 +23,13 @@ from node.migration.steps import (
 )
 from node.migration.summary import FolderSummary, summarise
 from raft_over_libp2p import limits
+from raft_over_libp2p.storage.bootstrap import get_configuration
 from raft_over_libp2p.storage.cluster_store import MemberFile
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.filesystem import FileSystem
 from raft_over_libp2p.storage.go.convert import export_to_go
 from raft_over_libp2p.storage.go.folder import GoFolder
+from raft_over_libp2p.types import Suffrage
 
 
 def migrate_to_go(
@@ -48,8 +50,8 @@ def migrate_to_go(
     daemon does, which repairs what a crash left.
 
     Raises:
-        FolderError: ``peer`` has no data of this program, or ``target`` cannot be created; nothing
-            was changed.
+        FolderError: ``peer`` has no data of this program or is a non-voter, or ``target`` cannot be
+            created; nothing was changed.
         StorageError: the daemon is running, its data is damaged, or the disk failed; the old data is
             unchanged.
         MigrationUnfinished: it failed in the middle; run it again.
@@ -63,6 +65,11 @@ def migrate_to_go(
     migration = plan_migration(fs, peer, "to-go", target, stamp)
     service, notes = settings_for_go(peer.files["service.json"])
     with _open(fs, peer, segment_bytes) as folder:
+        if get_configuration(folder).suffrage(peer.peer_id) is Suffrage.NONVOTER:
+            raise FolderError(
+                f"{peer.peer_id} is a non-voter, and a Go peer without a vote does not start. Nothing "
+                "was changed. Start this peer, and run `raft-node peers promote` first."
+            )
         with staging(fs, migration, {**peer.files, "service.json": service}) as path:
             export_to_go(fs, folder, path)
             with GoFolder(fs, path) as go:

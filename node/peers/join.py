@@ -1,8 +1,11 @@
-"""Joins a running cluster: this new peer asks one member after another to add it, until it is a voter.
+"""Joins a running cluster: this new peer asks one member after another to add it, until it is a member.
 
 A Python member passes the new peer's address to the leader (``Consensus.LogAddPeer``), so every leader
 can connect to it. A Go member has only ``Cluster.PeerAdd``, and a Go leader finds a new peer only by an
 open connection. So the new peer connects to every member before it asks a Go member.
+
+A non-voter asks only with ``Consensus.AddNonVoter``. Go peers and earlier releases lack that method, so
+they cannot give it a vote by mistake.
 
 A peer that has lost its Raft state waits until its removal is committed, and then asks in the same way.
 """
@@ -25,17 +28,28 @@ from node.errors import NodeError
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.error_codes import decode_error
 from node.rpc.methods import (
+    ADD_NON_VOTER,
     CLUSTER_ID,
     CLUSTER_PEER_ADD,
     LOG_ADD_PEER,
+    NON_VOTERS,
 )
 from node.rpc.peer_description import PeerDescription, decode_description
-from node.rpc.wire import EMPTY_STRUCT, ErrorType, encode_bytes
+from node.rpc.wire import (
+    EMPTY_STRUCT,
+    ErrorType,
+    ServiceID,
+    decode_object,
+    encode_bytes,
+    read_map,
+    read_text,
+)
 from node.swarm.addresses import best_address
 from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import MalformedMessage
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.raft.status import RaftStatus
+from raft_over_libp2p.types import Suffrage
 
 if TYPE_CHECKING:
     from raft_over_libp2p.host.host import PeerSwarm
@@ -67,6 +81,8 @@ class Joiner:
         status: Callable[[], RaftStatus],
         report: Callable[[str], None],
         confirm_removal: Callable[[Collection[str]], Awaitable[None]] | None = None,
+        *,
+        is_non_voter: bool = False,
     ) -> None:
         """Ask ``members`` (full multiaddrs) in turn, and ``report`` the progress to the operator."""
         self._swarm = swarm
@@ -76,10 +92,11 @@ class Joiner:
         self._status = status
         self._report = report
         self._confirm_removal = confirm_removal
+        self._is_non_voter = is_non_voter
         self._own_id = swarm.peer_id
 
     async def join(self) -> None:
-        """Return when this peer is a voter.
+        """Return when this peer is a voter or a non-voter.
 
         Raises:
             NodeError: no member added this peer within ``JOIN_GIVE_UP_S``.
@@ -88,9 +105,14 @@ class Joiner:
         started = trio.current_time()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._ask_until_member, started)
-            await self._wait_until_voter()
+            suffrage = await self._wait_until_joined()
             nursery.cancel_scope.cancel()
-        self._report(f"votes after {trio.current_time() - started:.1f} s")
+        standing = "votes" if suffrage is Suffrage.VOTER else "is a non-voter"
+        self._report(f"{standing} after {trio.current_time() - started:.1f} s")
+        if self._is_non_voter and suffrage is Suffrage.VOTER:
+            logger.warning(
+                "this peer is a voter in spite of non_voter; see `raft-node peers demote`"
+            )
 
     async def wait_for_removal(self) -> None:
         """Return when this peer, if it has lost its state, knows that its removal is committed."""
@@ -167,25 +189,60 @@ class Joiner:
         await self._confirm(description)
         own = best_address(self._own, towards=address)
         self._report(f"asking {peer} to add {own}/p2p/{self._own_id}")
-        if own is None or not await self._ask_python_member(peer, own):
+        if self._is_non_voter:
+            await self._ask_as_non_voter(peer, description, own)
+        elif own is None or not await self._ask_python_member(peer, LOG_ADD_PEER, own):
             await self._connect_to_all(description)
             await self._ask_go_member(peer)
 
+    async def _ask_as_non_voter(
+        self, first: PeerID, description: PeerDescription, own: str | None
+    ) -> None:
+        """Ask ``first``, or else another member that knows non-voters."""
+        if own is None:
+            raise _AttemptFailed("this peer has no address at which the leader could connect to it")
+        for peer in dict.fromkeys((first, *map(PeerID.parse, description.cluster_peers))):
+            if await self._non_voters_of(peer) is not None and await self._ask_python_member(
+                peer, ADD_NON_VOTER, own
+            ):
+                return
+        raise _AttemptFailed(
+            "no member can add a non-voter: those that answer are Go peers or run an earlier release"
+        )
+
+    async def _non_voters_of(self, peer: PeerID) -> frozenset[str] | None:
+        """Return the members that do not vote, as ``peer`` knows them; None if it does not tell."""
+        with suppress(CallNotSent, CallOutcomeUnknown, RemoteError, MalformedMessage, ValueError):
+            reply = await self._client.call(peer, NON_VOTERS, EMPTY_STRUCT, timeout_s=_DIAL_S)
+            if isinstance(ids := read_map(decode_object(reply)).get("ids"), list):
+                return frozenset(map(read_text, ids))
+        return None
+
     async def _is_removed(self, description: PeerDescription) -> bool:
-        """Return whether a majority of the described members has these members, without this peer."""
+        """Return whether a majority of the voters has the described members, without this peer.
+
+        Non-voters do not count: they may all have a removal that is not committed.
+        """
         members = set(description.cluster_peers)
         agreeing = set()
+        views: set[frozenset[str]] = set()
 
         async def ask(member: str) -> None:
             with suppress(_AttemptFailed):
-                if set((await self._describe(PeerID.parse(member))).cluster_peers) == members:
+                peer = PeerID.parse(member)
+                if set((await self._describe(peer)).cluster_peers) == members:
+                    if (non_voters := await self._non_voters_of(peer)) is not None:
+                        views.add(non_voters)
                     agreeing.add(member)
 
         if str(self._own_id) not in members:
             async with trio.open_nursery() as nursery:
                 for member in members:
                     nursery.start_soon(ask, member)
-        return len(agreeing) > len(members) / 2
+        return all(
+            len(agreeing - non_voters) > len(members - non_voters) / 2
+            for non_voters in views or {frozenset()}
+        )
 
     async def _describe(self, peer: PeerID) -> PeerDescription:
         try:
@@ -194,11 +251,11 @@ class Joiner:
         except (CallNotSent, CallOutcomeUnknown, RemoteError, MalformedMessage) as error:
             raise _AttemptFailed(f"{peer} did not describe its cluster: {error}") from error
 
-    async def _ask_python_member(self, peer: PeerID, own: str) -> bool:
+    async def _ask_python_member(self, peer: PeerID, method: ServiceID, own: str) -> bool:
         """Ask ``peer`` to add this peer; return False if it is a Go peer."""
         argument = encode_bytes(Multiaddr(f"{own}/p2p/{self._own_id}").to_bytes())
         try:
-            await self._client.call(peer, LOG_ADD_PEER, argument, timeout_s=_CALL_S)
+            await self._client.call(peer, method, argument, timeout_s=_CALL_S)
         except RemoteError as error:
             if error.error_type is ErrorType.SERVER:
                 return False
@@ -238,23 +295,27 @@ class Joiner:
         core = self._status().core
         return core.configuration.has(core.server_id)
 
-    async def _wait_until_voter(self) -> None:
-        """Return when this peer votes, and report its progress every ``_REPORT_EVERY_S``."""
+    async def _wait_until_joined(self) -> Suffrage:
+        """Return this peer's suffrage once it is no learner. Report its progress meanwhile."""
         reported = ""
         while True:
             with trio.move_on_after(_REPORT_EVERY_S):
-                await self._until_voter()
-                return
+                return await self._until_joined()
             core = self._status().core
             if core.leader is not None and (progress := _progress(core)) != reported:
                 self._report(progress)
                 reported = progress
 
-    async def _until_voter(self) -> None:
+    async def _until_joined(self) -> Suffrage:
         while True:
             core = self._status().core
-            if core.leader is not None and core.configuration.is_voter(core.server_id):
-                return
+            suffrage = core.configuration.suffrage(core.server_id)
+            if (
+                core.leader is not None
+                and suffrage is not None
+                and suffrage is not Suffrage.STAGING
+            ):
+                return suffrage
             await trio.sleep(0.05)
 
 

@@ -30,6 +30,12 @@ RM_PEER: Final = ServiceID("Consensus", "RmPeer")
 # Only Python peers serve these.
 LOG_ADD_PEER: Final = ServiceID("Consensus", "LogAddPeer")
 """Add the peer with the given multiaddr, or log the new address of a member."""
+ADD_NON_VOTER: Final = ServiceID("Consensus", "AddNonVoter")
+"""As ``LogAddPeer``, but a new member gets no vote."""
+PROMOTE_PEER: Final = ServiceID("Consensus", "PromotePeer")
+DEMOTE_PEER: Final = ServiceID("Consensus", "DemotePeer")
+NON_VOTERS: Final = ServiceID("Consensus", "NonVoters")
+"""Return the peer IDs of the members that do not vote, in the called peer's configuration."""
 LOG_RM_PEER: Final = ServiceID("Consensus", "LogRmPeer")
 """Remove a peer, and its address from the log."""
 LOG_PEER_ADDRESS: Final = ServiceID("Consensus", "LogPeerAddress")

@@ -115,6 +115,12 @@ class FakeConsensus:
     async def log_rm_peer(self, peer: PeerID, *, timeout_s: float | None = None) -> None:
         self._change(("log_rm_peer", str(peer)), timeout_s)
 
+    async def promote_peer(self, peer: PeerID, *, timeout_s: float | None = None) -> None:
+        self._change(("promote_peer", str(peer)), timeout_s)
+
+    async def demote_peer(self, peer: PeerID, *, timeout_s: float | None = None) -> None:
+        self._change(("demote_peer", str(peer)), timeout_s)
+
     async def transfer(self, target: PeerID | None, *, timeout_s: float) -> PeerID:
         self._change(("transfer", str(target or "")), timeout_s)
         return target or PeerID.parse(B)

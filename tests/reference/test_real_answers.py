@@ -309,7 +309,11 @@ def _moves(rest: Caller, first: Daemon) -> None:
     rest("GET /raft/drain/{peer}", first.peer_id)
     rest("POST /raft/drain/{peer}", first.peer_id)
     rest("DELETE /raft/drain/{peer}", first.peer_id, status=204)
-    for route in ("POST /raft/drain/{peer}", "DELETE /raft/drain/{peer}", "DELETE /peers/{peer}"):
+    votes = ("DELETE /raft/voters/{peer}", "POST /raft/voters/{peer}")
+    for route in votes:
+        rest(route, first.peer_id, status=204)
+    drains = ("POST /raft/drain/{peer}", "DELETE /raft/drain/{peer}")
+    for route in (*drains, *votes, "DELETE /peers/{peer}"):
         rest(route, str(STRANGER), status=404)
         rest(route, "no-id", status=400)
     rest("POST /raft/leader/transfer", params={"to": first.peer_id})

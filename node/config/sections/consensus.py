@@ -137,6 +137,12 @@ RAFT_NODE: Final = Component(
             "Members that a new peer asks to add it. Each address ends in `/p2p/ID`. `bootstrap` "
             "must be false.",
         ),
+        flag(
+            "non_voter",
+            "Whether a new peer joins without a vote. It needs `join_multiaddresses`. For a "
+            "member it has no effect: use `peers promote` and `peers demote`.",
+            is_optional=True,
+        ),
         _raft_duration(
             "join_timeout",
             "30s",

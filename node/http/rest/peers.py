@@ -1,4 +1,4 @@
-"""``/id``, ``/version``, ``/peers`` and ``/raft/leader/transfer``: show and change the members.
+"""``/id``, ``/version``, ``/peers``, ``/raft/voters`` and ``/raft/leader/transfer``: the members.
 
 IPFS Cluster answers errors with 500, and the removal of an unknown peer with 204. The statuses here are
 more specific: 404 if the peer is not a member, 409 if the cluster's current state does not allow the
@@ -48,6 +48,7 @@ class PeerHandlers:
             Route("/peers", self._list, methods=["GET"]),
             Route("/peers", self._add, methods=["POST"]),
             Route("/peers/{peer}", self._remove, methods=["DELETE"]),
+            Route("/raft/voters/{peer}", self._set_vote, methods=["POST", "DELETE"]),
             Route("/raft/leader/transfer", self._transfer, methods=["POST"]),
         ]
 
@@ -95,6 +96,13 @@ class PeerHandlers:
         with trio.move_on_after(timeout_s / 2):
             await self._duties.vacate(peer)
         await self._consensus.log_rm_peer(peer, timeout_s=deadline - trio.current_time())
+
+    async def _set_vote(self, request: Request) -> Response:
+        peer = parse_peer_id(request.path_params["peer"])
+        consensus = self._consensus
+        change = consensus.promote_peer if request.method == "POST" else consensus.demote_peer
+        await change(peer, timeout_s=timeout_of(request.query_params, self._timeout_s))
+        return Response(status_code=204, media_type="application/json")
 
     async def _transfer(self, request: Request) -> Response:
         text = request.query_params.get("to", "")

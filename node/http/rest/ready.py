@@ -53,9 +53,10 @@ def _current_obstacle(status: RaftStatus, *, is_removed: bool) -> Obstacle | Non
         return None
     reachable, quorum = reachable_voters(status), configuration.quorum()
     if reachable < quorum:
+        itself = "itself included, " if configuration.is_voter(core.server_id) else ""
         return Obstacle(
             "no-quorum",
-            f"this peer reaches {reachable} of {len(configuration.voters)} voters, itself included, "
+            f"this peer reaches {reachable} of {len(configuration.voters)} voters, {itself}"
             f"and a leader needs {quorum}",
         )
     return Obstacle("no-leader", status.obstacle or "the voters have not elected a leader yet")

@@ -94,7 +94,9 @@ def serve(world: World, peer: PeerID, *others: dict[str, Method], lacks: str = "
 
 
 @asynccontextmanager
-async def a_cluster_and_a_newcomer(told: list[str]) -> AsyncIterator[tuple[World, Joiner]]:
+async def a_cluster_and_a_newcomer(
+    told: list[str], *, is_non_voter: bool = False
+) -> AsyncIterator[tuple[World, Joiner]]:
     """A leads A and B; C runs, belongs to no cluster, and is to ask B first and then A."""
     async with a_world() as world, AsyncExitStack() as stack:
         for peer in (A, B):
@@ -114,6 +116,7 @@ async def a_cluster_and_a_newcomer(told: list[str]) -> AsyncIterator[tuple[World
                 [line(C).partition("/p2p/")[0]],
                 newcomer.status,
                 told.append,
+                is_non_voter=is_non_voter,
             ),
         )
 
@@ -131,6 +134,43 @@ async def test_joining_peer_becomes_a_voter_and_its_address_is_logged(
         assert Multiaddr(line(C)).to_bytes() == world.addresses[A].known(C)
         assert told[0] == f"asking {B} to add {line(C)}"
         assert told[-1].startswith("votes after ")
+
+
+async def test_non_voter_joins_through_the_member_that_knows_non_voters(autojump_clock) -> None:
+    told: list[str] = []
+    async with a_cluster_and_a_newcomer(told, is_non_voter=True) as (world, joiner):
+        [follower] = {A, B} - {world.leader.peer_id}
+        serve(world, follower, lacks="Consensus.NonVoters")
+        joiner._members = [line(follower)]
+
+        await joiner.join()
+
+        assert C in world.leader.peers()
+        assert {str(A), str(B)} == set(world.leader.raft.configuration().voters)
+        assert told[-1].startswith("is a non-voter after ")
+
+
+async def test_non_voter_does_not_join_members_that_would_give_it_a_vote(autojump_clock) -> None:
+    async with a_cluster_and_a_newcomer([], is_non_voter=True) as (world, joiner):
+        for peer in (A, B):
+            serve(world, peer, lacks="Consensus.AddNonVoter")
+
+        with pytest.raises(NodeError, match="no member can add a non-voter"), single_error():
+            await joiner.join()
+
+        assert C not in world.leader.peers()
+
+
+async def test_only_voters_confirm_the_removal_of_a_peer(autojump_clock) -> None:
+    async with a_cluster_and_a_newcomer([]) as (world, joiner):
+        [non_voter] = {A, B} - {world.leader.peer_id}
+        await world.leader.demote_peer(non_voter)
+        members = PeerDescription(id=str(A), cluster_peers=(str(A), str(B)))
+
+        world.swarm.down = {world.leader.peer_id}
+        assert not await joiner._is_removed(members)
+        world.swarm.down = {non_voter}
+        assert await joiner._is_removed(members)
 
 
 async def test_joining_peer_skips_a_member_that_is_down(autojump_clock) -> None:

@@ -1,0 +1,82 @@
+"""A non-voter in one cluster with IPFS Cluster's daemon."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import pytest
+
+from pinstate.cid import cid_text, raw_sha256_cid
+from tests.interop.test_cluster_daemon import run_by_go
+from tests.system.daemons import PATIENCE_S, Daemon, made_peers, pins_of
+
+pytestmark = [pytest.mark.go, pytest.mark.slow]
+
+_STARTED = "Waiting for IPFS to be ready"
+
+
+def _write(at: Daemon, go: Daemon, name: str) -> None:
+    """Pin at ``at``, and wait until ``go`` has applied the pin."""
+    cid = cid_text(raw_sha256_cid(name.encode()))
+    with at.http() as http:
+        http.post(f"/pins/{cid}").raise_for_status()
+    deadline = time.monotonic() + PATIENCE_S
+    while cid not in pins_of(go):
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+def test_non_voter_works_beside_a_go_member_and_under_a_go_leader(
+    tmp_path: Path, cluster_daemon: Path
+) -> None:
+    with made_peers(tmp_path, 3, founders=2) as [voter, go, holder]:
+        run_by_go(go, cluster_daemon)
+        for daemon in (voter, go):
+            daemon.start()
+        go.wait_for(_STARTED)
+        if voter.wait_until(lambda status: status["leader"])["leader"] != go.peer_id:
+            with voter.http() as http:
+                http.post("/raft/leader/transfer").raise_for_status()
+        with holder.settings() as service:
+            service["consensus"]["raft_node"] |= {
+                "join_multiaddresses": [go.multiaddr],
+                "non_voter": True,
+            }
+
+        holder.start()
+        holder.wait_for("is a Go peer or runs an earlier release")
+        assert 2 == len(voter.status()["members"])
+
+        # With these timeouts, the Python voter wins the next election.
+        go.stop()
+        go.log.unlink()
+        with go.settings() as service:
+            service["consensus"]["raft"] |= {"heartbeat_timeout": "30s", "election_timeout": "30s"}
+        go.start()
+        holder.wait_until(lambda status: status["standing"] == "nonvoter")
+        go.wait_for(_STARTED)
+        _write(holder, go, "under a Python leader")
+        with holder.http() as http:
+            refused = http.delete(f"/raft/voters/{go.peer_id}")
+        assert 409 == refused.status_code
+        assert "it is a Go peer" in refused.text
+
+        go.stop()
+        go.log.unlink()
+        with go.settings() as service:
+            service["consensus"]["raft"] |= {"heartbeat_timeout": "1s", "election_timeout": "1s"}
+        go.start()
+        go.wait_for(_STARTED)
+        with holder.http() as http:
+            holder.wait_until(lambda status: status["leader"])
+            http.post("/raft/leader/transfer", params={"to": go.peer_id}).raise_for_status()
+            holder.wait_until(lambda status: status["leader"] == go.peer_id)
+            refused = http.post(f"/raft/voters/{holder.peer_id}")
+        with go.http() as http:
+            http.post("/peers", json={"peer_id": holder.peer_id}).raise_for_status()
+        _write(holder, go, "under a Go leader")
+
+        assert 409 == refused.status_code
+        assert f"the leader {go.peer_id} is a Go peer" in refused.text
+        assert "nonvoter" == holder.wait_until(lambda status: status["pins"] == 2)["standing"]
