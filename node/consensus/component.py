@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import (
     AsyncExitStack,
     ExitStack,
@@ -18,6 +18,7 @@ from contextlib import (
 )
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -78,7 +79,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 ROLLBACK_BATCH_OPS: Final = 512
-"""Operations that a rollback proposes together, far below the limit of waiting operations."""
+"""Pins that a rollback compares and proposes together, far below the limit of waiting operations."""
 SHUTDOWN_STEP_S: Final = 3.0
 """For the transfer of leadership, and for the last snapshot, when this peer stops."""
 MAX_SHUTDOWN_SNAPSHOT_PINS: Final = 100_000
@@ -503,12 +504,10 @@ class Consensus:
         if not oplog.raft.is_leader:
             raise NotLeader(oplog.raft.leader())
         await oplog.raft.read_index(timeout_s=deadline - trio.current_time())
-        current = oplog.local_state
-        ops = [LogOp.unpin(pin) for pin in current.list() if pin.cid not in state]
-        ops += [LogOp.pin(pin) for pin in state.list() if current.get(pin.cid) != pin]
-        for start in range(0, len(ops), ROLLBACK_BATCH_OPS):
-            batch = ops[start : start + ROLLBACK_BATCH_OPS]
-            await oplog.commit_ops(batch, timeout_s=deadline - trio.current_time())
+        for ops in _difference(oplog.local_state, state):
+            await trio.lowlevel.checkpoint()
+            if ops:
+                await oplog.commit_ops(ops, timeout_s=deadline - trio.current_time())
         await oplog.rollback(b"", timeout_s=deadline - trio.current_time())
 
     # -- members
@@ -719,6 +718,16 @@ class Consensus:
             timeout_s=deadline - trio.current_time(),
             forwarded_by=forwarded_by,
         )
+
+
+def _difference(current: PinState, wanted: PinState) -> Iterator[list[LogOp]]:
+    """Yield the operations that turn ``current`` into ``wanted``. A batch may be empty."""
+    pins = current.unordered()
+    while batch := list(islice(pins, ROLLBACK_BATCH_OPS)):
+        yield [LogOp.unpin(pin) for pin in batch if pin.cid not in wanted]
+    pins = wanted.unordered()
+    while batch := list(islice(pins, ROLLBACK_BATCH_OPS)):
+        yield [LogOp.pin(pin) for pin in batch if current.get(pin.cid) != pin]
 
 
 def is_in_sync(core: CoreStatus, last_index: Index) -> bool:

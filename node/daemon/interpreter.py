@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import gc
+import sqlite3
 import sys
+from collections.abc import Mapping
+from contextlib import closing, suppress
+from pathlib import Path
 from typing import Final
 
 _GC_THRESHOLDS: Final = (50_000, 20, 100)
@@ -11,6 +15,18 @@ _GC_THRESHOLDS: Final = (50_000, 20, 100)
 _SWITCH_INTERVAL_S: Final = 0.0001
 """While a thread encodes a snapshot, the trio thread waits this long after each system call. With
 Python's 5 ms, a commit would take more than 100 ms."""
+
+
+def sort_in(folder: Path, environ: Mapping[str, str]) -> None:
+    """Let SQLite sort in ``folder``, unless the operator chose a place. ``/var/tmp`` may be small."""
+    if "SQLITE_TMPDIR" not in environ:
+        quoted = str(folder.absolute()).replace("'", "''")
+        # The pragma applies to the process. It fails if the folder is not writable.
+        with (
+            closing(sqlite3.connect(":memory:")) as connection,
+            suppress(sqlite3.Error, UnicodeError),
+        ):
+            connection.execute(f"PRAGMA temp_store_directory = '{quoted}'")
 
 
 def tune_interpreter() -> None:

@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
+from typing import Final
 
 import trio
 from starlette.types import ASGIApp
 
 from node.config import Folder, NodeConfig, load_config
 from node.config.settings import APIConfig
-from node.daemon.interpreter import tune_interpreter
+from node.daemon.interpreter import sort_in, tune_interpreter
 from node.daemon.open_files import ConnectionLimits, allow_connections
 from node.daemon.reload import ReloadableAPI, Reloader
-from node.daemon.signals import receive_signals
-from node.daemon.systemd import notifying_systemd
+from node.daemon.signals import Signals, receive_signals
+from node.daemon.systemd import ask_systemd_for_time, notifying_systemd
 from node.embedding.running_peer import RunningPeer, run_peer
 from node.embedding.stored_peer import StoredPeer
 from node.errors import ExitCode, FolderError, NodeError
@@ -26,6 +28,7 @@ from node.http.rest.app import build_app
 from node.http.server.server import APIServer
 from node.monitoring.log_output import LogOutput
 from node.monitoring.start_report import report_start
+from node.pinset.database import DatabaseDamaged
 from raft_over_libp2p.errors import (
     CorruptLog,
     CorruptSnapshot,
@@ -36,6 +39,11 @@ from raft_over_libp2p.errors import (
 )
 from raft_over_libp2p.host.errors import ListenFailed
 from raft_over_libp2p.raft.single_error import single_error
+
+logger = logging.getLogger(__name__)
+
+_USUAL_START_S: Final = 1.0
+"""After a signal, a start gets this long to end, so that the peer then stops in the usual order."""
 
 
 def run_daemon(
@@ -70,24 +78,11 @@ def run_daemon(
     log.set_level(log_level or config.log_level)
     peer = StoredPeer.read(config)
     connections = allow_connections()
+    sort_in(folder.path, environ)
     try:
-        with (
-            closing(APIServer.bind(config.api, max_connections=connections.api)) as api,
-            closing(
-                APIServer.bind(config.pinning_service, max_connections=connections.api)
-            ) as pinning,
-            single_error(),
-        ):
+        with single_error():
             trio.run(
-                _run,
-                peer,
-                connections,
-                api,
-                pinning,
-                log,
-                read_config,
-                _secret_location(config, environ),
-                strict_exception_groups=True,
+                _run, peer, connections, log, read_config, environ, strict_exception_groups=True
             )
     except ListenFailed as error:
         raise NodeError(
@@ -97,7 +92,7 @@ def run_daemon(
         ) from error
     except DurabilityLost as error:
         raise NodeError(f"the disk failed: {error}", ExitCode.DURABILITY_LOST) from error
-    except (DiskFull, TooManyOpenFiles, CorruptLog, CorruptSnapshot) as error:
+    except (DiskFull, TooManyOpenFiles, CorruptLog, CorruptSnapshot, DatabaseDamaged) as error:
         raise NodeError(str(error)) from error
     except StorageError as error:
         raise FolderError(str(error)) from error
@@ -106,33 +101,73 @@ def run_daemon(
 async def _run(
     peer: StoredPeer,
     connections: ConnectionLimits,
-    api: APIServer,
-    pinning: APIServer,
     log: LogOutput,
     read_config: Callable[[], NodeConfig],
-    secret_location: str | None,
+    environ: Mapping[str, str],
 ) -> None:
-    async with (
-        receive_signals() as signals,
-        run_peer(peer, api, pinning, max_connections=connections.swarm) as running,
-        trio.open_nursery() as nursery,
-    ):
-        tune_interpreter()
-        report_start(
-            running.backend.consensus,
-            running.addresses,
-            peer.config,
-            log.report,
-            running.events,
-            urls=api.urls,
-            pinning_urls=pinning.urls,
-            secret_location=secret_location,
-        )
-        nursery.start_soon(_reloader(running, read_config, log).run, signals.reload)
-        async with notifying_systemd(os.environ):
-            await signals.stop.wait()
-        running.events.add("info", "daemon", "stopping: waiting for running requests")
-        nursery.cancel_scope.cancel()
+    """Run the peer. Start it once more if its database turns out to be damaged, which rebuilds that."""
+    async with receive_signals() as signals:
+        try:
+            await _run_once(peer, connections, log, read_config, environ, signals)
+        except* DatabaseDamaged as errors:
+            logger.warning("%s. The peer starts again, and rebuilds it", _first_of(errors))
+        if not signals.stop.is_set():
+            peer = StoredPeer.read(read_config())
+            await _run_once(peer, connections, log, read_config, environ, signals)
+
+
+def _first_of(errors: Exception) -> Exception:
+    return _first_of(errors.exceptions[0]) if isinstance(errors, ExceptionGroup) else errors
+
+
+async def _run_once(
+    peer: StoredPeer,
+    connections: ConnectionLimits,
+    log: LogOutput,
+    read_config: Callable[[], NodeConfig],
+    environ: Mapping[str, str],
+    signals: Signals,
+) -> None:
+    config, bind = peer.config, partial(APIServer.bind, max_connections=connections.api)
+    with closing(bind(config.api)) as api, closing(bind(config.pinning_service)) as pinning:
+        async with trio.open_nursery() as outer:
+            waiting = await outer.start(_watch_start, signals, outer.cancel_scope)
+            async with (
+                run_peer(peer, api, pinning, max_connections=connections.swarm) as running,
+                trio.open_nursery() as nursery,
+            ):
+                waiting.cancel()
+                tune_interpreter()
+                report_start(
+                    running.backend.consensus,
+                    running.addresses,
+                    config,
+                    log.report,
+                    running.events,
+                    urls=api.urls,
+                    pinning_urls=pinning.urls,
+                    secret_location=_secret_location(config, environ),
+                )
+                nursery.start_soon(_reloader(running, read_config, log).run, signals.reload)
+                async with notifying_systemd(os.environ):
+                    await signals.stop.wait()
+                running.events.add("info", "daemon", "stopping: waiting for running requests")
+                nursery.cancel_scope.cancel()
+
+
+async def _watch_start(
+    signals: Signals, start: trio.CancelScope, *, task_status: trio.TaskStatus[trio.CancelScope]
+) -> None:
+    """Until the returned scope is cancelled, let a signal cancel ``start``, and systemd wait.
+
+    A start that builds the database of the pinset may take minutes.
+    """
+    async with trio.open_nursery() as nursery:
+        task_status.started(nursery.cancel_scope)
+        nursery.start_soon(ask_systemd_for_time, os.environ)
+        await signals.stop.wait()
+        await trio.sleep(_USUAL_START_S)
+        start.cancel()
 
 
 def _secret_location(config: NodeConfig, environ: Mapping[str, str]) -> str | None:

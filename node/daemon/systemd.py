@@ -15,6 +15,7 @@ from typing import Final
 import trio
 
 _US_PER_S: Final = 1_000_000
+_START_REPORT_S: Final = 10
 
 logger = logging.getLogger(__name__)
 
@@ -36,6 +37,16 @@ async def notifying_systemd(environ: Mapping[str, str]) -> AsyncIterator[None]:
         yield
         await _notify(address, "STOPPING=1")
         nursery.cancel_scope.cancel()
+
+
+async def ask_systemd_for_time(environ: Mapping[str, str]) -> None:
+    """Keep systemd from ending a long start, until cancelled."""
+    if address := environ.get("NOTIFY_SOCKET"):
+        while True:
+            await trio.sleep(_START_REPORT_S)
+            await _notify(
+                address, f"WATCHDOG=1\nEXTEND_TIMEOUT_USEC={6 * _START_REPORT_S * _US_PER_S}"
+            )
 
 
 async def _reassure_watchdog(address: str, limit_s: float) -> None:
