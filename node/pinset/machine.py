@@ -103,7 +103,12 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
             self.adopt(self._load(chain.from_iterable(self.state.pages())))
             self.has_state = False
         else:
-            logger.info("building the database of the pinset from snapshot %s", info.snapshot_id)
+            logger.info(
+                "building the database of the pinset from snapshot %s; the %d later entries of the log "
+                "are applied when there is a leader",
+                info.snapshot_id,
+                stores.log.last_index() - start[0],
+            )
             self.adopt(decode_snapshot(self, stores.snapshots.open(info)))
         self.reached(*start)
         self._writer.write(self._writer.added_steps)

@@ -508,7 +508,7 @@ class Driver:
                 await trio.lowlevel.checkpoint()
             else:
                 due = min(self.core.next_timer(), self._next_disk_probe, self._forwarder.resend_at)
-                if self._to_apply:
+                if self._to_apply and not self.is_disk_full:
                     due = min(due, trio.current_time() + limits.ROOM_CHECK_S)
                 if due < wake_at:
                     timer.deadline = wake_at = due

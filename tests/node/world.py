@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 
 import trio
 
@@ -65,7 +65,11 @@ class World:
 
     @asynccontextmanager
     async def peer(
-        self, peer: PeerID, first: Sequence[PeerID] | None = PEERS, **knobs: object
+        self,
+        peer: PeerID,
+        first: Sequence[PeerID] | None = PEERS,
+        database: Path | None = None,
+        **knobs: object,
     ) -> AsyncIterator[Consensus]:
         """Run ``peer``; ``first`` are the first voters if its disk is empty, None to wait."""
         async with Consensus.open_on(
@@ -77,6 +81,7 @@ class World:
             addresses=self.addresses[peer],
             fs=self.disks[peer],
             sync_inline=True,
+            database=database,
         ) as consensus:
             host = self.swarm.host(peer)
             consensus.set_client(RpcClient(host))

@@ -1,0 +1,178 @@
+"""A peer's database at a start, when it is damaged, and when its disk is full."""
+
+from __future__ import annotations
+
+import logging
+import sqlite3
+from contextlib import closing
+
+import pytest
+import trio
+
+from node.pinset import limits, loading
+from node.pinset.database import DatabaseDamaged
+from node.pinset.scratch import scratch_pinset
+from node.pinset.search import PinSearch
+from node.pinset.writer import Writer
+from pinstate.errors import MalformedSnapshot
+from pinstate.log_op import LogOp
+from pinstate.pin import Pin
+from pinstate.state import PinState
+from raft_over_libp2p.errors import DiskFull, InconsistentState, RaftError, StorageError
+from raft_over_libp2p.oplog import OpFSM
+from tests.node.pinset.random_pins import CIDS
+from tests.node.world import PEERS, a_world
+
+PINS = [Pin.of(cid, name=f"pin {n}", timestamp=10**18) for n, cid in enumerate(CIDS)]
+
+
+def alone(world, folder):
+    return world.peer(PEERS[0], PEERS[:1], database=folder)
+
+
+async def pin_all(peer) -> None:
+    for pin in PINS:
+        await peer.log_pin(pin)
+
+
+async def fill(world, folder) -> list:
+    async with alone(world, folder) as peer:
+        await pin_all(peer)
+        return await hits_of(peer)
+
+
+async def hits_of(peer) -> list:
+    return [hit async for page in peer.index.find(PinSearch()) for hit in page]
+
+
+def execute(folder, statement: str) -> None:
+    with closing(sqlite3.connect(next(folder.glob("*.sqlite")))) as connection:
+        connection.executescript(statement)
+
+
+async def test_a_restart_reads_no_snapshot_and_applies_no_entry_again(
+    tmp_path, autojump_clock, monkeypatch
+) -> None:
+    async with a_world() as world:
+        hits = await fill(world, tmp_path)
+        monkeypatch.setattr("node.consensus.component.MAX_SHUTDOWN_SNAPSHOT_PINS", 0)
+        async with alone(world, tmp_path) as peer:
+            await peer.log_unpin(PINS[-1])
+        monkeypatch.delattr(OpFSM, "apply")
+        monkeypatch.delattr("node.pinset.machine.load")
+        async with alone(world, tmp_path) as peer:
+            assert peer.state() == PinState(PINS[:-1])
+            await peer.ready()
+            assert await hits_of(peer) == hits[1:]
+            state = peer.state()
+        with pytest.raises(StorageError, match="its peer has stopped"):
+            state.get(PINS[0].cid)
+
+
+DAMAGE = {
+    "a changed pin": "UPDATE pins SET value = CAST(replace(value, 'pin 7', 'pin 8') AS BLOB)",
+    "a missing pin": "DELETE FROM pins WHERE cid = (SELECT min(cid) FROM pins)",
+    "a pin from the future": "UPDATE pins SET born = 1000 WHERE cid = (SELECT max(cid) FROM pins)",
+    "a missing table": "DROP TABLE replaced",
+}
+
+
+@pytest.mark.parametrize(
+    "statement", [*DAMAGE.values(), "UPDATE head SET crc = 0"], ids=[*DAMAGE, "head"]
+)
+async def test_a_start_rebuilds_a_damaged_database(
+    tmp_path, autojump_clock, caplog, statement
+) -> None:
+    caplog.set_level(logging.INFO)
+    async with a_world() as world:
+        await fill(world, tmp_path)
+        execute(tmp_path, statement)
+        async with alone(world, tmp_path) as peer:
+            assert peer.state() == PinState(PINS)
+    assert "It is only a cache, and is deleted" in caplog.text
+    assert f"built the database of the pinset: {len(PINS)} pins" in caplog.text
+
+
+@pytest.mark.parametrize("statement", DAMAGE.values(), ids=DAMAGE)
+async def test_damage_that_a_start_misses_reaches_no_snapshot(
+    tmp_path, autojump_clock, monkeypatch, statement
+) -> None:
+    monkeypatch.setattr(limits, "MAX_VERIFIED_BYTES", 0)
+
+    async def take_snapshot() -> None:
+        async with alone(world, tmp_path) as peer:
+            await peer.ready()
+            with pytest.raises(RaftError, match="cannot be used"):
+                await peer.raft.snapshot()
+            await trio.sleep(10)
+
+    async with a_world() as world:
+        await fill(world, tmp_path)
+        execute(tmp_path, statement)
+        with pytest.raises(DatabaseDamaged):
+            await take_snapshot()
+        assert list(tmp_path.iterdir()) == []
+        async with alone(world, tmp_path) as peer:
+            assert peer.state() == PinState(PINS)
+
+
+async def test_an_inconsistent_pinset_stays_so_after_a_restart(tmp_path, autojump_clock) -> None:
+    async with a_world() as world:
+        async with alone(world, tmp_path) as peer:
+            await peer.log_pin(PINS[0])
+            await peer.raft.apply(b"\xc1")
+        async with alone(world, tmp_path) as peer:
+            await peer.ready()
+            with pytest.raises(InconsistentState):
+                peer.state()
+            await peer.rollback(PinState(PINS[1:]))
+            assert peer.state() == PinState(PINS[1:])
+
+
+async def test_a_database_without_space_stops_the_writes_until_it_has_some(
+    tmp_path, autojump_clock, monkeypatch
+) -> None:
+    def fail(*_, **__) -> None:
+        raise DiskFull("no space")
+
+    monkeypatch.setattr(limits, "MAX_UNWRITTEN_BYTES", 2000)
+    async with a_world() as world, alone(world, tmp_path) as peer:
+        await peer.ready()
+        with monkeypatch.context() as full:
+            full.setattr(Writer, "write", fail)
+            with pytest.raises(RaftError, match="disk"):
+                await pin_all(peer)
+            await trio.sleep(10)
+            assert peer.raft.is_disk_full
+            assert 0 < len(peer.state()) < 10
+        await trio.sleep(10)
+        await pin_all(peer)
+        assert PinState(hit.pin for hit in await hits_of(peer)) == PinState(PINS)
+
+
+def test_a_load_that_is_stopped_leaves_no_file(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(loading, "_STEPS_BETWEEN_CHECKS", 10)
+    pins = list(PinState(PINS)._items())
+    calls = []
+
+    def check() -> None:
+        calls.append(1)
+        if len(calls) > 5:  # SQLite sorts by now.
+            raise TimeoutError
+
+    with pytest.raises(TimeoutError):
+        loading.load(tmp_path, pins, check)
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_scratch_pinset_follows_a_snapshot_and_a_log(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(limits, "WRITE_BATCH_BYTES", 1000)
+    with scratch_pinset(tmp_path) as empty:
+        with pytest.raises(MalformedSnapshot):
+            empty.restore([b"\x82"])
+        state = empty.restore(PinState(PINS[:30]).snapshot_chunks())
+        for pin in PINS[30:]:
+            state = state.apply([LogOp.pin(pin), LogOp.unpin(PINS[0])])
+        assert state.digest() == PinState(PINS[1:]).digest()
+        assert len(state._stored._recent) < 10
+    assert list(tmp_path.iterdir()) == []
