@@ -162,6 +162,8 @@ class Machine:
         """When the last pin of each CID in its store ended; infinite while it runs."""
         self.kubo = KuboModel(number, lambda: cluster.rng.random() ** 2 * profile.kubo_s)
         self.clock_offset_s = 0.0
+        self.is_clock_checked = False
+        """Whether the operator keeps the clock right."""
         self.founders: list[PeerID] | None = [i.peer_id for i in IDENTITIES[: profile.size]]
         self.files = FakeFileSystem()
         """Contains the Raft folder."""

@@ -91,6 +91,8 @@ class Nemesis:
 
     async def shift_clock(self, _: Machine, lasts_s: float) -> None:
         machine = self._wrong_clock
+        if machine.is_clock_checked:
+            return
         machine.clock_offset_s = self._rng.choice([-86_400, -100, 20, 100, 4000, 86_400])
         self._note(machine, "has a wrong clock", f"by {machine.clock_offset_s} s")
         await trio.sleep(lasts_s)
