@@ -27,7 +27,6 @@ from node.consensus.interface import pinset_of
 from node.content.allocation import NotEnoughPeers, nearest_peers
 from node.content.cluster_pins import ClusterPins
 from node.content.handovers import Handovers
-from node.content.pinset_watch import PinsetWatch
 from node.content.shards import parts_of
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
@@ -76,8 +75,7 @@ class Duties:
         self._tracker = tracker
         self._ipfs = ipfs
         self._config = config
-        self._handovers = Handovers(consensus, pins)
-        self._watch = PinsetWatch(consensus, self._handovers, config.state_sync_interval_s)
+        self._handovers = Handovers(consensus, pins, config.state_sync_interval_s)
 
     async def run(self) -> None:
         """Do all duties until cancelled."""
@@ -86,7 +84,6 @@ class Duties:
             nursery.start_soon(self._repeat, self._remove_expired)
             if not self._config.disable_repinning:
                 nursery.start_soon(self._repeat, self._replace_lost)
-            nursery.start_soon(self._watch.run)
             nursery.start_soon(self._handovers.run)
             nursery.start_soon(self._pins.clocks.run)
             nursery.start_soon(self._retry_pins)
@@ -112,16 +109,15 @@ class Duties:
     async def _repeat(self, duty: _Duty) -> None:
         """Do ``duty`` regularly, and soon after the start and after a member is lost, removed or added."""
         interval_s = self._config.state_sync_interval_s
-        live, lost = self._live_members(), set[bytes]()
+        live = self._live_members()
         due_at = since = trio.current_time()
         while True:
             await trio.sleep(min(interval_s, limits.LIVE_MEMBERS_CHECK_S))
             latest = self._live_members()
             if latest != live:
                 live, since = latest, trio.current_time()
-            elif trio.current_time() < due_at and lost >= self._lost_holders(live):
+            elif trio.current_time() < due_at:
                 continue
-            lost = self._lost_holders(live)
             try:
                 # Sync first. A peer that lags may have an old configuration with a single voter,
                 # whose clock would then count as the majority.
@@ -144,10 +140,6 @@ class Duties:
             return frozenset(members)
         return frozenset(members - {peer.multihash for peer in silent})
 
-    def _lost_holders(self, live: frozenset[bytes]) -> set[bytes]:
-        """Return the silent members, and the former members that pins may still be allocated to."""
-        return self._watch.holders.union(peer.multihash for peer in self._consensus.peers()) - live
-
     async def _remove_expired(self, live: frozenset[bytes], _unchanged_s: float) -> bool:
         now = await self._pins.clocks.agreed_time()
         if now is None:
@@ -167,7 +159,7 @@ class Duties:
             return self._is_responsible(pin, live, unchanged_s)
 
         is_done = True
-        for holder in sorted(self._lost_holders(live)):
+        for holder in sorted(await self._consensus.index.allocated_peers() - live):
             if self._live_members() != live:
                 return False
             is_done &= await self._search(PinSearch(allocated_to=holder), is_due)

@@ -1,25 +1,33 @@
 """Finishes moves and replacements as soon as the new content is stored.
 
 Every Python member watches them all, because a Go member does not. The nearest one looks first.
+
+A member reads the whole pinset once when it starts, and from then on only the changes. It reads the pinset
+again if it missed changes, or if there were more handovers than it can watch.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from node import limits
+from node.consensus.interface import pinset_of
 from node.content.allocation import nearest_peers
 from node.content.cluster_pins import ClusterPins
 from node.content.moves import has_surplus
-from node.content.replacing import successor_of
+from node.content.placements import PAGE_PAUSE_S, placement_in
+from node.content.replacing import may_be_marked, successor_of
 from node.tracker.backlog import Backlog
+from pinstate.log_op import LogOpType
 from pinstate.pin import Pin
+from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
-from raft_over_libp2p.errors import RaftError
+from raft_over_libp2p.errors import ProposalRefused, RaftError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -33,27 +41,70 @@ MAX_WATCHED_HANDOVERS: Final = 20_000
 class Handovers:
     """The pins that have surplus holders or a successor."""
 
-    def __init__(self, consensus: Consensus, pins: ClusterPins) -> None:
+    def __init__(self, consensus: Consensus, pins: ClusterPins, interval_s: float) -> None:
+        """``interval_s`` is the pause between two searches for the handovers that are not watched."""
         self._consensus = consensus
         self._pins = pins
+        self._interval_s = interval_s
         self._backlog = Backlog()
+        self._has_missed_changes = False
+        self._has_unwatched = False
 
     async def run(self) -> None:
-        """Finish the watched handovers until cancelled."""
-        await self._backlog.run(self.finish, limits.DUTIES_BATCH_PINS)
+        """Follow the pinset until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._backlog.run, self._finish, limits.DUTIES_BATCH_PINS)
+            nursery.start_soon(self._search_when_due)
+            with suppress(ProposalRefused):  # This peer is shut down.
+                async for change in self._consensus.changes():
+                    self._has_missed_changes |= change.ops is None
+                    for op in change.ops or ():
+                        if op.type == LogOpType.PIN:
+                            self._notice(op.subject)
 
-    def notice(self, pin: Pin) -> bool:
+    def _notice(self, pin: Pin) -> bool:
         """Watch ``pin`` if it is being handed over. Return False if too many are watched already."""
-        if _is_open(pin):
-            if len(self._backlog) >= MAX_WATCHED_HANDOVERS:
-                return pin.cid in self._backlog
-            own = self._consensus.peer_id.multihash
-            members = {own, *(peer.multihash for peer in self._consensus.peers())}
-            turn = 1 + nearest_peers(pin.cid, members).index(own)
-            self._backlog.add(pin.cid, after_s=turn * limits.HANDOVER_TURN_S)
+        if not _is_open(pin):
+            return True
+        if len(self._backlog) >= MAX_WATCHED_HANDOVERS and pin.cid not in self._backlog:
+            self._has_unwatched = True
+            return False
+        own = self._consensus.peer_id.multihash
+        members = {own, *(peer.multihash for peer in self._consensus.peers())}
+        turn = 1 + nearest_peers(pin.cid, members).index(own)
+        self._backlog.add(pin.cid, after_s=turn * limits.HANDOVER_TURN_S)
         return True
 
-    async def finish(self, cids: list[bytes]) -> None:
+    async def _search_when_due(self) -> None:
+        searched_at = trio.current_time()
+        while True:
+            await trio.sleep(min(self._interval_s, limits.LIVE_MEMBERS_CHECK_S))
+            is_rested = trio.current_time() - searched_at >= self._interval_s
+            if self._has_missed_changes or (self._has_unwatched and is_rested):
+                self._has_missed_changes = self._has_unwatched = False
+                try:
+                    await self._search()
+                except RaftError as error:
+                    logger.debug("the pinset was not searched for handovers: %s", error)
+                    self._has_unwatched = True
+                searched_at = trio.current_time()
+
+    async def _search(self) -> None:
+        """Watch all handovers. Try once those that do not fit, because the watched ones may be stuck."""
+        unwatched: list[bytes] = []
+        for page in pinset_of(self._consensus).pages():
+            for cid, value in page:
+                may_be_open = placement_in(value).has_surplus or may_be_marked(value)
+                if may_be_open and not self._notice(decode_pin(value, cid)):
+                    unwatched.append(cid)
+                if len(unwatched) == limits.DUTIES_BATCH_PINS:
+                    await self._finish(unwatched)
+                    unwatched = []
+            await trio.sleep(PAGE_PAUSE_S)
+        if unwatched:
+            await self._finish(unwatched)
+
+    async def _finish(self, cids: list[bytes]) -> None:
         """Finish those handovers of ``cids`` whose new content is stored, and pause."""
         try:
             state = await self._pins.latest_state()

@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple, Self
-
-import trio
+from typing import Final, NamedTuple
 
 from pinstate import pin_pb2
 from pinstate.pin import Pin, PinType
-from pinstate.state import PinState
 
 PAGE_PAUSE_S: Final = 0.004
 """Between two pages. A page takes less than a millisecond, so requests get most of the processor."""
@@ -53,22 +49,3 @@ def placement_in(value: bytes) -> Placement:
         options.replication_factor_max,
         message.type == pin_pb2.Pin.META,
     )
-
-
-class PacedPages:
-    """An async iterator over the pages of a pinset, with a pause between them."""
-
-    def __init__(self, state: PinState) -> None:
-        self._pages: Iterator[Sequence[tuple[bytes, bytes]]] = state.pages()
-        self._pause_s = 0.0
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> Sequence[tuple[bytes, bytes]]:
-        page = next(self._pages, None)
-        if page is None:
-            raise StopAsyncIteration
-        await trio.sleep(self._pause_s)
-        self._pause_s = PAGE_PAUSE_S
-        return page

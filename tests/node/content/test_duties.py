@@ -13,9 +13,10 @@ import trio
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.content.allocation import nearest_peers
-from node.content.duties import Duties
+from node.content.duties import RETRY_PAUSE_FACTOR, Duties
 from node.content.replacing import marked
 from node.errors import IPFSUnavailable
+from node.pinset.scanning import ScanningIndex
 from node.rpc.peer_description import IPFSDescription
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import raw_sha256_cid
@@ -23,6 +24,7 @@ from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoLeader, OutcomeUnknown
 from tests.node.cluster_fakes import OTHER, OWN, THIRD, Member, MetricStore
+from tests.node.watched_pins import WatchedPins
 from tests.node.world import PEERS, three_peers
 
 SYNC_S, RECOVER_S, DAY_S = 300.0, 720.0, 86400
@@ -275,6 +277,36 @@ async def test_moving_many_pins_leaves_pauses_for_other_writes(autojump_clock) -
     assert 2.0 == pytest.approx(trio.current_time() - start)
 
 
+async def test_pins_expire_while_those_of_a_lost_member_are_moved(
+    autojump_clock, monkeypatch
+) -> None:
+    monkeypatch.setattr("node.limits.DUTIES_BATCH_PINS", 1)
+    member = Member()
+    member.consensus.commit_s, member.monitor.silent = 60, {OTHER}
+    expiring, *ours = _nearest_to(OWN_ID)
+
+    async with _duties(
+        member, Pin.of(expiring, expire_at=EXPIRY), *(_held_by(OTHER_ID, c) for c in ours)
+    ):
+        await trio.sleep(SYNC_S + 100)
+
+    assert [expiring] == member.consensus.unpinned
+    assert 0 < len(_holders(member)) < len(ours)
+
+
+async def test_healthy_pinset_is_read_only_once(autojump_clock, monkeypatch) -> None:
+    member = Member()
+    pins = [_held_by(OTHER_ID, cid, expire_at=DAY_S * NANOSECONDS_PER_S) for cid in CIDS]
+    indexed = PinState(pins)
+    monkeypatch.setattr(type(member.consensus), "index", ScanningIndex(lambda: indexed))
+
+    async with _duties(member, *pins):
+        member.consensus.pins = watched = WatchedPins(pins)
+        await trio.sleep(3 * SYNC_S)
+
+    assert len(pins) == watched.read
+
+
 # -- wrong clocks, and later writes
 
 
@@ -362,6 +394,23 @@ async def test_move_from_before_the_start_ends_when_the_new_holder_has_the_conte
     assert {CIDS[0]: (OTHER_ID,)} == _holders(member)
 
 
+async def test_stuck_moves_do_not_hold_up_those_that_are_not_watched(
+    autojump_clock, monkeypatch
+) -> None:
+    monkeypatch.setattr("node.content.handovers.MAX_WATCHED_HANDOVERS", 2)
+    cids = sorted(CIDS)
+    member = Member(lacking={(OTHER, cid) for cid in cids[:3]})
+    moving = [_held_by(OTHER_ID, cid, allocations=(OTHER_ID, THIRD_ID)) for cid in cids]
+
+    async with _duties(member, *moving, disable_repinning=True):
+        await trio.sleep(10)
+        assert set(cids[3:]) == _holders(member).keys()
+        member.lacking.remove((OTHER, cids[2]))
+        await trio.sleep(SYNC_S + 10)
+
+    assert set(cids[2:]) == _holders(member).keys()
+
+
 async def test_replaced_pins_stay_until_the_last_successor_is_stored(autojump_clock) -> None:
     first, second, third = CIDS[:3]
     member = Member(lacking={(OTHER, second), (OTHER, third)})
@@ -415,6 +464,25 @@ async def test_failed_pins_are_retried_regularly_also_after_an_error(autojump_cl
         await trio.sleep(2 * RECOVER_S)
 
     assert 3 == member.tracker.rounds
+
+
+async def test_slow_retry_in_a_large_pinset_is_repeated_rarely(autojump_clock, monkeypatch) -> None:
+    monkeypatch.setattr("node.content.duties._LISTED_PIN_S", 30)
+    member = Member()
+    recover_all = member.tracker.recover_all
+
+    async def slowly():
+        await trio.sleep(30)
+        async for info in recover_all():
+            yield info
+
+    member.tracker.recover_all = slowly
+    async with _duties(member, Pin.of(CIDS[0])):
+        await trio.sleep(RECOVER_S + 30 * RETRY_PAUSE_FACTOR)
+        assert 1 == member.tracker.rounds
+        await trio.sleep(61)
+
+    assert 2 == member.tracker.rounds
 
 
 def _ipfs(peer: PeerID) -> IPFSDescription:

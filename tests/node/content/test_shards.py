@@ -98,6 +98,23 @@ async def test_shard_of_two_files_is_removed_with_the_second(files: Files, other
     assert [pin.cid for pin in await files.parts(second)] == [*map(cid, other), second.reference]
 
 
+async def test_shared_shard_stays_if_the_other_file_is_written_during_a_search(
+    files: Files,
+) -> None:
+    other, meta = files.add("other", "ax"), files.add("film", "ab")
+    files.pins[other.reference] = files.pins[other.reference].replace(timestamp=10**18)
+    state = PinState(files.pins.values())
+
+    class MissesTheWrite(ScanningIndex):
+        async def find(self, search, after=None):
+            async for page in super().find(search, after):
+                yield [hit for hit in page if search.after_ms or hit.pin.cid != other.reference]
+
+    parts = await parts_of(meta, state, MissesTheWrite(lambda: state), files)
+
+    assert [cid("b"), meta.reference] == [pin.cid for pin in parts]
+
+
 async def test_file_added_with_two_shard_sizes_leaves_no_part_behind(files: Files) -> None:
     files.add("film", "ab")
     meta = files.add("film", "xyz")
