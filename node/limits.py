@@ -102,12 +102,10 @@ SNAPSHOT_S: Final = 600.0
 """For a peer to write the snapshot that ``snapshot save`` asks for, and for the command to wait."""
 SNAPSHOT_CHUNK_BYTES: Final = 256 * KIB
 """Of a saved snapshot: read, sent and verified at once."""
-MAX_LISTED_DIFFERENCES: Final = 50_000
-"""Pins that ``raft-node check`` gets from one comparison, about 1 KiB each. It can run again."""
 PINSET_REPLY_S: Final = 60.0
-"""Between two pins of another member's pinset. A Go peer first asks its IPFS daemon for all pins."""
+"""Between two pins of another member's pinset, if the pinset is small."""
 CLIENT_CHECK_S: Final = 600.0
-"""For ``raft-node check`` to get the result for one member. 1 000 000 pins take about two minutes."""
+"""For ``raft-node check`` to get the result for one member, if the pinset is small."""
 CLIENT_SETTLE_S: Final = 2.0
 """For members to apply the latest writes, before ``raft-node check`` compares a second time."""
 SHUTDOWN_S: Final = 10.0

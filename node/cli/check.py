@@ -9,9 +9,8 @@ from __future__ import annotations
 
 import json
 import time
-from collections import Counter
-from collections.abc import Iterable, Mapping
-from itertools import islice
+from collections.abc import Iterator, Mapping
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import click
@@ -19,17 +18,18 @@ import click
 from node import limits
 from node.api.pin_query import PinFields
 from node.cli.console import print_json, print_table, progress_bar
+from node.cli.differences import Differences, open_differences
 from node.cli.options import Options, api_options
 from node.cli.pin_list import send
-from node.cli.status import get_status
+from node.cli.status import get_status, time_for_pinset_s
 from node.errors import ExitCode, NodeError
 
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
 
 
-_Differences: TypeAlias = dict[tuple[str, str], dict[str, Any]]
-"""By peer and CID."""
+_Members: TypeAlias = Mapping[str, Mapping[str, Any]]
+"""The result for each member, by its ID."""
 
 _ONLY_KNOWN_OF_PYTHON_PEERS: Final = "expire_at"
 
@@ -46,57 +46,59 @@ def check_command(options: Options, *, repair: bool) -> None:
     Go peers do not tell all fields of their pins. Exit code 1 if pinsets differ, or if a member could
     not be compared.
     """
-    with options.client() as client:
-        members, found = _compare(client)
-        if found:
+    with options.client() as client, open_differences() as found:
+        members = _compare(client, found)
+        if found.count_pins():
             # A member may not have applied the latest writes when it was asked.
             time.sleep(limits.CLIENT_SETTLE_S)
-            members, again = _compare(client)
-            found = {key: value for key, value in found.items() if again.get(key) == value}
+            found.begin_again()
+            members = _compare(client, found)
         _print(members, found, is_json=options.is_json)
-        mixed_up = _corrected(found.values())
-        left = {cid for _, cid in found}
+        left, mixed_up = found.count_pins(), sum(1 for _ in _corrected(found))
         if repair and mixed_up:
-            _repair(client, members, found)
-            left -= {pin["cid"] for pin in mixed_up}
+            _repair(client, members, found, mixed_up)
+            left -= mixed_up
         elif mixed_up and not options.is_json:
-            click.echo(f"`raft-node check --repair` can correct {len(mixed_up)} of them", err=True)
+            click.echo(f"`raft-node check --repair` can correct {mixed_up} of them", err=True)
     if left or any(member["error"] for member in members.values()):
         click.get_current_context().exit(ExitCode.NOT_DONE)
 
 
-def _compare(client: JSONClient) -> tuple[dict[str, dict[str, Any]], _Differences]:
-    """Return the result for each member, and the pins that differ."""
-    members, found = {}, {}
-    for line in client.stream("/raft/check", timeout_s=limits.CLIENT_CHECK_S):
+def _compare(client: JSONClient, found: Differences) -> _Members:
+    """Add the pins that differ to ``found``, and return the result for each member."""
+    timeout_s = limits.CLIENT_CHECK_S + time_for_pinset_s(client)
+    members = {}
+    for line in client.stream("/raft/check", timeout_s=timeout_s):
         if "compared" in line:
             members[line["peer"]] = line
         else:
-            found[line["peer"], (line["here"] or line["there"])["cid"]] = line
-    return members, found
+            found.add(line)
+    return members
 
 
-def _corrected(differences: Iterable[Mapping[str, Any]], leader: str = "") -> list[PinFields]:
-    """Return the pins with fields of other pins, without these fields.
+def _corrected(found: Differences, leader: str = "") -> Iterator[PinFields]:
+    """Yield the pins with fields of other pins, without these fields.
 
     Each one names the pin that it is to replace, as the ``leader`` has it.
     """
-    pins: dict[str, PinFields] = {}
-    for line in differences:
-        # With another timestamp, or on one peer only, it comes from another entry of the log.
-        if line["fields"] and "timestamp" not in line["fields"]:
-            pin = pins.setdefault(line["here"]["cid"], line["here"] | {"expected": line["here"]})
-            if line["peer"] == leader:
-                pin["expected"] = line["there"]
-            for name in line["fields"]:
-                pin.pop(name, None)
-            if "max_depth" in line["fields"]:
-                pin["mode"] = "direct"  # Its depth is 0, which Go omits.
-    return list(pins.values())
+    for lines in found.by_pin():
+        pin: PinFields = {}
+        for line in lines:
+            # With another timestamp, or on one peer only, it comes from another entry of the log.
+            if line["fields"] and "timestamp" not in line["fields"]:
+                pin = pin or line["here"] | {"expected": line["here"]}
+                if line["peer"] == leader:
+                    pin["expected"] = line["there"]
+                for name in line["fields"]:
+                    pin.pop(name, None)
+                if "max_depth" in line["fields"]:
+                    pin["mode"] = "direct"  # Its depth is 0, which Go omits.
+        if pin:
+            yield pin
 
 
-def _repair(client: JSONClient, members: Mapping[str, Any], found: _Differences) -> None:
-    """Write the mixed-up pins among ``found`` again.
+def _repair(client: JSONClient, members: _Members, found: Differences, count: int) -> None:
+    """Write the ``count`` mixed-up pins among ``found`` again.
 
     Raises:
         NodeError: the leader is a Go peer, which would mix up fields again; or a pin was refused.
@@ -110,30 +112,28 @@ def _repair(client: JSONClient, members: Mapping[str, Any], found: _Differences)
             "the leader is a Go peer, which would write wrong fields again. Run this command while a "
             "Python peer leads: see `raft-node status`"
         )
-    pins = _corrected(found.values(), leader_id)
-    refused, rest = 0, iter(pins)
-    with progress_bar(len(pins)) as advance:
+    refused, rest = 0, _corrected(found, leader_id)
+    with progress_bar(count) as advance:
         while batch := list(islice(rest, limits.MAX_CLIENT_LIST_PINS)):
             refused += send(client, "POST", batch)
             advance(len(batch))
     if refused:
-        raise NodeError(f"{refused} of {len(pins)} pins were not corrected")
-    click.echo(f"corrected pins: {len(pins)}", err=True)
+        raise NodeError(f"{refused} of {count} pins were not corrected")
+    click.echo(f"corrected pins: {count}", err=True)
 
 
 def _is_python(member: Mapping[str, Any]) -> bool:
     return bool(member["error"]) or _ONLY_KNOWN_OF_PYTHON_PEERS in member["compared"]
 
 
-def _print(members: Mapping[str, Any], found: _Differences, *, is_json: bool) -> None:
+def _print(members: _Members, found: Differences, *, is_json: bool) -> None:
     if is_json:
-        for line in (*members.values(), *found.values()):
+        for line in chain(members.values(), found):
             print_json(line)
         return
-    counts = Counter(peer for peer, _ in found)
-    rows = [(peer, _describe(member, counts[peer])) for peer, member in members.items()]
+    rows = [(peer, _describe(member, found.count_at(peer))) for peer, member in members.items()]
     print_table(("member", "pinset"), rows, styles={"equal": "green"})
-    for line in islice(found.values(), 1):
+    for line in islice(found, 1):
         _print_difference(line)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import click
@@ -30,6 +31,8 @@ _STANDINGS: Final = {
     "waiting": "; not in a cluster yet",
     "removed": "; removed from the cluster",
 }
+PIN_S: Final = 0.002
+"""What each pin adds to the time for an answer for which the daemon goes through the whole pinset."""
 _NOT_FOUND: Final = 404
 _MIB: Final = 1024 * 1024
 
@@ -79,7 +82,9 @@ def _print(
 ) -> None:
     status = None
     if is_verbose or has_digest:
-        status = client.get("/raft/status", {"digest": "true"} if has_digest else None)
+        digest_s = (body["pins"]["total"] or 0) * PIN_S if has_digest else 0
+        patient = replace(client, timeout_s=client.timeout_s + digest_s)
+        status = patient.get("/raft/status", {"digest": "true"} if has_digest else None)
     if options.is_json:
         print_json(body if status is None else {**body, "raft": status})
         return
@@ -93,6 +98,12 @@ def _print(
 def get_status(client: JSONClient) -> StatusBody | None:
     """Return a daemon's status, or None from a Go daemon, which has no such path."""
     return cast("StatusBody | None", _find(client, "/raft/status"))
+
+
+def time_for_pinset_s(client: JSONClient) -> float:
+    """Return how long the daemon may take to go through its pinset."""
+    status = get_status(client)
+    return ((status and status.get("pins")) or 0) * PIN_S
 
 
 def find_overview(client: JSONClient) -> OverviewBody | None:

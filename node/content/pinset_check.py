@@ -1,13 +1,16 @@
 """Compares this peer's pinset with those of other members.
 
 A Python peer sends its whole pins. A Go peer tells other members only some fields of each pin, in
-``PinTracker.StatusAll``.
+``PinTracker.StatusAll``, and in no fixed order. So the CIDs that a member sent, and the differences, go
+into a scratch database.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -15,12 +18,13 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import pinset_of
+from node.content.member_trackers import SILENCE_PER_PIN_S
+from node.content.scratch_table import ScratchTables
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import PIN_TRACKER_STATUS_ALL, PINSET
 from node.rpc.wire import ErrorType, ServiceID
 from node.tracker.pin_info import decode_pin_info
-from pinstate import go_msgpack
-from pinstate.log_op import LogOp
+from pinstate import go_msgpack, pin_protobuf
 from pinstate.pin import Pin
 from pinstate.pin_msgpack import decode_pin
 from pinstate.state import PinState
@@ -35,6 +39,10 @@ _FIELDS: Final = tuple(
 """The state does not hold ``user_allocations``."""
 _FIELDS_OF_GO: Final = ("name", "metadata", "origins", "allocations", "timestamp")
 _EVERY_STATUS: Final = go_msgpack.pack_int(0)
+_TABLES: Final = """
+    CREATE TABLE seen (cid BLOB PRIMARY KEY) WITHOUT ROWID;
+    CREATE TABLE differences (cid BLOB, there BLOB);
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,77 +55,111 @@ class Difference:
     """The fields that differ, if both peers have the pin."""
 
 
-@dataclass(slots=True)
 class Comparison:
     """The result for one member."""
 
-    fields: Sequence[str]
-    """The fields that were compared."""
-    count: int = 0
-    """The number of pins that differ."""
-    differences: list[Difference] = field(default_factory=list)
-    """At most ``MAX_LISTED_DIFFERENCES`` of them."""
+    def __init__(self, own: PinState, fields: Sequence[str], scratch: ScratchTables) -> None:
+        self.fields = fields
+        """The fields that were compared."""
+        self.count = 0
+        """The number of pins that differ."""
+        self._own = own
+        self._scratch = scratch
 
-    def add(self, difference: Difference) -> None:
-        self.count += 1
-        if self.count <= limits.MAX_LISTED_DIFFERENCES:
-            self.differences.append(difference)
+    def differences(self) -> Iterator[list[Difference]]:
+        """Yield all differences in pages. Raises ``StorageError``."""
+        query = "SELECT cid, there FROM differences WHERE rowid > ? ORDER BY rowid LIMIT ?"
+        for start in range(0, self.count, limits.MAX_STREAM_CHUNK_PINS):
+            rows = self._scratch.read(query, start, limits.MAX_STREAM_CHUNK_PINS)
+            yield [self._difference(cid, value) for cid, value in rows]
+
+    def add(self, pins: Sequence[Pin]) -> None:
+        """Compare some ``pins`` of the member."""
+        # The state has a form of its own, for example whole seconds.
+        values = [(pin.cid, pin_protobuf.encode_pin(pin)) for pin in pins]
+        self._scratch.write("INSERT OR IGNORE INTO seen VALUES (?)", [(pin.cid,) for pin in pins])
+        self._record([each for each in values if self._differs(*each)])
+
+    async def add_absent(self) -> None:
+        """Add the pins that the member did not send."""
+        query = "SELECT 1 FROM seen WHERE cid = ?"
+        for page in self._own.pages():
+            self._record([(cid, None) for cid, _ in page if not self._scratch.read(query, cid)])
+            await trio.lowlevel.checkpoint()
+
+    def _record(self, rows: Sequence[tuple[bytes, bytes | None]]) -> None:
+        self._scratch.write("INSERT INTO differences VALUES (?, ?)", rows)
+        self.count += len(rows)
+
+    def _differs(self, cid: bytes, value: bytes) -> bool:
+        found = self._difference(cid, value)
+        return found.here is None or bool(found.fields)
+
+    def _difference(self, cid: bytes, value: bytes | None) -> Difference:
+        here = self._own.get(cid)
+        there = None if value is None else pin_protobuf.decode_pin(value, cid)
+        if here is None or there is None or here == there:
+            return Difference(here, there)
+        differing = (name for name in self.fields if _value(here, name) != _value(there, name))
+        return Difference(here, there, tuple(differing))
 
 
 class PinsetCheck:
     """Compares this peer's pinset with that of another member."""
 
-    def __init__(self, consensus: Consensus, client: RpcClient) -> None:
+    def __init__(self, consensus: Consensus, client: RpcClient, folder: Path | None) -> None:
+        """``folder`` takes the scratch databases."""
         self._consensus = consensus
         self._client = client
+        self._folder = folder
 
-    async def compare(self, peer: PeerID) -> Comparison:
-        """Compare the pinset of ``peer`` with this peer's.
+    @asynccontextmanager
+    async def compare(self, peer: PeerID) -> AsyncIterator[Comparison]:
+        """Compare the pinset of ``peer`` with this peer's. The result can be read during the block.
 
         Pins that change meanwhile may differ. Compare again to find those that really do.
 
         Raises:
             CallNotSent, CallOutcomeUnknown, RemoteError, MalformedMessage, ValueError: the pinset of
                 ``peer`` could not be read.
+            StorageError: the scratch database cannot be written.
 
         """
-        try:
+        async with aclosing(ScratchTables(_TABLES, self._folder)) as scratch:
             applied = go_msgpack.pack_int(self._consensus.raft.applied_index)
-            return await self._compare(peer, PINSET, (applied,), decode_pin, _FIELDS)
-        except RemoteError as error:
-            if error.error_type is not ErrorType.SERVER:
-                raise
-        return await self._compare(
-            peer, PIN_TRACKER_STATUS_ALL, (_EVERY_STATUS,), _pin_in_status, _FIELDS_OF_GO
-        )
+            own = pinset_of(self._consensus)
+            result = Comparison(own, _FIELDS, scratch)
+            try:
+                await self._read(peer, PINSET, applied, decode_pin, result)
+            except RemoteError as error:
+                if error.error_type is not ErrorType.SERVER or result.count:
+                    raise
+                result = Comparison(own, _FIELDS_OF_GO, scratch)
+                await self._read(
+                    peer, PIN_TRACKER_STATUS_ALL, _EVERY_STATUS, _pin_in_status, result
+                )
+            await result.add_absent()
+            yield result
 
-    async def _compare(
+    async def _read(
         self,
         peer: PeerID,
         service_id: ServiceID,
-        arguments: Sequence[bytes],
+        argument: bytes,
         decode: Callable[[bytes], Pin],
-        compared: Sequence[str],
-    ) -> Comparison:
-        own = absent = pinset_of(self._consensus)
-        result = Comparison(compared)
+        result: Comparison,
+    ) -> None:
+        timeout_s = limits.PINSET_REPLY_S + len(pinset_of(self._consensus)) * SILENCE_PER_PIN_S
+        pins = []
         async with self._client.stream(
-            peer, service_id, arguments, timeout_s=limits.PINSET_REPLY_S
+            peer, service_id, (argument,), timeout_s=timeout_s
         ) as replies:
             async for reply in replies:
-                pin = decode(reply)
-                absent = absent.apply([LogOp.unpin(pin)])
-                # The state has a form of its own, for example whole seconds.
-                here, there = own.get(pin.cid), PinState([pin]).get(pin.cid)
-                if here is None:
-                    result.add(Difference(None, there))
-                elif differing := [n for n in compared if _value(here, n) != _value(there, n)]:
-                    result.add(Difference(here, there, tuple(differing)))
-        for count, pin in enumerate(absent.list(), 1):
-            result.add(Difference(pin, None))
-            if count % limits.MAX_STREAM_CHUNK_PINS == 0:
-                await trio.lowlevel.checkpoint()
-        return result
+                pins.append(decode(reply))
+                if len(pins) == limits.MAX_STREAM_CHUNK_PINS:
+                    result.add(pins)
+                    pins = []
+        result.add(pins)
 
 
 def _pin_in_status(data: bytes) -> Pin:
@@ -125,6 +167,6 @@ def _pin_in_status(data: bytes) -> Pin:
     return info.pin.replace(cid=info.cid)
 
 
-def _value(pin: Pin | None, name: str) -> object:
+def _value(pin: Pin, name: str) -> object:
     """Return a field's value; empty ones are the same in all their forms."""
     return getattr(pin, name) or None

@@ -11,6 +11,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
+import trio
+
 from raft_over_libp2p.errors import StorageError
 
 MAX_MEMORY_BYTES: Final = 512 * 1024
@@ -54,6 +56,13 @@ class ScratchTables:
         """Return all rows of ``query``."""
         with self._errors():
             return self._database.execute(query, arguments).fetchall()
+
+    async def aclose(self) -> None:
+        """Do as ``close``. The removal of a large file takes long, so a thread does it."""
+        if self._is_on_disk:
+            with trio.CancelScope(shield=True):
+                await trio.to_thread.run_sync(self.close)
+        self.close()
 
     def _move_to_disk(self) -> None:
         descriptor, path = tempfile.mkstemp(prefix="scratch-", dir=self._folder)

@@ -35,6 +35,10 @@ class StatusTable:
         """Free the memory and the file."""
         self._tables.close()
 
+    async def aclose(self) -> None:
+        """Do as :meth:`close`, without blocking."""
+        await self._tables.aclose()
+
     def add(self, member: int, reports: Sequence[Report]) -> None:
         """Store ``reports``. They replace the earlier ones of ``member`` about their CIDs."""
         self._tables.write(f"REPLACE INTO reports VALUES (?, ?, ?, ?, ?, ?, {member:d})", reports)  # noqa: S608 - a number

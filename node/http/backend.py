@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.config.settings import APIConfig
@@ -45,5 +46,7 @@ class Backend:
     watches: Watches
     history: WriteHistory
     config: APIConfig
+    scratch_folder: Path
+    """Takes temporary files that can be as large as the pinset."""
     is_removed: Callable[[], bool]
     """Tells whether this peer was removed from its cluster."""

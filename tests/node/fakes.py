@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tempfile
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
@@ -561,6 +562,7 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
         "tracker": tracker,
         "custody": None,
         "intake": None,
+        "scratch_folder": Path(tempfile.gettempdir()),
         "ipfs": FakeIPFS(),
         "monitor": FakeMonitor(),
         "is_removed": lambda: consensus.is_removed,

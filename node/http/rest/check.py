@@ -11,6 +11,7 @@ The response has a line for each member, followed by one for each pin that diffe
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator
+from contextlib import AsyncExitStack
 from typing import Final
 
 from starlette.requests import Request
@@ -19,13 +20,13 @@ from starlette.routing import Route
 from keys.peer_id import PeerID
 from node.content.pinset_check import Difference, PinsetCheck
 from node.http.backend import Backend
-from node.http.json_objects import JSONObject, StreamResponse, in_batches
+from node.http.json_objects import JSONObject, StreamResponse
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
 from pinstate.pin_json import pin_to_json
-from raft_over_libp2p.errors import RemoteProtocolError
+from raft_over_libp2p.errors import RemoteProtocolError, StorageError
 
 _UNREADABLE: Final = (
-    CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError, ValueError,
+    CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError, StorageError, ValueError,
 )  # fmt: skip
 
 
@@ -34,7 +35,7 @@ class CheckHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._consensus = backend.consensus
-        self._check = PinsetCheck(backend.consensus, backend.rpc)
+        self._check = PinsetCheck(backend.consensus, backend.rpc, backend.scratch_folder)
 
     def routes(self) -> list[Route]:
         return [Route("/raft/check", self._compare, methods=["GET"])]
@@ -47,14 +48,15 @@ class CheckHandlers:
             if peer == self._consensus.peer_id:
                 continue
             line: JSONObject = {"peer": str(peer), "compared": [], "count": 0, "error": ""}
-            try:
-                result = await self._check.compare(peer)
-            except _UNREADABLE as error:
-                yield [line | {"error": str(error)}]
-                continue
-            yield [line | {"compared": result.fields, "count": result.count}]
-            for batch in in_batches(result.differences):
-                yield [_to_json(peer, difference) for difference in batch]
+            async with AsyncExitStack() as stack:
+                try:
+                    result = await stack.enter_async_context(self._check.compare(peer))
+                except _UNREADABLE as error:
+                    yield [line | {"error": str(error)}]
+                    continue
+                yield [line | {"compared": result.fields, "count": result.count}]
+                for page in result.differences():
+                    yield [_to_json(peer, difference) for difference in page]
 
 
 def _to_json(peer: PeerID, difference: Difference) -> JSONObject:

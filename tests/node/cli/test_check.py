@@ -81,6 +81,24 @@ def test_difference_that_disappears_is_not_reported(run: Run, daemon: FakeDaemon
     assert f"{B}  equal" in ran.out
 
 
+def test_difference_that_changes_or_appears_later_is_not_reported(
+    run: Run, daemon: FakeDaemon
+) -> None:
+    lasting = differing(C, pin(CID_V0), None)
+    first = [lasting, differing(B, pin(CID_V0), pin(CID_V0, name="1"))]
+    second = [
+        lasting,
+        differing(B, pin(CID_V0), pin(CID_V0, name="2")),
+        differing(B, pin(CID_V1), None),
+    ]
+    answers = [ndjson(member(B, ALL), member(C, ALL), *lines) for lines in (first, second)]
+    daemon.answers["GET /raft/check"] = lambda _: answers.pop(0)
+
+    ran = run("--host", daemon.url, "--json", "check")
+
+    assert (1, [lasting]) == (ran.code, [json.loads(line) for line in ran.out.splitlines()[2:]])
+
+
 def test_member_that_cannot_be_compared_makes_the_check_fail(run: Run, daemon: FakeDaemon) -> None:
     daemon.answers["GET /raft/check"] = ndjson(member(B, [], "connection refused"))
 

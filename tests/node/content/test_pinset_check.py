@@ -4,22 +4,25 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from types import SimpleNamespace
 
 import pytest
 
 from keys.peer_id import PeerID
-from node import limits
 from node.consensus.services import member_streams
-from node.content.pinset_check import Comparison, PinsetCheck
+from node.content.pinset_check import PinsetCheck
 from node.rpc.client import RemoteError
 from node.rpc.wire import ErrorType, ServiceID
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
-from pinstate.cid import parse_cid
+from pinstate.cid import parse_cid, raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
-from raft_over_libp2p.errors import MalformedMessage
+from raft_over_libp2p.errors import MalformedMessage, StorageError
 from tests.node.fakes import CID_ABSENT, CID_V0, CID_V1, B, FakeConsensus
+from tests.node.watched_pins import WatchedPins, numbered_pins, traced_peak
 
 PEER = PeerID.parse(B)
 PIN, OTHER, THIRD = (
@@ -54,21 +57,28 @@ class FakeClient:
             yield replies
 
 
+async def compare_with(client: FakeClient, consensus: FakeConsensus) -> SimpleNamespace:
+    with TemporaryDirectory() as folder:
+        async with PinsetCheck(consensus, client, Path(folder)).compare(PEER) as result:
+            differences = [each for page in result.differences() for each in page]
+    return SimpleNamespace(count=result.count, fields=result.fields, differences=differences)
+
+
 async def test_member_first_applies_what_the_comparing_peer_has_applied() -> None:
     other = FakeConsensus()
     client = FakeClient(member_streams(other))
 
-    await PinsetCheck(FakeConsensus(applied=41), client).compare(PEER)
+    await compare_with(client, FakeConsensus(applied=41))
 
     assert [41] == other.awaited
 
 
-async def compare_with_python_peer(here: Sequence[Pin], there: Sequence[Pin]) -> Comparison:
+async def compare_with_python_peer(here: Sequence[Pin], there: Sequence[Pin]) -> SimpleNamespace:
     client = FakeClient(member_streams(FakeConsensus(PinState(there))))
-    return await PinsetCheck(FakeConsensus(PinState(here)), client).compare(PEER)
+    return await compare_with(client, FakeConsensus(PinState(here)))
 
 
-async def compare_with_go_peer(here: Sequence[Pin], there: Sequence[Pin]) -> Comparison:
+async def compare_with_go_peer(here: Sequence[Pin], there: Sequence[Pin]) -> SimpleNamespace:
     async def status_all(_: PeerID, arguments: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         assert [b"\0"] == [argument async for argument in arguments]
         for pin in there:
@@ -76,7 +86,7 @@ async def compare_with_go_peer(here: Sequence[Pin], there: Sequence[Pin]) -> Com
             yield encode_pin_info(info)
 
     client = FakeClient({"PinTracker.StatusAll": status_all})
-    return await PinsetCheck(FakeConsensus(PinState(here)), client).compare(PEER)
+    return await compare_with(client, FakeConsensus(PinState(here)))
 
 
 @pytest.mark.parametrize("compare", [compare_with_python_peer, compare_with_go_peer])
@@ -114,14 +124,42 @@ async def test_expiry_is_compared_only_with_python_peers() -> None:
     assert "expire_at" not in go.fields
 
 
-async def test_listed_differences_are_limited_and_all_are_counted(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(limits, "MAX_LISTED_DIFFERENCES", 1)
+@pytest.mark.parametrize("compare", [compare_with_python_peer, compare_with_go_peer])
+async def test_differences_of_many_pages_are_all_listed(compare) -> None:
+    pins = [PIN.replace(cid=raw_sha256_cid(b"%d" % number)) for number in range(700)]
+    renamed = [pin.replace(name="x") for pin in pins[500:600]]
 
-    result = await compare_with_python_peer([PIN, OTHER, THIRD], [])
+    result = await compare(pins[:600], [*pins[150:500], *renamed, *pins[600:]])
 
-    assert (3, 1) == (result.count, len(result.differences))
+    assert 350 == result.count == len(result.differences)
+    assert {pin.cid for pin in pins[:150] + pins[500:]} == {
+        (each.here or each.there).cid for each in result.differences
+    }
+
+
+async def test_memory_does_not_grow_with_the_differences(tmp_path: Path) -> None:
+    async def peak_bytes(count: int) -> int:
+        there = WatchedPins(numbered_pins(count))
+        check = PinsetCheck(
+            FakeConsensus(), FakeClient(member_streams(FakeConsensus(there))), tmp_path
+        )
+        with traced_peak() as peak:
+            async with check.compare(PEER) as result:
+                assert count == sum(map(len, result.differences()))
+        return peak.size_bytes
+
+    small = await peak_bytes(400)
+
+    assert await peak_bytes(1600) < 1.3 * small
+
+
+async def test_comparison_fails_if_its_table_cannot_be_written(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("node.content.scratch_table.MAX_MEMORY_BYTES", 0)
+    client = FakeClient(member_streams(FakeConsensus(PinState([PIN]))))
+
+    with pytest.raises(StorageError, match="temporary table"):
+        async with PinsetCheck(FakeConsensus(), client, tmp_path / "missing").compare(PEER):
+            pass
 
 
 async def test_malformed_status_of_a_go_peer_is_an_error() -> None:
@@ -130,4 +168,4 @@ async def test_malformed_status_of_a_go_peer_is_an_error() -> None:
 
     client = FakeClient({"PinTracker.StatusAll": status_all})
     with pytest.raises(MalformedMessage):
-        await PinsetCheck(FakeConsensus(), client).compare(PEER)
+        await compare_with(client, FakeConsensus())
