@@ -142,7 +142,7 @@ class Member:
             ipfs,
             config.cluster,
         )
-        self._census = Census(consensus, self._tracker, self.client)
+        self._census = Census(consensus, self._tracker, self.client, scratch=config.folder.path)
         self._space = IPFSSpace(consensus.peer_id, self._tracker, ipfs, self.client)
         self._overview = Overview(
             consensus,
@@ -176,6 +176,7 @@ class Member:
             watches=Watches(consensus, self._pins),
             history=WriteHistory(consensus),
             config=config.api,
+            scratch_folder=config.folder.path,
             is_removed=lambda: self._raft_monitor.is_removed,
         )
         self._serve_rpc()

@@ -1,33 +1,35 @@
 """Answers "is my content safe?" with counts that are made in the background.
 
-A count makes each member compare all its pins with its IPFS daemon. So one member counts, and the others
-copy its result: the first by ID that answers and is in sync. The leader comes last, because it has the most
-work. If two members count for a while, that costs only time.
+A count makes each member list the pins that it lacks. So one member counts, and the others copy its result:
+the first by ID that answers and is in sync. The leader comes last, because it has the most work. If two
+members count for a while, that costs only time.
 """
 
 from __future__ import annotations
 
 import logging
 import time
-from collections import deque
 from collections.abc import Callable
+from contextlib import aclosing
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import trio
 from msgspec.structs import replace
 
 from keys.peer_id import PeerID
-from node.consensus.interface import pinset_of
 from node.content.census_round import CensusRound
 from node.content.copy_counts import CopyCounts, decode_counts, encode_counts
 from node.content.member_trackers import SILENCE_PER_PIN_S, MemberTrackers
+from node.content.missing_copies import MissingCopies
 from node.content.pin_survey import CALL_FAILED
+from node.content.pinset_versions import Versions
+from node.content.placement_counts import PlacementCounts
+from node.content.status_table import StatusTable
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.server import Method
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID
 from node.tracker.interface import PinTracker
-from pinstate.log_op import LogOpType
-from pinstate.state import PinState
 from raft_over_libp2p.errors import ProposalRefused, RaftError
 
 if TYPE_CHECKING:
@@ -46,8 +48,6 @@ _CALL_S: Final = 3.0
 """For a member to send its counts, and for this peer to sync."""
 _UNSUPPORTED_S: Final = 60.0
 """A member that does not serve the counts is not asked again for this time."""
-_LATEST_PINS: Final = 64
-"""Latest pins that are remembered, so that one of them is likely to be still in the pinset."""
 
 
 class Census:
@@ -59,9 +59,12 @@ class Census:
         tracker: PinTracker,
         client: RpcClient,
         *,
+        scratch: Path | None = None,
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
+        """Large tables are files in the folder ``scratch``."""
         self._consensus = consensus
+        self._folder = scratch
         self._client = client
         self._trackers = MemberTrackers(consensus.peer_id, tracker, client)
         self._clock = clock
@@ -70,7 +73,8 @@ class Census:
         self._last_cost_s = 0.0
         self._obstacle = ""
         """Why this peer could not count."""
-        self._latest: deque[bytes] = deque(maxlen=_LATEST_PINS)
+        self._versions = Versions(consensus)
+        self._placements = PlacementCounts()
         self._skipped_until: dict[str, float] = {}
 
     @property
@@ -94,16 +98,12 @@ class Census:
         """Keep :attr:`counts` up to date until cancelled, or until ``consensus`` shuts down."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._keep_counting)
-            async for change in self._consensus.changes():
-                if change.ops is None:
-                    self._latest.clear()
-                self._latest.extend(
-                    op.subject.cid for op in change.ops or () if op.type == LogOpType.PIN
-                )
+            await self._versions.run()
             nursery.cancel_scope.cancel()
 
     async def _keep_counting(self) -> None:
         while True:
+            self._placements.forget_outdated()
             try:
                 if not await self._copy() and self._is_due():
                     await self.count()
@@ -117,19 +117,23 @@ class Census:
         """Count now, and return the new counts.
 
         Raises:
-            RaftError: this peer is not in sync.
+            RaftError: this peer is not in sync, or cannot write its table.
 
         """
         consensus = self._consensus
         await consensus.wait_for_sync(timeout_s=_CALL_S)
         started, index = trio.current_time(), consensus.raft.applied_index
-        counting = CensusRound(self._trackers, consensus.peers(), self._state, self._latest)
-        await counting.ask()
-        # An election must not undo the work of minutes.
-        await consensus.wait_for_sync(timeout_s=_CALL_S + counting.cost_s)
-        counts = await counting.tally(self._clock())
+        asked = self._versions.now()
+        async with aclosing(StatusTable(self._folder)) as table:
+            latest = self._versions.latest
+            missing = MissingCopies(consensus, self._trackers, asked.state, latest, table)
+            await missing.ask()
+            # An election must not undo the work of minutes.
+            await consensus.wait_for_sync(timeout_s=_CALL_S + missing.cost_s)
+            counting, later = CensusRound(missing), self._versions.now()
+            counts = await counting.tally(self._placements, asked, later, self._clock())
         # One count that was slow by chance does not lengthen the pause.
-        expected_s = max(self._last_cost_s, len(self._state()) * SILENCE_PER_PIN_S)
+        expected_s = max(self._last_cost_s, len(asked.state) * SILENCE_PER_PIN_S)
         cost_s = min(counting.cost_s, expected_s)
         self._last_cost_s = counting.cost_s
         took_s = trio.current_time() - started
@@ -138,9 +142,6 @@ class Census:
         )
         self._counts, self._counted_at = counts, started
         return counts
-
-    def _state(self) -> PinState:
-        return pinset_of(self._consensus)
 
     def _is_due(self) -> bool:
         counts = self.counts

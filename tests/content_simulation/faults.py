@@ -134,9 +134,9 @@ FAULTS = (
     ),
     _fault(
         "the census counts allocations",
-        "content.census_round:CensusRound._condition",
-        "self._lacking.get(pin.cid, (0, 0))",
-        "0, 0",
+        "content.census_round:CensusRound.tally",
+        "self._missing.lacks()",
+        "()",
         "status is true",
         world=_world(
             "pin", faults=("empty_kubo",), fault_pause_s=3, faults_s=12, files=40, recovery_s=60

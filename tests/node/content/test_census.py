@@ -174,14 +174,29 @@ async def test_lost_pin_that_moves_during_a_count_is_not_complete(autojump_clock
         assert {"new": 1} == await cluster.count()
 
 
-async def test_pins_beyond_the_limit_of_memory_are_unknown(autojump_clock, monkeypatch) -> None:
-    monkeypatch.setattr("node.content.census_round.MAX_LACKING_PINS", 2)
+async def test_missing_copies_of_several_batches_are_all_counted(
+    autojump_clock, monkeypatch
+) -> None:
+    monkeypatch.setattr("node.content.missing_copies._BATCH_PINS", 2)
     async with counting() as cluster:
         for name in "12345":
-            await cluster.pin("b", 1, name)
-        cluster.trackers[1].held = TrackerStatus.PIN_ERROR
+            await cluster.pin("ab", 2, name)
+            await cluster.pin("bc", 2, f"{name} more")
+        cluster.trackers[1].held = cluster.trackers[2].held = TrackerStatus.PIN_ERROR
 
-        assert {"none": 2, "unknown": 3} == await cluster.count()
+        assert {"none": 5, "too_few": 5} == await cluster.count()
+
+
+async def test_later_count_reads_only_the_pins_that_changed(autojump_clock, monkeypatch) -> None:
+    async with counting() as cluster:
+        for name in "12345":
+            await cluster.pin("ab", 2, name)
+        await cluster.count()
+        monkeypatch.setattr("node.content.pinset_versions._merged", None)
+        await cluster.pin("x", 1, "1")
+        await cluster.pin("c", 1, "6")
+
+        assert {"complete": 5, "none": 1} == await cluster.count()
 
 
 @pytest.mark.parametrize("go_members", [0, 1, 2])
@@ -247,19 +262,18 @@ async def test_pin_that_a_go_member_finishes_during_its_listing_is_complete(auto
         assert {"complete": 1} == await cluster.count()
 
 
-@pytest.mark.parametrize(("limit", "condition"), [(2, "complete"), (1, "unknown")])
 async def test_direct_pins_of_a_go_member_are_not_counted_as_lost(
-    autojump_clock, monkeypatch, limit: int, condition: str
+    autojump_clock, monkeypatch
 ) -> None:
-    monkeypatch.setattr("node.content.census_round.MAX_RECHECKED_PINS", 0)
-    monkeypatch.setattr("node.content.census_round.MAX_DIRECT_PINS", limit)
+    monkeypatch.setattr("node.content.missing_copies.MAX_RECHECKED_PINS", 0)
+    monkeypatch.setattr("node.content.missing_copies._BATCH_PINS", 1)
     async with counting() as cluster:
         for name in "12":
             await cluster.pin("b", 1, name, mode=PinMode.DIRECT, max_depth=0)
         go = cluster.trackers[1]
         go.status_all = Tracker(go.consensus, TrackerStatus.UNEXPECTEDLY_UNPINNED).status_all
 
-        assert {condition: 2} == await cluster.count()
+        assert {"complete": 2} == await cluster.count()
 
 
 async def test_holders_on_one_ipfs_daemon_are_one_copy(autojump_clock) -> None:

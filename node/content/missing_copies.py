@@ -1,0 +1,244 @@
+"""Asks all members once which pins they lack.
+
+Members list only the pins that they lack, so a healthy cluster sends and keeps nearly nothing. A member that
+lags, or has no IPFS daemon, lists nothing either. So each member must first know the latest pin, and answer
+for one of its own pins. A member can lack all pins, so the lists go into a table.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Reversible, Sequence
+from contextlib import aclosing
+from dataclasses import replace
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import trio
+
+from keys.peer_id import PeerID
+from node.consensus.interface import pinset_of
+from node.content.member_trackers import (
+    FAILED,
+    FETCHING,
+    SILENCE_PER_PIN_S,
+    MemberTrackers,
+    has_no_tracker,
+    is_without_ipfs,
+)
+from node.content.pin_survey import CALL_FAILED, Surveyed, is_holder, reason_of
+from node.content.status_table import Reports, StatusTable
+from node.content.survey_round import Plan, SurveyRound
+from node.content.surveyor import ALWAYS_FRESH_PINS
+from node.content.unusual import report_of
+from node.pinset.search import PinSearch
+from node.tracker.interface import PinInfo, TrackerStatus
+from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
+from pinstate.state import PinState
+from raft_over_libp2p.raft.single_error import single_error
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+PROBE_S: Final = 5.0
+"""For a member to show that it has applied the latest pin."""
+MAX_RECHECKED_PINS: Final = 256
+"""Unexpectedly unpinned pins that a member is asked about again. A Go member gives that status to a pin
+that it finishes during the listing."""
+_PROBE_PAUSE_S: Final = 0.2
+_BATCH_PINS: Final = 64
+_LACKING: Final = FAILED | FETCHING
+_MAX_REASON_CHARS: Final = 300
+_NOT_IN_PINSET: Final = (
+    TrackerStatus.UNPINNED
+    | TrackerStatus.UNPIN_QUEUED
+    | TrackerStatus.UNPINNING
+    | TrackerStatus.UNPIN_ERROR
+)
+
+
+class _NotTold(Exception):
+    """A member answers, but its answers do not tell what it holds."""
+
+
+class Lack(NamedTuple):
+    """The members that lack one pin, and those of them that are fetching it."""
+
+    cid: bytes
+    members: int
+    fetching: int
+
+
+class MissingCopies:
+    """What the members tell about the pins in ``state``. A set of members has one bit for each."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        trackers: MemberTrackers,
+        state: PinState,
+        latest: Reversible[bytes],
+        table: StatusTable,
+    ) -> None:
+        """``latest`` has the latest CIDs of the pinset, in the log's order. ``table`` is empty."""
+        self.members = consensus.peers()
+        self.bits = {peer.multihash: 1 << place for place, peer in enumerate(self.members)}
+        self.unknown = 0
+        """The members that did not tell, or that were not asked because they are to hold no pin."""
+        self.without_ipfs = 0
+        self.daemons: dict[str, int] = {}
+        """The members that use each IPFS daemon."""
+        self.reasons: dict[str, str] = {}
+        """Why members did not tell, by their IDs."""
+        self.cost_s = 0.0
+        """The time that the lists took, without the waits for silent members."""
+        self._consensus = consensus
+        self._trackers = trackers
+        self._state = state
+        self._latest = latest
+        self._table = table
+        self._listing: list[Surveyed] = []
+        """The members that have passed the probe, in the order of their numbers in the table."""
+
+    @property
+    def holders(self) -> list[str]:
+        """The IDs of the members that listed what they lack."""
+        return [str(member.peer) for member in self._listing if not member.failure]
+
+    async def ask(self) -> None:
+        """Ask all members which pins they lack. Raises ``ScratchFailed``."""
+        async with trio.open_nursery() as nursery:
+            for peer in self.members:
+                nursery.start_soon(self._probe, peer)
+        started = trio.current_time()
+        plan = Plan(
+            wanted=_LACKING,
+            filter=_LACKING & ~TrackerStatus.UNPIN_ERROR,  # A Go member would have to list twice.
+            is_fresh=len(self._state) <= ALWAYS_FRESH_PINS,
+        )
+        with single_error():
+            await SurveyRound(
+                self._consensus, self._trackers, plan, self._listing, self._table
+            ).run()
+        await self._review()
+        self.cost_s = trio.current_time() - started
+        for member in self._listing:
+            if member.failure:
+                self._give_up(member.peer, member.failure)
+                # The member may have hung, which costs nothing.
+                self.cost_s = min(self.cost_s, len(self._state) * SILENCE_PER_PIN_S)
+
+    def lacks(self) -> Iterator[list[Lack]]:
+        """Yield the pins that a member lacks, in batches. Raises ``ScratchFailed``."""
+        rows = self._table.by_cid()
+        while batch := list(islice(rows, _BATCH_PINS)):
+            yield [self._lack(cid, reports) for cid, reports in batch]
+
+    def _lack(self, cid: bytes, reports: Reports) -> Lack:
+        members = fetching = 0
+        for number, (_, status, _, error, _, _) in reports.items():
+            if status not in {TrackerStatus.PINNED, TrackerStatus.CLUSTER_ERROR}:
+                bit = self.bits[self._listing[number].peer.multihash]
+                members |= bit
+                fetching |= bit if status & FETCHING.value and not error else 0
+        return Lack(cid, members, fetching)
+
+    async def _review(self) -> None:
+        """Ask again about the first pins that seem lost, and find the members that could not tell."""
+        rechecked = Counter[int]()
+        for count, (cid, reports) in enumerate(self._table.by_cid(), 1):
+            for number, (_, status, _, error, _, _) in reports.items():
+                member = self._listing[number]
+                is_lost = status == TrackerStatus.UNEXPECTEDLY_UNPINNED
+                if status == TrackerStatus.CLUSTER_ERROR:
+                    member.failure = member.failure or error or "it could not tell a status"
+                elif is_lost and not member.failure and rechecked[number] < MAX_RECHECKED_PINS:
+                    rechecked[number] += 1
+                    await self._ask_again(number, cid)
+            if count % _BATCH_PINS == 0:
+                await trio.lowlevel.checkpoint()
+
+    async def _ask_again(self, number: int, cid: bytes) -> None:
+        member = self._listing[number]
+        try:
+            info = await self._trackers.status(member.peer, cid)
+        except CALL_FAILED as error:
+            member.failure = reason_of(error) or type(error).__name__
+            return
+        if info.status is TrackerStatus.CLUSTER_ERROR:
+            member.failure = info.error or "it could not tell a status"
+        self._table.add(number, [report_of(replace(info, cid=cid))])
+
+    async def _probe(self, peer: PeerID) -> None:
+        bit = self.bits[peer.multihash]
+        try:
+            if not (samples := await self._newest_pins(peer)):
+                self.unknown |= bit
+            elif await self._has_ipfs(peer, samples):
+                self._listing.append(Surveyed(peer=peer))
+            else:
+                self.without_ipfs |= bit
+        except (*CALL_FAILED, _NotTold) as error:
+            if has_no_tracker(error):
+                self.without_ipfs |= bit
+            else:
+                self._give_up(peer, reason_of(error))
+
+    def _give_up(self, peer: PeerID, reason: str) -> None:
+        self.unknown |= self.bits[peer.multihash]
+        self.reasons[str(peer)] = reason[:_MAX_REASON_CHARS]
+
+    async def _newest_pins(self, peer: PeerID) -> list[bytes]:
+        """Return the CIDs of some pins that ``peer`` is to hold, newest first."""
+        async with aclosing(self._consensus.index.find(PinSearch(holder=peer.multihash))) as pages:
+            async for page in pages:
+                if cids := [hit.pin.cid for hit in page if hit.pin.type != PinType.META]:
+                    return cids
+        return []
+
+    async def _has_ipfs(self, peer: PeerID, samples: Sequence[bytes]) -> bool:
+        """Wait until ``peer`` has caught up, and tell whether it has an IPFS daemon."""
+        reason = f"it did not answer within {PROBE_S:g} s"
+
+        async def status(cid: bytes) -> PinInfo | None:
+            """Return the status once ``peer`` has applied the pin, or None if the pin is removed."""
+            nonlocal reason
+            while pin := pinset_of(self._consensus).get(cid):
+                info = await self._trackers.status(peer, cid)
+                if info.status is TrackerStatus.CLUSTER_ERROR:
+                    raise _NotTold(info.error)
+                if _has_applied(info, pin):
+                    return info
+                reason = "it has not applied the latest pins"
+                await trio.sleep(_PROBE_PAUSE_S)
+            return None
+
+        with trio.move_on_after(PROBE_S):
+            for cid in list(reversed(self._latest)):
+                if await status(cid):
+                    break
+            for cid in samples:
+                info, pin = await status(cid), pinset_of(self._consensus).get(cid)
+                if info and pin and is_holder(peer, pin):
+                    daemon = info.ipfs_id or str(peer)
+                    self.daemons[daemon] = self.daemons.get(daemon, 0) | self.bits[peer.multihash]
+                    return not is_without_ipfs(info)
+            reason = "its pins changed during the count"
+        raise _NotTold(reason)
+
+
+def _has_applied(info: PinInfo, pin: Pin) -> bool:
+    """Tell whether the member that reported ``info`` has this version of ``pin``."""
+    theirs = info.pin
+    if info.status & _NOT_IN_PINSET:
+        # A member that gives up a moved pin has one of these statuses, too.
+        return bool(theirs.allocations) and theirs.allocations == pin.allocations
+    # A Go member describes an operation by the version that started it. A program's own tracker
+    # need not describe the pin at all.
+    if info.status & (FETCHING | TrackerStatus.PIN_ERROR) or not (
+        theirs.timestamp or theirs.allocations
+    ):
+        return True
+    return (theirs.allocations or ()) == (pin.allocations or ()) and (
+        (theirs.timestamp or 0) // NANOSECONDS_PER_S == (pin.timestamp or 0) // NANOSECONDS_PER_S
+    )
