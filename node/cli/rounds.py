@@ -13,6 +13,7 @@ from node import limits
 from node.api.errors import ClusterError
 from node.cli.console import new_console, print_json
 from node.cli.options import Options, time_option
+from node.cli.status import time_for_pinset_s
 from node.errors import ExitCode, NodeError
 from node.escaping import escape_controls
 
@@ -79,8 +80,9 @@ def run_rounds(
     fewest, since, pause_s = math.inf, time.monotonic(), FIRST_PAUSE_S
     changed, explained = 0, None
     params: dict[str, str] = {}
+    timeout_s = BATCH_S + time_for_pinset_s(client)  # A round begins with a survey of all pins.
     while True:
-        progress = _run_round(client, method, path, params)
+        progress = _run_round(client, method, path, params, timeout_s)
         params = {"retry": "false"}  # Another retry could interrupt a slow fetch.
         progress["changed"] = changed = changed + progress["changed"]
         if options.is_json:
@@ -103,14 +105,18 @@ def run_rounds(
         pause_s = min(2 * pause_s, MAX_PAUSE_S)
 
 
-def _run_round(client: JSONClient, method: str, path: str, params: Mapping[str, str]) -> Progress:
+def _run_round(
+    client: JSONClient, method: str, path: str, params: Mapping[str, str], timeout_s: float
+) -> Progress:
     """Return the end of a round. Start it again after a change of the leader, which is harmless."""
-    deadline = math.inf
+    deadline, furthest = math.inf, 0
     while True:
         try:
             with new_console(stderr=True).status("checking the pins") as status:
-                for progress in read_round(client, method, path, params):
+                for progress in read_round(client, method, path, params, timeout_s=timeout_s):
                     status.update(f"checked {progress['checked']} of {count_of(progress['total'])}")
+                    if progress["checked"] > furthest:  # A long round may see several elections.
+                        deadline, furthest = math.inf, progress["checked"]
                 return progress
         except ClusterError as error:
             deadline = min(deadline, time.monotonic() + client.timeout_s)

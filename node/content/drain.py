@@ -10,6 +10,7 @@ its status does not show them. So it is drained only when other members confirm 
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -17,6 +18,7 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.content.holders import Inquiry
+from node.content.known_copies import KnownCopies
 from node.content.pin_survey import CALL_FAILED, is_holder, reason_of
 from node.content.progress import Progress
 from node.content.repair import NO_COPY, NOT_STORED, SHARED, TOO_FEW, Plan, Repair, content_batches
@@ -57,30 +59,33 @@ class Drain:
 
         ``peer`` may be removed if the last progress ``is_done``. The arguments are as in ``Repair``.
         """
-        await self._pins.latest_state(timeout_s=timeout_s)
+        size = len(await self._pins.latest_state(timeout_s=timeout_s))
         self._check_member(peer)
         progress = Progress(total=0, warning=await self._stop_intake(peer))
-        checked, inquiry = PinState(), Inquiry()
-        for _ in range(MAX_PASSES):
-            state = await self._pins.latest_state(timeout_s=timeout_s)
-            if state is checked or progress.unfinished:
-                break
-            await trio.sleep(SETTLE_S)
-            progress.total, progress.checked = len(state), 0
-            for batch in content_batches(state.unordered(), progress):
-                written = [pin for pin in batch if pin != checked.get(pin.cid)]
-                await self._move(written, peer, progress, inquiry, retries=retries)
-                yield progress
-            checked = state
+        checked = PinState()
+        async with aclosing(KnownCopies(self._consensus, self._pins)) as known:
+            await known.survey(size)
+            for _ in range(MAX_PASSES):
+                state = await self._pins.latest_state(timeout_s=timeout_s)
+                if state is checked or progress.unfinished:
+                    break
+                await trio.sleep(SETTLE_S)
+                progress.total, progress.checked = len(state), 0
+                for batch in content_batches(state.unordered(), progress):
+                    written = [pin for pin in batch if pin != checked.get(pin.cid)]
+                    await self._move(written, peer, progress, known, retries=retries)
+                    yield progress
+                checked = state
         await progress.complete(self._pins)
         yield progress
 
     async def count(self, peer: PeerID, *, timeout_s: float) -> AsyncGenerator[Progress]:
         """Count, as ``without_copy``, the pins that no member but ``peer`` stores. Change nothing."""
         state = await self._pins.latest_state(timeout_s=timeout_s)
-        progress, inquiry = Progress(total=len(state)), Inquiry()
+        # A survey takes minutes in a large pinset, and `peers rm` reads this count for seconds only.
+        progress, known = Progress(total=len(state)), KnownCopies(self._consensus, self._pins)
         for batch in content_batches(state.unordered(), progress):
-            copies = await self._copies_without(peer, batch, inquiry)
+            copies = await known.of(batch, without=peer)
             for pin in batch:
                 if not copies[pin.cid]:
                     progress.without_copy += 1
@@ -119,33 +124,19 @@ class Drain:
             f"{peer} gets new pins until its last metrics expire; try again later"
         )
 
-    async def _copies_without(
-        self, peer: PeerID, pins: Sequence[Pin], inquiry: Inquiry
-    ) -> dict[bytes, frozenset[bytes]]:
-        """Return the other members that store each pin. ``peer`` is not asked: it may be down."""
-        others = [member for member in self._consensus.peers() if member != peer]
-
-        def on_others(pin: Pin) -> Pin:
-            if not is_holder(peer, pin):
-                return pin
-            holders = tuple(other.multihash for other in others if is_holder(other, pin))
-            return pin.replace(allocations=holders, replication_factor_min=1)
-
-        return await self._pins.holders.reporting([on_others(pin) for pin in pins], inquiry)
-
     async def _move(
         self,
         pins: Sequence[Pin],
         peer: PeerID,
         progress: Progress,
-        inquiry: Inquiry,
+        known: KnownCopies,
         *,
         retries: bool,
     ) -> None:
         """Add holders to ``pins``, drop ``peer`` where that is safe, and count the rest."""
         leaving = {peer.multihash}
         pins = [found for pin in pins if (found := self._pins.find(pin.cid))]
-        confirmed = await self._copies_without(peer, pins, inquiry)
+        confirmed, inquiry = await known.of(pins, without=peer), known.inquiry
         able = set(self._repair.able_members()) - leaving
         plans = []
         for pin in pins:

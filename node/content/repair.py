@@ -7,6 +7,7 @@ the content (see ``node.content.moves``). The repair itself drops only members t
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Collection, Iterable, Iterator, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass, replace
 from itertools import islice
 from typing import TYPE_CHECKING, Final
@@ -16,6 +17,7 @@ import trio
 from node import limits
 from node.content.allocation import NotEnoughPeers
 from node.content.holders import Inquiry
+from node.content.known_copies import KnownCopies
 from node.content.progress import Progress
 from pinstate.pin import Pin, PinType
 from raft_over_libp2p.raft.single_error import single_error
@@ -80,27 +82,40 @@ class Repair:
         wait for an up-to-date pinset.
         """
         state = await self._pins.latest_state(timeout_s=timeout_s)
-        progress, inquiry = Progress(total=len(state)), Inquiry()
-        for batch in content_batches(state.unordered(), progress):
-            copies = await self._pins.holders.reporting(batch, inquiry)
-            plans = [self.plan(pin, copies[pin.cid]) for pin in batch]
-            # A member that takes no new pins still stores those for everywhere.
-            storing = frozenset(p.multihash for p in self._consensus.peers()) - inquiry.without_ipfs
-            plans = [replace(p, holders=storing) if p.old.is_everywhere else p for p in plans]
-            shrinking = [plan.old for plan in plans if plan.can_spare(inquiry.without_ipfs)]
-            if is_dry_run:
-                progress.changed += sum(plan.new != plan.old for plan in plans) + len(shrinking)
-            else:
-                progress.changed += await self.commit(plans)
-                shrunk = await self._pins.moves.finish(shrinking, leaving=inquiry.without_ipfs)
-                progress.changed += len(shrunk)
-                await self.retry(plans if retries else (), inquiry)
-            down = inquiry.failed.difference(self.able_members())
-            for plan in plans:
-                _count(plan, inquiry, down, progress)
-            yield progress
+        progress = Progress(total=len(state))
+        async with aclosing(KnownCopies(self._consensus, self._pins)) as known:
+            await known.survey(len(state))
+            for batch in content_batches(state.unordered(), progress):
+                await self._repair(batch, known, progress, is_dry_run=is_dry_run, retries=retries)
+                yield progress
         await progress.complete(self._pins)
         yield progress
+
+    async def _repair(
+        self,
+        pins: Sequence[Pin],
+        known: KnownCopies,
+        progress: Progress,
+        *,
+        is_dry_run: bool,
+        retries: bool,
+    ) -> None:
+        copies, inquiry = await known.of(pins), known.inquiry
+        plans = [self.plan(pin, copies[pin.cid]) for pin in pins]
+        # A member that takes no new pins still stores those for everywhere.
+        storing = frozenset(p.multihash for p in self._consensus.peers()) - inquiry.without_ipfs
+        plans = [replace(p, holders=storing) if p.old.is_everywhere else p for p in plans]
+        shrinking = [plan.old for plan in plans if plan.can_spare(inquiry.without_ipfs)]
+        if is_dry_run:
+            progress.changed += sum(plan.new != plan.old for plan in plans) + len(shrinking)
+        else:
+            progress.changed += await self.commit(plans)
+            shrunk = await self._pins.moves.finish(shrinking, leaving=inquiry.without_ipfs)
+            progress.changed += len(shrunk)
+            await self.retry(plans if retries else (), inquiry)
+        down = inquiry.failed.difference(self.able_members())
+        for plan in plans:
+            _count(plan, inquiry, down, progress)
 
     def plan(self, pin: Pin, copies: frozenset[bytes], *, excluded: Collection[bytes] = ()) -> Plan:
         """Choose holders for a stored ``pin``, of which the members ``copies`` store the content.
@@ -109,6 +124,9 @@ class Repair:
         """
         most = max(1, pin.replication_factor_max)
         allocated = pin.allocations or ()
+        staying = copies.intersection(allocated).difference(excluded)
+        if len(staying) == len(allocated) == most and not pin.is_everywhere:
+            return Plan(pin, pin, staying, copies)  # This saves ranking the members.
         able = [peer for peer in self.able_members(pin.cid) if peer not in excluded]
         if pin.is_everywhere:
             return Plan(pin, pin, copies.difference(excluded).union(able), copies)

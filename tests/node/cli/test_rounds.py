@@ -40,7 +40,8 @@ def test_drain_goes_on_through_an_election_until_it_is_done(run: Run, daemon: Fa
 
     assert (0, "waiting for 2 of 5 pins\n") == (ran.code, ran.err)
     assert "may be removed" in ran.out
-    assert [None, "false", "false"] == [each.query.get("retry") for each in daemon.requests[:3]]
+    rounds = [each for each in daemon.requests if each.name.startswith("POST")]
+    assert [None, "false", "false"] == [each.query.get("retry") for each in rounds]
 
 
 def test_drain_warns_of_leftovers(run: Run, daemon: FakeDaemon) -> None:
