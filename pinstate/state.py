@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from operator import eq
@@ -26,11 +27,11 @@ class PinState:
 
     __slots__ = ("_digest", "_pins")
     _pins: HashTrieMap[bytes, bytes]
-    _digest: str | None
+    _digest: str
 
     def __init__(self, pins: Iterable[Pin] = ()) -> None:
         self._pins = HashTrieMap((pin.cid, encode_pin(pin)) for pin in pins)
-        self._digest = None
+        self._digest = ""
 
     def apply(self, ops: Sequence[LogOp]) -> PinState:
         """Return the state after ``ops``, in order.
@@ -99,14 +100,19 @@ class PinState:
         The hash covers the CID and the protobuf form of each pin, in the order of the CIDs. The
         length of each value precedes it (8 bytes, big endian).
         """
-        if self._digest is None:
+        deque(self.digest_steps(), maxlen=0)
+        return self._digest
+
+    def digest_steps(self) -> Iterator[None]:
+        """Compute :meth:`digest` a page at a time. After the last step, that method returns at once."""
+        if not self._digest:
             digest = hashlib.sha256()
-            for pin in chain.from_iterable(self.pages()):
-                for part in pin:
+            for page in self.pages():
+                for part in chain.from_iterable(page):
                     digest.update(len(part).to_bytes(8, "big"))
                     digest.update(part)
+                yield
             self._digest = digest.hexdigest()
-        return self._digest
 
     def merge(self, payload: bytes) -> PinState:
         """Return the state with the pins of a rollback entry added. As in Go, none is removed.

@@ -96,9 +96,15 @@ def change_list(
 
 def _copy_of(file: BinaryIO) -> BinaryIO:
     """Return the content of a pipe as a temporary file, which can be read twice."""
-    copy = cast("BinaryIO", TemporaryFile())  # noqa: SIM115 - open until the process ends
-    shutil.copyfileobj(file, copy)
-    copy.seek(0)
+    try:
+        copy = cast("BinaryIO", TemporaryFile())  # noqa: SIM115 - open until the process ends
+        shutil.copyfileobj(file, copy)
+        copy.seek(0)
+    except OSError as error:
+        raise NodeError(
+            f"cannot copy the list to TMPDIR: {error}. Nothing was changed. Give the list as a file, "
+            "or set TMPDIR to a folder with more space."
+        ) from error
     return copy
 
 

@@ -120,5 +120,7 @@ async def _results(
                 chosen = (each for each in found if named is None or each[0] in named)
                 for batch in in_batches(chosen, MAX_CONCURRENT_LEFTOVERS):
                     yield await call_each(run, batch)
+                if named is not None and not missing:
+                    break  # The IPFS daemon need not be asked about the other leftovers.
     refusal: JSONObject = {"outcome": "not-done", "error": "it is not a leftover of this peer"}
     yield [*({"cid": cid_text(cid), **refusal} for cid in sorted(missing)), {"is_complete": True}]

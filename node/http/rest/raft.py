@@ -42,9 +42,10 @@ class RaftHandlers:
         try:
             state = pinset_of(self._consensus)
             pins = len(state)
-            # The digest reads every pin, which would delay heartbeats on this thread.
             if request.query_params.get("digest") == "true":
-                digest = await trio.to_thread.run_sync(state.digest)
+                for _ in state.digest_steps():
+                    await trio.lowlevel.checkpoint()
+                digest = state.digest()
         except InconsistentState as error:
             problem = str(error)
         body = status_body(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -9,9 +10,12 @@ from pathlib import Path
 import pytest
 
 from node import limits
+from node.cli.pin_list import _copy_of
+from node.errors import NodeError
 from tests.node.cli_runner import Run
 from tests.node.fake_daemon import Answer, FakeDaemon, Request, ndjson
 from tests.node.fakes import CID_ABSENT, CID_V0, CID_V1, FakeConsensus
+from tests.node.watched_pins import traced_peak
 
 CIDS = [CID_V0, CID_V1, CID_ABSENT]
 
@@ -53,6 +57,31 @@ def test_import_sends_pins_in_json_and_plain_cids(
     assert [exported, {"cid": CID_V1, "name": "first one"}, {"cid": CID_ABSENT}] == pins_in(
         daemon.requests[0]
     )
+
+
+def test_long_list_is_checked_without_keeping_it(
+    run: Run, daemon: FakeDaemon, tmp_path: Path
+) -> None:
+    def peak_bytes(count: int) -> int:
+        file = tmp_path / "pins"
+        file.write_text(f"{CID_V1} {'n' * 200}\n" * count + "damaged\n")
+        with traced_peak() as peak:
+            ran = run("--host", daemon.url, "pin", "import", str(file))
+        assert f"line {count + 1}: " in ran.err
+        return peak.size_bytes
+
+    peak_bytes(1)  # The command imports its modules.
+    assert peak_bytes(10) + 200_000 > peak_bytes(1000)
+    assert [] == daemon.requests
+
+
+def test_pipe_that_cannot_be_copied_is_an_error(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
+
+    with pytest.raises(NodeError, match=r"TMPDIR.*Nothing was changed"):
+        _copy_of(io.BytesIO(b"list"))
 
 
 def test_peer_adds_the_lifetime_of_a_list_to_its_own_clock(run: Run, daemon: FakeDaemon) -> None:

@@ -68,6 +68,17 @@ async def test_each_removal_of_a_leftover_has_its_own_outcome(tmp_path: Path) ->
     assert ["", "refused", "it is not a leftover of this peer", None] == errors
 
 
+async def test_search_ends_when_the_named_leftovers_are_found(tmp_path: Path) -> None:
+    class ManyLeftovers(Custody):
+        async def leftovers(self) -> AsyncIterator[list[tuple[bytes, PinMode]]]:
+            yield list(self.held.items())
+            raise IPFSError("asked about further pins")
+
+    answer = await ask(tmp_path, "GET", {"cids": [CID_V0]}, custody=ManyLeftovers())
+
+    assert {"is_complete": True} == json.loads(answer.text.splitlines()[-1])
+
+
 @pytest.mark.parametrize(
     "body",
     [None, {}, {"cids": []}, {"all": False}, {"cids": [CID_V0, "x"]}, {"cids": [], "all": True}],
