@@ -38,7 +38,7 @@ _PIN_COLUMNS: Final = {
     "EXPIRES": 20,
 }
 _HIT_COLUMNS: Final = {"CID": 59, "NAME": 18, "CREATED": 20, "HOLDERS": 7}
-_CONTROLS_IN_JSON: Final = re.compile(r"[\x7f-\x9f]")
+_CONTROLS_IN_JSON: Final = re.compile(r"[\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 """JSON encoders escape only the other control characters."""
 
 _conditions = combined(

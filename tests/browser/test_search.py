@@ -52,7 +52,7 @@ async def test_search_box_finds_pins_shows_holders_and_pages(tmp_path: Path) -> 
             "node-a pinned node-b pin error"
         )
         odd = await _search(browser, q="<IMG")
-        assert r"<img src=x onerror=alert(1)>\u001b[2J\u009b\u000a写真&a=%" in odd
+        assert r"<img src=x onerror=alert(1)>\u001b[2J\u009b\u000a写真&a=%\u202e" in odd
         assert await browser.evaluate("document.querySelectorAll('img').length") == 0
         found = await _search(browser, holder="node-a", metadata="owner=ann", since="2026-01-02")
         assert found.startswith("1 pin matches. Photos/a")

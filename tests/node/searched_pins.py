@@ -10,7 +10,7 @@ from tests.node.fakes import A, B
 
 FORMER: Final = "12D3KooWQYhTNQdmr3ArTeUHRYzFg94BKyTkoWBDWez9kSCVe2Xo"
 """A peer that is no member."""
-ODD_NAME: Final = "<img src=x onerror=alert(1)>\x1b[2J\x9b\n写真&a=%"
+ODD_NAME: Final = "<img src=x onerror=alert(1)>\x1b[2J\x9b\n写真&a=%\u202e"
 _FIRST_DAY_S: Final = 1_767_225_600
 
 

@@ -133,7 +133,8 @@ def test_long_list_arrives_whole_and_in_order(run: Run, url: str, consensus: Fak
     lines = run("--host", url, "pin", "ls", "--json").out.split("\n")
 
     expected = [json.dumps(pin_to_json(pin), ensure_ascii=False) for pin in consensus.pins.list()]
-    assert lines == [*(line.replace("\x9b", "\\u009b") for line in expected), ""]
+    escapes = {0x9B: r"\u009b", 0x202E: r"\u202e"}
+    assert lines == [*(line.translate(escapes) for line in expected), ""]
     with ClusterClient(url) as client:
         assert list(client.pins()) == list(consensus.pins.list())
 
@@ -168,7 +169,7 @@ def test_pin_ls_reads_all_pages_and_warns_without_a_leader(
 def test_pin_ls_shows_control_characters_as_text(run: Run, url: str) -> None:
     _, row = run("--host", url, "pin", "ls", "--name", ODD_NAME).out.splitlines()
 
-    assert r"<img src=x onerror=alert(1)>\x1b[2J\x9b\n写真&a=%" in row
+    assert r"<img src=x onerror=alert(1)>\x1b[2J\x9b\n写真&a=%\u202e" in row
 
 
 def test_pin_ls_refuses_bad_input(run: Run, url: str) -> None:
