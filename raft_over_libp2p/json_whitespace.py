@@ -6,7 +6,7 @@ import zlib
 from itertools import product
 from typing import Final
 
-from raft_over_libp2p.limits import MAX_SNAPSHOT_BYTES
+from raft_over_libp2p.limits import MAX_SNAPSHOT_IN_MEMORY_BYTES
 
 _DIGITS: Final = b" \t\n\r"
 _BYTES: Final = tuple(map(bytes, product(_DIGITS, repeat=4)))
@@ -22,7 +22,7 @@ def from_whitespace(space: bytes) -> bytes:
     reader = zlib.decompressobj()
     try:
         number = int(space.translate(bytes.maketrans(_DIGITS, b"0123")), 4)
-        data = reader.decompress(number.to_bytes(len(space) // 4), MAX_SNAPSHOT_BYTES)
+        data = reader.decompress(number.to_bytes(len(space) // 4), MAX_SNAPSHOT_IN_MEMORY_BYTES)
     except (ValueError, OverflowError, zlib.error) as error:
         raise ValueError("the end of the snapshot is damaged") from error
     if not reader.eof:

@@ -6,6 +6,7 @@ from typing import Final
 
 KIB: Final = 1024
 MIB: Final = 1024 * KIB
+GIB: Final = 1024 * MIB
 
 MAX_ENTRY_DATA_BYTES: Final = 1 * MIB
 """Data of one entry. hashicorp/raft recommends at most 512 KiB; a pin has a few hundred bytes."""
@@ -121,7 +122,25 @@ MAX_ENTRIES_READ_FOR_REQUESTS: Final = 32 * KIB
 MAX_STALE_TAIL_ENTRIES: Final = 64 * KIB
 """No-op entries that a leader appends to replace a peer's longer, conflicting log. A Go leader that
 loses its connections appends fewer entries before its lease of 0.5 s expires."""
-MAX_SNAPSHOT_BYTES: Final = 1024 * MIB
+MAX_SNAPSHOT_BYTES: Final = 256 * GIB
+"""A snapshot on disk or on the wire. That is 1.8 billion pins of 150 bytes, or 270 million of 1 kB."""
+MAX_SNAPSHOT_IN_MEMORY_BYTES: Final = 1 * GIB
+"""A snapshot in ``MemoryStores``, and the compressed part of a snapshot of ``JSONState``."""
+SMALL_SNAPSHOT_BYTES: Final = 16 * MIB
+"""Up to this size, a snapshot is so cheap that it needs no planning of disk space or of time."""
+SNAPSHOT_BYTES_PER_LOG_BYTE: Final = 16
+"""After a larger snapshot, the next periodic one waits until the log has grown by this fraction of
+its size. So each byte of the log causes at most this many bytes of snapshots."""
+MAX_SNAPSHOT_VERIFIED_AT_START_BYTES: Final = 256 * MIB
+"""A start checks only the size of a larger snapshot. Its checksum is verified before each use."""
+SNAPSHOT_SYNC_BYTES: Final = 8 * MIB
+"""Unsynced data of a snapshot. An fsync of the log may have to wait until that is on the disk."""
+MAX_SPOOLED_BYTES: Final = 4 * MIB
+"""Data of a received snapshot that waits for the disk. Above this, the transport stops reading."""
+RESERVED_DISK_BYTES: Final = 64 * MIB
+"""Free space that a large snapshot must leave for the log: four segments."""
+MAX_SNAPSHOT_PAUSE_S: Final = 60.0
+"""How long a leader waits before it sends a large snapshot to a peer that refused the last one."""
 MAX_INBOUND_SNAPSHOTS: Final = 4
 """Peers that may send a snapshot at the same time: the leader and previous leaders."""
 SNAPSHOT_CHUNK_BYTES: Final = 64 * KIB

@@ -83,6 +83,7 @@ class SnapshotTaken:
     """The snapshot that ``Ready.take_snapshot`` requested at ``index`` is durable and verified."""
 
     index: Index
+    size_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)

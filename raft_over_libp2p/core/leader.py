@@ -357,6 +357,21 @@ class Leader:
         pinned = (peer.snapshot_pinned for peer in self.peers.values())
         return min((meta.index for meta in pinned if meta is not None), default=None)
 
+    def compaction_limit(self) -> Index | None:
+        """Return the last entry that a new snapshot may remove for the sake of the peers, or None.
+
+        A peer that catches up keeps its entries if another snapshot would be expensive for it. It
+        keeps at most those after the previous snapshot, so a slow peer cannot fill the disk.
+        """
+        limit = self.oldest_snapshot_sent()
+        if self._snapshots.is_large:
+            for peer in self.peers.values():
+                if peer.mode is ProgressMode.REPLICATE and not peer.is_silent:
+                    # The next request states the term of the entry at the match index.
+                    needless = Index(max(peer.match_index - 1, self._state.log.snapshot_index))
+                    limit = needless if limit is None else min(limit, needless)
+        return limit
+
     # -- reads
 
     def register_read(self, reader: Reader) -> None:
@@ -546,7 +561,9 @@ class Leader:
             if member.suffrage is not Suffrage.STAGING:
                 continue
             peer = self.peers[member.id]
-            if state.now - peer.contact > state.config.join_timeout_s:
+            # A Go peer may respond to nothing else while it installs a snapshot (rule 17).
+            silence_s = state.now - max(peer.contact, peer.snapshot_installed_at)
+            if silence_s > state.config.join_timeout_s and not peer.is_installing:
                 change = MembershipChange(ChangeKind.REMOVE_SERVER, member.id)
             elif self._has_caught_up(peer) and self._makes_a_majority(peer):
                 change = MembershipChange(ChangeKind.ADD_VOTER, member.id, member.address)

@@ -48,6 +48,8 @@ class Log:
             "the log must reach back to the snapshot, and at least up to it",
         )
         self.durable_index = self.last_index
+        self.appended_bytes = 0
+        """Size of all entries that this object has appended, also of those that were removed since."""
         self._recent: list[LogEntry] = []
         self._recent_from = Index(self.last_index + 1)
         self._ends: list[int] = []
@@ -139,10 +141,11 @@ class Log:
     def append(self, entries: Sequence[LogEntry]) -> None:
         """Append entries that follow the last one; they become durable with the next write."""
         invariant(entries[0].index == self.last_index + 1, "an append must follow the last entry")
-        size = self._bytes_up_to(len(self._recent))
+        size = before = self._bytes_up_to(len(self._recent))
         for entry in entries:
             size += entry.size
             self._ends.append(size)
+        self.appended_bytes += size - before
         self._recent.extend(entries)
         self.last_index, self.last_term = entries[-1].index, entries[-1].term
 

@@ -125,7 +125,7 @@ class Machine:
     ) -> None:
         """Start as a follower with the state in ``log`` and ``initial``."""
         self._state = State(server_id, config, log, initial, rng, codec, now)
-        self._snapshots = SnapshotPolicy(self._state, initial.snapshot)
+        self._snapshots = SnapshotPolicy(self._state, initial)
         self._reads = FollowerReads(self._state)
         self._candidate: Candidate | None = None
         self._leader: Leader | None = None
@@ -437,8 +437,8 @@ class Machine:
         state.membership.apply(state.applied_index)
 
     def _on_snapshot_taken(self, event: SnapshotTaken) -> None:
-        oldest_sent = None if self._leader is None else self._leader.oldest_snapshot_sent()
-        self._snapshots.on_taken(event.index, oldest_sent)
+        limit = None if self._leader is None else self._leader.compaction_limit()
+        self._snapshots.on_taken(event, limit)
 
     # -- time
 

@@ -74,6 +74,9 @@ class Replication:
     increase ``match_index``, but do not affect what is sent next.
     """
 
+    snapshot_installed_at = -math.inf
+    """When the peer last acknowledged a snapshot. ``contact`` only says when that was sent."""
+
     def __init__(
         self, peer: ServerID, state: State, reads: LeaderReads, next_index: Index, contact: float
     ) -> None:
@@ -368,6 +371,7 @@ class Replication:
     def on_snapshot_installed(self, index: Index) -> None:
         """Continue with the entries after the snapshot that the peer installed."""
         self.snapshot_acknowledged = max(self.snapshot_acknowledged, index)
+        self.snapshot_installed_at = self._state.now
         self.match_index = max(self.match_index, index)
         self.reach = index
         self.probe(NO_INDEX)

@@ -1,12 +1,24 @@
-"""Decides when to take a snapshot, and whether to install a leader's (Raft §7, thesis 5.1)."""
+"""Decides when to take a snapshot, and whether to install a leader's (Raft §7, thesis 5.1).
+
+A snapshot costs time in proportion to the state. So after a large snapshot, the next periodic one
+waits until the log has grown by a share of that size (thesis 5.1.2). Then the cost for each entry
+does not depend on the size of the state.
+"""
 
 from __future__ import annotations
 
 import math
 from dataclasses import dataclass
 
-from raft_over_libp2p.core.events import SnapshotNotStored, SnapshotNotTaken, SnapshotStored
+from raft_over_libp2p import limits
+from raft_over_libp2p.core.events import (
+    SnapshotNotStored,
+    SnapshotNotTaken,
+    SnapshotStored,
+    SnapshotTaken,
+)
 from raft_over_libp2p.core.follower import leader_refusal
+from raft_over_libp2p.core.interfaces import InitialState
 from raft_over_libp2p.core.membership import PlacedConfiguration
 from raft_over_libp2p.core.messages import (
     LATER_SNAPSHOT_NEEDED,
@@ -28,14 +40,19 @@ class _Installing:
     call: CallID
     meta: SnapshotMeta
     term: Term
+    size_bytes: int
 
 
 class SnapshotPolicy:
     """Decides when a snapshot is taken, installs those of leaders, and compacts the log."""
 
-    def __init__(self, state: State, newest: SnapshotMeta | None) -> None:
+    def __init__(self, state: State, initial: InitialState) -> None:
         self._state = state
-        self.newest = newest
+        self.newest = initial.snapshot
+        self._newest_bytes = initial.snapshot_bytes
+        self._covered_bytes = -initial.log_bytes
+        """The value of ``Log.appended_bytes`` when the newest snapshot was begun."""
+        self._taking_covers_bytes = 0
         self.check_at = state.now + state.random_timeout(state.config.snapshot_interval_s)
         """When to check next whether a snapshot is due."""
         self._taking: SnapshotMeta | None = None
@@ -49,8 +66,21 @@ class SnapshotPolicy:
         """Request a snapshot if enough entries were applied since the last one."""
         state = self._state
         self.check_at = state.now + state.random_timeout(state.config.snapshot_interval_s)
-        if state.applied_index - state.log.snapshot_index >= state.config.snapshot_threshold:
+        applied = state.applied_index - state.log.snapshot_index
+        if applied >= state.config.snapshot_threshold and self._has_log_grown():
             self._is_wanted = True
+
+    @property
+    def is_large(self) -> bool:
+        """Whether the newest snapshot is expensive to take and to send."""
+        return self._newest_bytes > limits.SMALL_SNAPSHOT_BYTES
+
+    def _has_log_grown(self) -> bool:
+        if not self.is_large:
+            return True
+        grown_bytes = self._state.log.appended_bytes - self._covered_bytes
+        is_enough = grown_bytes * limits.SNAPSHOT_BYTES_PER_LOG_BYTE >= self._newest_bytes
+        return is_enough and self._taking is None  # The one being written will cover these entries.
 
     def want(self) -> bool:
         """Request a snapshot now. Return False if nothing was applied since the last one."""
@@ -86,6 +116,7 @@ class SnapshotPolicy:
             return  # a leader's snapshot was installed since
         placed = state.membership.applied
         invariant(placed.index <= index, "a snapshot's configuration is not newer than it is")
+        self._taking_covers_bytes = state.log.appended_bytes
         self._taking = ready.take_snapshot = SnapshotMeta(
             index=index,
             term=term,
@@ -93,13 +124,14 @@ class SnapshotPolicy:
             configuration_index=placed.index,
         )
 
-    def on_taken(self, index: Index, oldest_sent: Index | None) -> None:
+    def on_taken(self, event: SnapshotTaken, limit: Index | None) -> None:
         """Compact the log after a snapshot is durable; see :meth:`_compact`."""
-        meta = self._end_taking(index)
-        if meta is not None and index > self._state.log.snapshot_index:
-            self.newest = meta
+        meta = self._end_taking(event.index)
+        if meta is not None and meta.index > self._state.log.snapshot_index:
+            self.newest, self._newest_bytes = meta, event.size_bytes
+            self._covered_bytes = self._taking_covers_bytes
             self._state.log.cover(meta.index, meta.term)
-            self._compact(oldest_sent)
+            self._compact(limit)
 
     def on_not_taken(self, event: SnapshotNotTaken) -> None:
         """Report the failure. The next check follows after the usual interval."""
@@ -117,16 +149,15 @@ class SnapshotPolicy:
         self._taking = None
         return meta
 
-    def _compact(self, oldest_sent: Index | None) -> None:
+    def _compact(self, limit: Index | None) -> None:
         """Remove entries that the newest snapshot covers, except the trailing ones.
 
-        Entries after ``oldest_sent``, the oldest snapshot on its way to a peer, also stay: that
-        peer needs them next.
+        Entries after ``limit`` also stay, because a peer needs them next.
         """
         log = self._state.log
         upto = min(log.snapshot_index, log.last_index - self._state.config.trailing_logs)
-        if oldest_sent is not None:
-            upto = min(upto, oldest_sent)
+        if limit is not None:
+            upto = min(upto, limit)
         if upto >= log.first_index:
             log.remove_prefix(Index(upto))
 
@@ -177,7 +208,7 @@ class SnapshotPolicy:
         else:
             state.hear_leader()
             meta = SnapshotMeta.of_request(request)
-            self._installing = _Installing(call, meta, state.term)
+            self._installing = _Installing(call, meta, state.term, request.size_bytes)
             state.ready.store_snapshot.append(StoreSnapshot(call, meta))
 
     def _is_wanted_from_leader(self, request: InstallSnapshotRequest) -> bool:
@@ -220,6 +251,7 @@ class SnapshotPolicy:
             state.reply_acknowledging(call, response, meta.index)
             return
         state.ready.adopt_snapshot = StoreSnapshot(call, meta)
+        self._newest_bytes, self._covered_bytes = installing.size_bytes, state.log.appended_bytes
         agrees = state.log.term(meta.index) == meta.term and state.log.durable_index >= meta.index
         if agrees and not state.is_disputed:
             state.log.cover(meta.index, meta.term)

@@ -1,14 +1,22 @@
 """Take, install and send snapshots of the state machine.
 
-Writing, verifying and decoding a large snapshot takes seconds. This happens in another thread, one
+Writing, verifying and decoding a large snapshot takes minutes. This happens in another thread, one
 snapshot at a time, while the driver continues. On the trio thread, the state machine only returns
 or replaces its state.
+
+That work ends at the next chunk when the server stops, or when it drops the snapshot. The chunks that
+a state machine decodes then raise ``trio.Cancelled``, and the generator of its own snapshot is closed.
+
+The core installs one received snapshot at a time, and refuses another one meanwhile. So a snapshot
+that arrives during an installation is not read from the network until that has ended. Otherwise the
+leader would send it again and again. A snapshot of a later term ends the installation instead, because
+the core would not adopt the result.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -33,14 +41,17 @@ from raft_over_libp2p.errors import (
     StorageError,
 )
 from raft_over_libp2p.raft.pending import Waiter
-from raft_over_libp2p.raft.spool import SnapshotSpool
+from raft_over_libp2p.raft.spool import SnapshotProgress, SnapshotSpool
 from raft_over_libp2p.raft.state_machine import FSM
 from raft_over_libp2p.raft.worker import Worker
+from raft_over_libp2p.storage.cancellation import check_cancelled
 from raft_over_libp2p.storage.interface import (
     SnapshotInfo,
     SnapshotReader,
+    SnapshotSink,
     SnapshotStore,
 )
+from raft_over_libp2p.storage.snapshot_store import check_snapshot_space
 from raft_over_libp2p.transport.interface import Spool
 from raft_over_libp2p.types import CallID, Index, ServerID, Term
 
@@ -68,12 +79,13 @@ def decode_snapshot(fsm: FSM[Any, Image], reader: SnapshotReader) -> Image:
 
 def _chunks(reader: SnapshotReader) -> Iterator[bytes]:
     while chunk := reader.read(_CHUNK_BYTES):
+        check_cancelled()
         yield chunk
 
 
 def write_snapshot(
     store: SnapshotStore, meta: SnapshotMeta, chunks: Iterable[bytes], unix_ms: int
-) -> None:
+) -> SnapshotInfo:
     """Write ``chunks``, the result of ``fsm.snapshot``, as a snapshot taken at ``unix_ms``.
 
     On return the snapshot is durable and verified. A crash before that leaves no snapshot.
@@ -85,13 +97,17 @@ def write_snapshot(
     sink = store.create(meta, unix_ms)
     try:
         for chunk in chunks:
+            check_cancelled()
             sink.write(chunk)
-    except StorageError:
+        return sink.finish()
+    except DurabilityLost:
         raise
     except BaseException:
         sink.cancel()
         raise
-    sink.finish()
+    finally:
+        if isinstance(chunks, Generator):
+            chunks.close()
 
 
 class SnapshotManager:
@@ -130,6 +146,11 @@ class SnapshotManager:
     def holds_any(self) -> bool:
         """Whether a received snapshot waits for the core's decision."""
         return bool(self._spools)
+
+    @property
+    def incoming(self) -> SnapshotProgress | None:
+        """How far the installation of a leader's snapshot is; None if there is none."""
+        return next((spool.progress for spool in self._spools.values()), None)
 
     def run_in(self, nursery: trio.Nursery) -> None:
         """Start background tasks in ``nursery`` from now on."""
@@ -172,15 +193,18 @@ class SnapshotManager:
 
     async def _take(self, meta: SnapshotMeta, chunks: Iterator[bytes]) -> None:
         try:
-            await self._worker.run(
-                lambda: write_snapshot(self._store, meta, chunks, time.time_ns() // 1_000_000)
-            )
+            info = await self._worker.run(partial(self._write, meta, chunks))
         except DurabilityLost as error:
             self._fail(error)
         except (StorageError, ValueError) as error:
             self._deliver(SnapshotNotTaken(meta.index, str(error)))
         else:
-            self._deliver(SnapshotTaken(meta.index))
+            self._deliver(SnapshotTaken(meta.index, info.size_bytes))
+
+    def _write(self, meta: SnapshotMeta, chunks: Iterator[bytes]) -> SnapshotInfo:
+        for newest in self._store.list()[:1]:  # The next snapshot has about the same size.
+            check_snapshot_space(self._store, newest.size_bytes, is_decoded=False)
+        return write_snapshot(self._store, meta, chunks, time.time_ns() // 1_000_000)
 
     def answer_waiters(self, event: SnapshotTaken | SnapshotNotTaken) -> None:
         """Wake the callers of :meth:`taken`. Call this in the turn in which the core gets ``event``."""
@@ -205,7 +229,11 @@ class SnapshotManager:
         arriving = sum(spool.is_arriving for spool in self._spools.values())
         if not self._is_worth_receiving(peer, request) or arriving >= limits.MAX_SNAPSHOTS_SPOOLED:
             return None
-        spool = self._spools[call] = SnapshotSpool(request.size_bytes, self._spool_writer)
+        spool = SnapshotSpool(request.term, request.size_bytes, self._spool_writer)
+        for earlier in self._spools.values():
+            if earlier.accepted.is_set() and earlier.term < spool.term:
+                earlier.preparation.cancel()
+        self._spools[call] = spool
         self._start(self._receive, call, SnapshotMeta.of_request(request), spool)
         return spool
 
@@ -222,17 +250,29 @@ class SnapshotManager:
             await spool.remove()
 
     async def _prepare(self, call: CallID, meta: SnapshotMeta, spool: SnapshotSpool) -> Event:
-        create = partial(self._store.create, meta, time.time_ns() // 1_000_000)
+        for earlier in list(self._spools.values()):
+            if earlier is not spool and earlier.accepted.is_set():
+                await earlier.removed.wait()
+        create = partial(self._create, meta, spool.size_bytes)
+        reason = "the leader of a later term sends another snapshot"
         try:
-            await spool.copy_to(await self._spool_writer.run(create))
-            spool.state = await self._worker.run(lambda: decode_snapshot(self._fsm, spool.seal()))
+            with spool.preparation:
+                await spool.copy_to(create)
+                spool.state = await self._worker.run(
+                    lambda: decode_snapshot(self._fsm, spool.seal())
+                )
+                return SnapshotStored(call)
         except DurabilityLost:
             raise
         except (StorageError, ValueError) as error:
-            spool.discard()
-            await spool.accepted.wait()
-            return SnapshotNotStored(call, str(error))
-        return SnapshotStored(call)
+            reason = str(error)
+        spool.discard()
+        await spool.accepted.wait()
+        return SnapshotNotStored(call, reason)
+
+    def _create(self, meta: SnapshotMeta, size_bytes: int) -> SnapshotSink:
+        check_snapshot_space(self._store, size_bytes, is_decoded=True)
+        return self._store.create(meta, time.time_ns() // 1_000_000)
 
     def store(self, stored: StoreSnapshot) -> None:
         """Sync and decode the snapshot of an InstallSnapshot request, and report the result to the core."""

@@ -26,9 +26,10 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from typing import Final
 from zlib import crc32
+
+from msgspec import Struct
 
 from raft_over_libp2p.errors import LocalProtocolError
 from raft_over_libp2p.types import Index, LogEntry
@@ -41,12 +42,13 @@ _RECORD: Final = struct.Struct("<IQQB")
 BATCH_HEADER_BYTES: Final = _HEADER.size + _CRC.size
 RECORD_HEADER_BYTES: Final = _CRC.size + _RECORD.size
 _RESET: Final = 1 << 31
+_CRC_RESIDUE: Final = 0x2144DF1C
+"""The CRC-32 of any data that ends with its own CRC-32, whatever the seed."""
 _MAX_PAYLOAD_BYTES: Final = 1 << 30
 """More than any batch (64 MiB of uncommitted entries), and less than the maximum of a u32."""
 
 
-@dataclass(frozen=True, slots=True)
-class Batch:
+class Batch(Struct, frozen=True, gc=False):
     """A complete batch, which extends from ``offset`` to ``end`` in its file."""
 
     offset: int
@@ -107,9 +109,9 @@ def parse_batch(data: bytes, offset: int, seed: int) -> Batch | None:
     _, payload_crc, count, length, number, first_index = _HEADER.unpack_from(data, offset)
     start = offset + BATCH_HEADER_BYTES
     end = start + length
-    if end > len(data) or crc32(memoryview(data)[start:end]) != payload_crc:
+    if end > len(data) or crc32(data[start:end]) != payload_crc:
         return None
-    if data[end - len(_TRAILER) : end] != _TRAILER:
+    if not data.endswith(_TRAILER, 0, end):
         return None
     return Batch(offset, end, number, first_index, count & ~_RESET, bool(count & _RESET))
 
@@ -149,8 +151,6 @@ def has_record(data: bytes, offset: int, seed: int, index: int, term: int, lengt
 
 
 def _is_header(data: bytes, offset: int, seed: int) -> bool:
-    end = offset + _HEADER.size
-    if data[offset : offset + len(_MAGIC)] != _MAGIC or end + _CRC.size > len(data):
-        return False
-    (crc,) = _CRC.unpack_from(data, end)
-    return bool(crc == crc32(data[offset:end], seed))
+    header = data[offset : offset + BATCH_HEADER_BYTES]
+    is_whole = len(header) == BATCH_HEADER_BYTES and header.startswith(_MAGIC)
+    return is_whole and crc32(header, seed) == _CRC_RESIDUE

@@ -148,6 +148,10 @@ class FileSystem(Protocol):
         """Return the nine permission bits of ``path``."""
         ...
 
+    def free_bytes(self, path: str) -> int:
+        """Return the space that this process can still use on the disk of the directory ``path``."""
+        ...
+
     def sync_directory(self, path: str) -> None:
         """Make the names in the directory ``path`` durable."""
         ...
@@ -254,6 +258,12 @@ class RealFileSystem:
     def permissions(self, path: str) -> int:
         with _storage_errors("inspect", path):
             return stat.S_IMODE(os.lstat(path).st_mode) & 0o777
+
+    def free_bytes(self, path: str) -> int:
+        with _storage_errors("inspect", path):
+            disk = os.statvfs(path)
+        # Some network file systems report no size at all.
+        return disk.f_bavail * disk.f_frsize if disk.f_blocks else sys.maxsize
 
     def sync_directory(self, path: str) -> None:
         with _storage_errors("open", path, DurabilityLost):

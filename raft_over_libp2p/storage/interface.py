@@ -155,7 +155,7 @@ class SnapshotSink(Protocol):
 
         Raises:
             DiskFull: the snapshot was cancelled.
-            StorageError: the snapshot exceeds ``MAX_SNAPSHOT_BYTES`` and was cancelled.
+            StorageError: the snapshot exceeds the limit of the store and was cancelled.
             DurabilityLost: stop this server.
 
         """
@@ -244,7 +244,8 @@ class SnapshotStore(Protocol):
     def newest_restorable(self) -> SnapshotInfo | None:
         """Return the newest undamaged snapshot, or None if there are no snapshots.
 
-        On return the snapshot is durable. ``skipped`` then contains all newer snapshots.
+        On return the snapshot is durable. ``skipped`` then contains all newer snapshots. Damage in
+        a large snapshot may show only when it is opened.
 
         Raises:
             CorruptSnapshot: all snapshots are unusable; the message names them.

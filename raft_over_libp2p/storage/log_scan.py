@@ -39,7 +39,7 @@ from raft_over_libp2p.storage.segment import (
     open_segment,
     segment_number,
 )
-from raft_over_libp2p.types import CONFIGURATION_TYPES
+from raft_over_libp2p.types import CONFIGURATION_TYPES, Index
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,12 +107,8 @@ def _check_begins(scan: ScannedLog) -> None:
 def _scan_segment(scan: ScannedLog, segment: Segment, *, is_first: bool) -> None:
     path = segment.file.path
     data = segment.file.pread(segment.file.size(), 0)
-    offset = SEGMENT_HEADER_BYTES
-    while (batch := parse_batch(data, offset, segment.seed)) is not None:
-        if scan.torn is not None:
-            raise CorruptLog(scan.torn.path, scan.torn.offset, "a complete batch follows")
-        _take(scan, segment, data, batch, begins_log=is_first and segment.is_empty)
-        offset = segment.end = batch.end
+    _take_batches(scan, segment, data, is_first=is_first)
+    offset = segment.end
     if data[offset:] == bytes(len(data) - offset):
         return
     if scan.torn is not None:
@@ -123,37 +119,72 @@ def _scan_segment(scan: ScannedLog, segment: Segment, *, is_first: bool) -> None
     scan.torn = TornBatch(path, offset)
 
 
-def _take(
-    scan: ScannedLog, segment: Segment, data: bytes, batch: Batch, *, begins_log: bool
-) -> None:
-    index = scan.index
-    path = segment.file.path
-    # The first segment may start with any batch, because earlier segments were removed. Segment 1
-    # starts with batch 1.
-    is_start = begins_log and segment.number > 1
-    if not is_start and batch.number != scan.last_batch + 1:
-        raise CorruptLog(
-            path, batch.offset, f"batch {batch.number} follows batch {scan.last_batch}"
+class _Run:
+    """Batches of one segment, each of which appends to the one before it.
+
+    They enter the index together. So a log of small batches opens faster.
+    """
+
+    def __init__(self, first: Index) -> None:
+        self._first = first
+        self.next_index: int = first
+        self._offsets: list[int] = []
+        self._lengths: list[int] = []
+        self._terms: list[int] = []
+        self._configurations: list[int] = []
+
+    def add(self, path: str, data: bytes, batch: Batch) -> None:
+        expected = self.next_index
+        for offset, length, entry_index, term, entry_type in records(data, batch):
+            if entry_index != expected:
+                raise CorruptLog(path, offset, f"found entry {entry_index} instead of {expected}")
+            expected += 1
+            self._offsets.append(offset)
+            self._lengths.append(length)
+            self._terms.append(term)
+            if entry_type in CONFIGURATION_TYPES:
+                self._configurations.append(entry_index)
+        self.next_index = expected
+
+    def enter(self, index: LogIndex, segment: Segment) -> None:
+        index.replace_from(
+            self._first,
+            segment.number,
+            self._offsets,
+            self._terms,
+            self._lengths,
+            self._configurations,
         )
-    if batch.is_reset:
-        index.reset(batch.first_index)
-    elif not is_start and batch.first_index > index.last + 1:
-        raise CorruptLog(
-            path, batch.offset, f"entry {batch.first_index} follows entry {index.last}"
-        )
-    offsets, lengths, terms, configurations = [], [], [], []
-    expected: int = batch.first_index
-    for offset, length, entry_index, term, entry_type in records(data, batch):
-        if entry_index != expected:
-            raise CorruptLog(path, offset, f"found entry {entry_index} instead of {expected}")
-        expected += 1
-        offsets.append(offset)
-        lengths.append(length)
-        terms.append(term)
-        if entry_type in CONFIGURATION_TYPES:
-            configurations.append(entry_index)
-    index.replace_from(batch.first_index, segment.number, offsets, terms, lengths, configurations)
-    scan.last_batch = batch.number
+
+
+def _take_batches(scan: ScannedLog, segment: Segment, data: bytes, *, is_first: bool) -> None:
+    """Add the complete batches of ``segment`` to the index, and set its ``end``."""
+    path, index = segment.file.path, scan.index
+    run: _Run | None = None
+    while (batch := parse_batch(data, segment.end, segment.seed)) is not None:
+        if scan.torn is not None:
+            raise CorruptLog(scan.torn.path, scan.torn.offset, "a complete batch follows")
+        # The first segment may start with any batch, because earlier segments were removed. Segment 1
+        # starts with batch 1.
+        is_start = run is None and is_first and segment.number > 1
+        if not is_start and batch.number != scan.last_batch + 1:
+            raise CorruptLog(
+                path, batch.offset, f"batch {batch.number} follows batch {scan.last_batch}"
+            )
+        if run is None or batch.is_reset or batch.first_index != run.next_index:
+            if run is not None:
+                run.enter(index, segment)
+            if batch.is_reset:
+                index.reset(batch.first_index)
+            elif not is_start and batch.first_index > index.last + 1:
+                raise CorruptLog(
+                    path, batch.offset, f"entry {batch.first_index} follows entry {index.last}"
+                )
+            run = _Run(batch.first_index)
+        run.add(path, data, batch)
+        scan.last_batch, segment.end = batch.number, batch.end
+    if run is not None:
+        run.enter(index, segment)
 
 
 def _make_durable(

@@ -218,10 +218,10 @@ class MemorySnapshotSink:
         if self._sealed is not None:
             raise LocalProtocolError(f"snapshot {self._id} is sealed")
         self.size_bytes += len(chunk)
-        if self.size_bytes > limits.MAX_SNAPSHOT_BYTES:
+        if self.size_bytes > limits.MAX_SNAPSHOT_IN_MEMORY_BYTES:
             self.cancel()
             raise StorageError(
-                f"the snapshot exceeds the limit of {limits.MAX_SNAPSHOT_BYTES} bytes"
+                f"the snapshot exceeds the limit of {limits.MAX_SNAPSHOT_IN_MEMORY_BYTES} bytes"
             )
         self._data += chunk
 

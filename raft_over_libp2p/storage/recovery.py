@@ -26,13 +26,17 @@ A crash always leaves one of the first three cases:
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Final
 
+from raft_over_libp2p import limits
 from raft_over_libp2p.core.interfaces import ConfigurationCodec, InitialState
 from raft_over_libp2p.core.ready import SnapshotMeta
 from raft_over_libp2p.errors import REJOIN_ADVICE, CorruptLog, MalformedMessage, StorageError
 from raft_over_libp2p.storage.bootstrap import finish_bootstrap
 from raft_over_libp2p.storage.interface import LogStore, Stores
 from raft_over_libp2p.types import NO_INDEX, Index, LogEntry
+
+_SAMPLED_ENTRIES: Final = 64
 
 
 def load_initial_state(folder: Stores, codec: ConfigurationCodec) -> InitialState:
@@ -80,12 +84,23 @@ def load_initial_state(folder: Stores, codec: ConfigurationCodec) -> InitialStat
         if snapshot.term > state.term:
             state = replace(state, term=snapshot.term, vote=None)
             folder.stable.save(state)
+    snapshot_bytes = newest.size_bytes if newest else 0
     return InitialState(
         hard_state=state,
         snapshot=snapshot,
         configuration_entries=configurations,
         applied_index=covered,
+        snapshot_bytes=snapshot_bytes,
+        log_bytes=_bytes_after(log, covered) if snapshot_bytes > limits.SMALL_SNAPSHOT_BYTES else 0,
     )
+
+
+def _bytes_after(log: LogStore, covered: Index) -> int:
+    """Estimate the size of the entries after ``covered``, from a sample of them."""
+    indexes = range(covered + 1, log.last_index() + 1)
+    sample = indexes[:: len(indexes) // _SAMPLED_ENTRIES + 1]
+    sampled_bytes = sum(log.entries(Index(index), Index(index), 0)[0].size for index in sample)
+    return sampled_bytes * len(indexes) // max(len(sample), 1)
 
 
 def _gap(folder: Stores, snapshot: SnapshotMeta | None) -> StorageError:

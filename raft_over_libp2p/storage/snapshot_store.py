@@ -10,7 +10,7 @@
 
 A snapshot is written in these steps. A crash before step 5 leaves only a ``.tmp`` directory.
 
-1. Write and sync ``state.bin``.
+1. Write ``state.bin``, and sync it after every ``SNAPSHOT_SYNC_BYTES`` and at its end.
 2. Read ``state.bin`` back, and verify its checksum.
 3. Write and sync ``meta.json``.
 4. Sync the snapshot's directory. Go omits this step.
@@ -24,7 +24,10 @@ store is opened, it removes all ``.tmp`` directories.
 
 A snapshot found at start is trusted if its checksum matches, because only synced files get a final
 name. The names themselves may not be durable yet, so the store syncs them before anything relies on
-the snapshot.
+the snapshot. A start does not read a very large snapshot, because a state machine with a database
+may not need it. No byte of a snapshot is used before its checksum was verified.
+
+Verifying stops when the trio task that waits for it is cancelled (``cancellation``).
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ from __future__ import annotations
 import re
 import threading
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Final
 
 from fastcrc import crc64
@@ -50,14 +53,21 @@ from raft_over_libp2p.errors import (
     StorageError,
     TooManyOpenFiles,
 )
+from raft_over_libp2p.storage.cancellation import check_cancelled
 from raft_over_libp2p.storage.filesystem import File, FileSystem, read_file, write_file
-from raft_over_libp2p.storage.interface import SkippedSnapshot, SnapshotInfo, newest_first
+from raft_over_libp2p.storage.interface import (
+    SkippedSnapshot,
+    SnapshotInfo,
+    SnapshotStore,
+    newest_first,
+)
 from raft_over_libp2p.storage.snapshot_meta import (
     MAX_META_BYTES,
     encode_meta,
     parse_meta,
     with_checksum,
 )
+from raft_over_libp2p.storage.space import check_free_space
 
 SNAPSHOTS_RETAINED: Final = 5
 """IPFS Cluster's ``raft_max_snapshots``."""
@@ -82,6 +92,9 @@ class FileSnapshotStore:
         DurabilityLost: stop this server.
 
     """
+
+    state_size_ratio = 0.0
+    """The space that the state machine needs on this disk for each byte of a snapshot that it decodes."""
 
     def __init__(self, fs: FileSystem, folder: str, *, retain: int = SNAPSHOTS_RETAINED) -> None:
         if retain < 1:
@@ -113,7 +126,8 @@ class FileSnapshotStore:
         """Return the newest undamaged snapshot, or None if there are no snapshots.
 
         ``skipped`` then lists all newer snapshots. The store does not verify again what it has
-        written or verified since it was opened.
+        written or verified since it was opened. Above ``MAX_SNAPSHOT_VERIFIED_AT_START_BYTES``, it
+        checks only the size.
 
         Raises:
             CorruptSnapshot: all snapshots are damaged; the message names them.
@@ -123,7 +137,10 @@ class FileSnapshotStore:
         for info in self.list():
             path = self._path(info)
             try:
-                if info.snapshot_id not in self._verified:
+                if info.size_bytes > limits.MAX_SNAPSHOT_VERIFIED_AT_START_BYTES:
+                    with closing(self._fs.open_file(f"{path}/{_STATE_NAME}")) as file:
+                        _check_size(file, info)
+                elif info.snapshot_id not in self._verified:
                     self.open(info).close()
             except TooManyOpenFiles:
                 raise
@@ -142,6 +159,14 @@ class FileSnapshotStore:
 
     def open(self, info: SnapshotInfo) -> FileSnapshotReader:
         return open_snapshot(self._fs, self.path, info)
+
+    def check_space(self, size_bytes: int, *, is_decoded: bool) -> None:
+        """Raise ``DiskFull`` unless a snapshot fits, and with ``is_decoded`` also its state."""
+        purpose = f"a snapshot of {size_bytes // limits.MIB} MiB"
+        if is_decoded and self.state_size_ratio:
+            purpose += " and its database"
+            size_bytes += int(size_bytes * self.state_size_ratio)
+        check_free_space(self._fs, self.path, size_bytes, purpose)
 
     def create(self, meta: SnapshotMeta, unix_ms: int) -> FileSnapshotSink:
         while True:
@@ -192,7 +217,7 @@ class FileSnapshotSink:
         self._meta = meta
         self._finished = finished
         self._crc = 0
-        self.size_bytes = 0
+        self.size_bytes = self._synced_bytes = 0
         self._sealed: SnapshotInfo | None = None
         self._is_over = False
         self._path = f"{directory}/{snapshot_id}{_TMP_SUFFIX}"
@@ -213,12 +238,25 @@ class FileSnapshotSink:
                 f"snapshot {self._path} exceeds the limit of {limits.MAX_SNAPSHOT_BYTES} bytes"
             )
         try:
+            if self.size_bytes - self._synced_bytes >= limits.SNAPSHOT_SYNC_BYTES:
+                self._sync_part()
             self._file.pwrite(chunk, self.size_bytes)
         except DiskFull:
             self.cancel()
             raise
         self._crc = crc64.xz(chunk, self._crc)
         self.size_bytes += len(chunk)
+
+    def _sync_part(self) -> None:
+        """Sync the data so far. Raise ``DiskFull`` before a large snapshot takes the log's space."""
+        self._file.fdatasync()
+        self._synced_bytes = self.size_bytes
+        is_large = self.size_bytes > limits.SMALL_SNAPSHOT_BYTES
+        if is_large and self._fs.free_bytes(self._path) < limits.RESERVED_DISK_BYTES:
+            raise DiskFull(
+                f"no space to write more than {self.size_bytes // limits.MIB} MiB of {self._path}: "
+                "the log needs the rest of the disk. Free some space and try again."
+            )
 
     def seal(self) -> FileSnapshotReader:
         self._check_open()
@@ -296,6 +334,12 @@ class FileSnapshotReader:
 
     def close(self) -> None:
         self._file.close()
+
+
+def check_snapshot_space(store: SnapshotStore, size_bytes: int, *, is_decoded: bool) -> None:
+    """Call :meth:`FileSnapshotStore.check_space`. Other stores fail when they are full."""
+    if isinstance(store, FileSnapshotStore):
+        store.check_space(size_bytes, is_decoded=is_decoded)
 
 
 def list_snapshots(
@@ -384,13 +428,17 @@ def parse_info(data: bytes, name: str) -> SnapshotInfo:
     return info
 
 
+def _check_size(file: File, info: SnapshotInfo) -> None:
+    if (size := file.size()) != info.size_bytes:
+        raise CorruptSnapshot(f"{file.path} has {size} bytes, expected {info.size_bytes}")
+
+
 def _check_content(file: File, info: SnapshotInfo) -> None:
     """Raise CorruptSnapshot unless ``file`` has the size and the checksum of ``info``."""
-    size = file.size()
-    if size != info.size_bytes:
-        raise CorruptSnapshot(f"{file.path} has {size} bytes, expected {info.size_bytes}")
+    _check_size(file, info)
     crc = 0
-    for offset in range(0, size, _CHECK_CHUNK_BYTES):
+    for offset in range(0, info.size_bytes, _CHECK_CHUNK_BYTES):
+        check_cancelled()
         crc = crc64.xz(file.pread(_CHECK_CHUNK_BYTES, offset), crc)
     if crc.to_bytes(_CHECKSUM_BYTES, "big") != info.checksum:
         expected = info.checksum.hex() or "a checksum"

@@ -30,7 +30,12 @@ from raft_over_libp2p.errors import (
     UnsupportedVersion,
 )
 from raft_over_libp2p.transport.authorise import authorise
-from raft_over_libp2p.transport.interface import Deliver, SnapshotExchange, Spool
+from raft_over_libp2p.transport.inbound_snapshots import (
+    InboundSnapshots,
+    IncomingSnapshot,
+    SnapshotBody,
+)
+from raft_over_libp2p.transport.interface import Deliver, SnapshotExchange
 from raft_over_libp2p.transport.stream_rate import StreamRate
 from raft_over_libp2p.transport.streams import RaftStream, StreamBroken
 from raft_over_libp2p.types import CallID, ServerID, Term
@@ -53,6 +58,7 @@ class _PendingReply:
 
     call: CallID
     reply: bytes | None = None
+    is_snapshot: bool = False
 
 
 class Inbound:
@@ -270,13 +276,18 @@ class _ServedStream:
             # py-libp2p reports a broken connection in the same way (upstream fault 9).
             raise MalformedMessage("the stream ended within a message")
 
+    @property
+    def _awaits_installation(self) -> bool:
+        """Whether the peer waits for the response to a snapshot. A large one takes minutes."""
+        return bool(self._pending) and self._pending[0].is_snapshot
+
     async def _read_some(self, buffered_bytes: int, frame_began: float) -> bytes:
         """Read from the stream, with a deadline if a message is incomplete."""
         if buffered_bytes:
             deadline = (
                 frame_began + limits.FIRST_BYTE_TO_FRAME_S + buffered_bytes / _SLOWEST_BYTES_PER_S
             )
-        elif self._owner.is_member(self.peer):
+        elif self._owner.is_member(self.peer) or self._awaits_installation:
             return await self._stream.read()
         else:
             deadline = trio.current_time() + limits.NONMEMBER_IDLE_S
@@ -288,7 +299,7 @@ class _ServedStream:
 
     async def _take(self, message: DecodedRequest, reader: FrameReader[DecodedRequest]) -> bytes:
         """Deliver or reject ``message``. Return the received data after its snapshot."""
-        request, refusal, beyond = message.request, b"", b""
+        request, refusal = message.request, b""
         is_snapshot = isinstance(request, InstallSnapshotRequest)
         # Process a snapshot only after all earlier requests have a response.
         while len(self._pending) >= (1 if is_snapshot else limits.MAX_PENDING_REPLIES_PER_STREAM):
@@ -304,14 +315,19 @@ class _ServedStream:
         call = self._owner.next_call()
         if isinstance(request, InstallSnapshotRequest) and isinstance(reader, RequestReader):
             refusal = refusal or self._refused_snapshot(request)
-            beyond = await self._take_snapshot(call, request, reader, is_wanted=not refusal)
+            return await self._take_snapshot(call, request, reader, refusal)
+        self._pass_on(call, request, refusal)
+        return b""
+
+    def _pass_on(self, call: CallID, request: Request, refusal: bytes) -> None:
+        """Send ``refusal`` if there is one, and else deliver ``request``."""
         if refusal:
             self._pending.append(_PendingReply(call, refusal))
             self.flush()
         else:
-            self._pending.append(slot := _PendingReply(call))  # The response may come at once.
+            slot = _PendingReply(call, None, isinstance(request, InstallSnapshotRequest))
+            self._pending.append(slot)  # The response may come at once.
             self._owner.deliver(self, slot, request)
-        return beyond
 
     def _refused_snapshot(self, request: InstallSnapshotRequest) -> bytes:
         try:
@@ -326,10 +342,9 @@ class _ServedStream:
         call: CallID,
         request: InstallSnapshotRequest,
         reader: RequestReader,
-        *,
-        is_wanted: bool,
+        refusal: bytes,
     ) -> bytes:
-        """Read the snapshot after ``request``, and return the received data after it.
+        """Read the snapshot after ``request`` and pass the request on. Return the data after it.
 
         A rejected snapshot must be read too, because Go sends all of it before it reads the
         response.
@@ -337,33 +352,20 @@ class _ServedStream:
         if not 0 <= request.size_bytes <= limits.MAX_SNAPSHOT_BYTES:
             raise FrameTooLarge(f"a snapshot of {request.size_bytes} bytes")
         snapshots = self._owner.snapshots
-        if is_wanted:
-            incoming = snapshots.begin(call, self.peer, request, self.scope)
-        else:
+        if refusal:
             incoming = IncomingSnapshot(call, None, self.scope)
+        else:
+            incoming = snapshots.begin(call, self.peer, request, self.scope)
+        body = SnapshotBody(request.size_bytes, reader.take_remainder(), self._read_some)
         try:
-            beyond = await self._read_body(request.size_bytes, reader.take_remainder(), incoming)
+            await body.copy_to(incoming)
             incoming.complete()
         except BaseException:
             snapshots.end(call)
             raise
-        return beyond
-
-    async def _read_body(self, size_bytes: int, begun: bytes, into: IncomingSnapshot) -> bytes:
-        began = trio.current_time()
-        left = size_bytes
-        data = begun
-        while True:
-            if len(data) > left:
-                into.write(data[:left])
-                return data[left:]
-            into.write(data)
-            left -= len(data)
-            if not left:
-                return b""
-            data = await self._read_some(size_bytes - left + 1, began)
-            if not data:
-                raise MalformedMessage("the stream ended within a snapshot")
+        self._pass_on(call, request, refusal)
+        await body.copy_to(incoming)  # Discards the rest of a snapshot that cannot be stored.
+        return body.surplus
 
     def _charge(self, buffered_bytes: int) -> None:
         """Update the memory use of incomplete messages, over all streams.
@@ -400,74 +402,3 @@ class _ServedStream:
                 self._wake_reader = trio.Event()
                 await self._wake_reader.wait()
             await self._stream.close()
-
-
-class IncomingSnapshot:
-    """A snapshot that a peer sends. It exists until the response, or the end of its stream."""
-
-    def __init__(self, call: CallID, spool: Spool | None, stream: trio.CancelScope) -> None:
-        self.call = call
-        self._spool = spool
-        self._stream = stream
-
-    def write(self, chunk: bytes) -> None:
-        """Write the next data, unless the snapshot is being discarded."""
-        if self._spool is not None:
-            self._spool.write(chunk)
-
-    def complete(self) -> None:
-        """Leave the spool to the driver: the snapshot is complete."""
-        self._spool = None
-
-    def abandon(self) -> None:
-        """Discard the data if the snapshot is incomplete."""
-        spool, self._spool = self._spool, None
-        if spool is not None:
-            spool.cancel()
-
-    def end_stream(self) -> None:
-        """Discard the data and close the stream."""
-        self.abandon()
-        self._stream.cancel()
-
-
-class InboundSnapshots:
-    """The inbound snapshots of a transport, until the response to each. One per peer."""
-
-    def __init__(self) -> None:
-        self.exchange: SnapshotExchange | None = None
-        self._of_peer: dict[ServerID, IncomingSnapshot] = {}
-
-    def begin(
-        self,
-        call: CallID,
-        peer: ServerID,
-        request: InstallSnapshotRequest,
-        stream: trio.CancelScope,
-    ) -> IncomingSnapshot:
-        """Start receiving the snapshot after ``request`` on ``stream``.
-
-        This cancels an earlier snapshot of the same peer, which the peer has given up.
-
-        Raises:
-            UnauthorisedPeer: too many peers are sending snapshots; close the stream.
-
-        """
-        earlier = self._of_peer.pop(peer, None)
-        if earlier is not None:
-            earlier.end_stream()
-        if len(self._of_peer) >= limits.MAX_INBOUND_SNAPSHOTS:
-            raise UnauthorisedPeer(
-                f"{len(self._of_peer)} other peers are sending snapshots already"
-            )
-        spool = self.exchange.spool(call, peer, request) if self.exchange is not None else None
-        incoming = self._of_peer[peer] = IncomingSnapshot(call, spool, stream)
-        return incoming
-
-    def end(self, call: CallID) -> None:
-        """Remove the snapshot of ``call``, if any, after its response or the end of its stream."""
-        for peer, incoming in self._of_peer.items():
-            if incoming.call == call:
-                incoming.abandon()
-                del self._of_peer[peer]
-                return

@@ -90,6 +90,13 @@ class Spool(Protocol):
         """
         ...
 
+    async def drain(self) -> bool:
+        """Wait until there is room for more data. Return False if the snapshot cannot be stored.
+
+        The transport then delivers the request at once, so that the sender learns the reason early.
+        """
+        ...
+
     def cancel(self) -> None:
         """Discard the data, because the request will not be delivered. Never raises."""
         ...
@@ -130,7 +137,8 @@ class Transport(Protocol):
     - An InstallSnapshot has a stream of its own, and does not delay other calls. It fails after
       ``TransportTiming.snapshot_timeout_s``, when the peer is removed from the cluster, and when
       another InstallSnapshot is sent to the same peer.
-    - An inbound InstallSnapshot is delivered after the whole snapshot was received.
+    - An inbound InstallSnapshot is delivered after the whole snapshot was received, or as soon as its
+      spool cannot store it.
 
     A transport that carries a ``Greeting`` has the attribute ``greeting_key``: secret bytes that depend
     only on the server's private key. With another transport, every peer counts as a Go peer.

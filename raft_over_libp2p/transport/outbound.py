@@ -94,6 +94,7 @@ class OutboundPeer:
         self._is_member = False
         self._snapshots = snapshots
         self._snapshot: SnapshotSender | None = None
+        self._next_snapshot_at = trio.current_time()
         self._lanes: dict[Lane, _LaneStream] = {}
         self._nursery: trio.Nursery | None = None
         self._changed = trio.Event()
@@ -142,7 +143,8 @@ class OutboundPeer:
         if self._snapshots is None:
             sending.give_up("this transport runs without snapshots")
         else:
-            await sending.run(self._snapshots, self.open_stream)
+            await sending.run(self._snapshots, self.open_stream, not_before=self._next_snapshot_at)
+            self._next_snapshot_at = trio.current_time() + sending.pause_s
         if sending.has_timed_out:
             self.timed_out()
         if self._snapshot is sending:

@@ -3,20 +3,26 @@
 The snapshot is verified before the request is sent, and follows the request at the speed of the
 peer. A Go peer processes nothing else until it has received the whole snapshot (mixed-cluster rule
 17). The snapshot is written in small chunks, so that heartbeats and entries on the same connection
-are not delayed.
+are not delayed. A thread reads a large snapshot, so that a slow disk does not delay them either.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import closing
+from typing import Final
 
 import trio
 
 from raft_over_libp2p.core.events import CallFailed, ResponseReceived
-from raft_over_libp2p.core.messages import InstallSnapshotRequest
+from raft_over_libp2p.core.messages import ErrorResponse, InstallSnapshotRequest
 from raft_over_libp2p.errors import RemoteProtocolError, StorageError
-from raft_over_libp2p.limits import SNAPSHOT_CHUNK_BYTES
+from raft_over_libp2p.limits import (
+    MAX_SNAPSHOT_PAUSE_S,
+    MIB,
+    SMALL_SNAPSHOT_BYTES,
+    SNAPSHOT_CHUNK_BYTES,
+)
 from raft_over_libp2p.transport.interface import Deliver, SnapshotExchange, SnapshotSource
 from raft_over_libp2p.transport.streams import PeerUnreachable, RaftStream, StreamBroken
 from raft_over_libp2p.types import CallID
@@ -24,6 +30,8 @@ from raft_over_libp2p.wire.framing import ResponseReader
 
 OpenStream = Callable[[float], Awaitable[RaftStream]]
 """Opens a stream to the peer within a timeout in seconds, or raises ``PeerUnreachable``."""
+
+_READ_IN_THREAD_BYTES: Final = 1 * MIB
 
 
 class SnapshotSender:
@@ -43,6 +51,8 @@ class SnapshotSender:
         self.bytes_total = request.size_bytes
         self.is_over = False
         self.has_timed_out = False
+        self.pause_s = 0.0
+        """How long the next snapshot should wait, because the peer refused this one."""
         self._call = call
         self._request = request
         self._header = header
@@ -56,9 +66,13 @@ class SnapshotSender:
         self._end(CallFailed(self._call, reason))
         self._scope.cancel()
 
-    async def run(self, snapshots: SnapshotExchange, open_stream: OpenStream) -> None:
+    async def run(
+        self, snapshots: SnapshotExchange, open_stream: OpenStream, *, not_before: float
+    ) -> None:
         """Send the snapshot and deliver the outcome."""
         with self._scope:
+            if not_before > trio.current_time():
+                await trio.sleep_until(not_before)
             try:
                 self._end(await self._send(snapshots, open_stream))
             except StorageError as error:
@@ -115,10 +129,13 @@ class SnapshotSender:
         data = self._header
         try:
             while self.bytes_sent < self.bytes_total:
-                chunk = self._next_chunk(source)
-                await stream.write(data + chunk, self._time_left_s())
-                self.bytes_sent += len(chunk)
-                data = b""
+                block = await self._next_block(source)
+                for start in range(0, len(block), SNAPSHOT_CHUNK_BYTES):
+                    chunk = block[start : start + SNAPSHOT_CHUNK_BYTES]
+                    await trio.lowlevel.checkpoint()  # A write that finds room does not yield.
+                    await stream.write(data + chunk, self._time_left_s())
+                    self.bytes_sent += len(chunk)
+                    data = b""
             if data:
                 await stream.write(data, self._time_left_s())
         except StorageError as error:
@@ -128,8 +145,13 @@ class SnapshotSender:
             self._why_not_written = str(error)
             scope.cancel()
 
-    def _next_chunk(self, source: SnapshotSource) -> bytes:
-        chunk = source.read(SNAPSHOT_CHUNK_BYTES)
+    async def _next_block(self, source: SnapshotSource) -> bytes:
+        if self.bytes_total > SMALL_SNAPSHOT_BYTES:
+            chunk = await trio.to_thread.run_sync(source.read, _READ_IN_THREAD_BYTES)
+        else:
+            chunk = source.read(
+                SNAPSHOT_CHUNK_BYTES
+            )  # Verifying it has put it into the page cache.
         if not 0 < len(chunk) <= self.bytes_total - self.bytes_sent:
             raise StorageError(
                 f"its size changed: read {len(chunk)} bytes after {self.bytes_sent} of {self.bytes_total}"
@@ -142,6 +164,11 @@ class SnapshotSender:
         try:
             while data := await stream.read():
                 for decoded in reader.feed(data):
+                    is_large = self.bytes_total > SMALL_SNAPSHOT_BYTES
+                    if is_large and isinstance(decoded.response, ErrorResponse):
+                        # Each attempt verifies the whole file. Wait 1 s for each 16 MiB of it.
+                        pause_s = self.bytes_total / SMALL_SNAPSHOT_BYTES
+                        self.pause_s = min(pause_s, MAX_SNAPSHOT_PAUSE_S)
                     return ResponseReceived(self._call, decoded.response)
         except StreamBroken as error:
             return CallFailed(self._call, str(error))

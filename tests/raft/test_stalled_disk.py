@@ -169,7 +169,7 @@ async def test_cancelled_open_snapshot_returns_and_its_reader_is_closed(monkeypa
     async with first_of(1) as (_, node):
         await node.raft.snapshot()
         monkeypatch.setattr(FileSnapshotReader, "close", lambda _: closed.set())
-        with stalled(FileSnapshotStore, "open") as begun:
+        with stalled(FileSnapshotReader, "__init__") as begun:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(node.raft.open_snapshot)
                 await begun.wait()

@@ -14,6 +14,7 @@ disk, and later syncs do not report an error.
 from __future__ import annotations
 
 import itertools
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from random import Random
@@ -209,6 +210,12 @@ class FakeFileSystem:
         if found is None:
             raise StorageError(f"cannot inspect {path}: No such file")
         return found.permissions if isinstance(found, _Directory) else 0o600
+
+    def free_bytes(self, path: str) -> int:
+        self._directory(path)
+        if self.capacity_bytes is None:
+            return sys.maxsize
+        return self.capacity_bytes - sum(len(each.seen) for each in self._inodes())
 
     def sync_directory(self, path: str) -> None:
         self._take_descriptor(path)

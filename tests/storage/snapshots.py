@@ -5,6 +5,9 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
+
+from raft_over_libp2p import limits
 from raft_over_libp2p.core.ready import SnapshotMeta
 from raft_over_libp2p.storage.interface import SnapshotInfo, SnapshotStore
 from raft_over_libp2p.storage.snapshot_store import FileSnapshotStore
@@ -74,3 +77,15 @@ def read_all(store: SnapshotStore, info: SnapshotInfo, max_bytes: int = 1 << 20)
         return b"".join(iter(lambda: reader.read(max_bytes), b""))
     finally:
         reader.close()
+
+
+def scale_down(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the limits for large snapshots KiB instead of MiB."""
+    for name in (
+        "SMALL_SNAPSHOT_BYTES",
+        "MAX_SNAPSHOT_VERIFIED_AT_START_BYTES",
+        "SNAPSHOT_SYNC_BYTES",
+        "MAX_SPOOLED_BYTES",
+        "RESERVED_DISK_BYTES",
+    ):
+        monkeypatch.setattr(limits, name, getattr(limits, name) // limits.KIB)

@@ -290,7 +290,7 @@ class TestBadSnapshots:
         info = replace(parse_meta(get(disk, f"snapshots/{good}/meta.json")), snapshot_id="1-5-9")
         data = encode_meta(replace(info, size_bytes=limits.MAX_SNAPSHOT_BYTES + 1))
         put(disk, "snapshots/1-5-9/meta.json", data)
-        self.check_skipped(disk, good, "1-5-9", "1073741825 bytes exceed the limit")
+        self.check_skipped(disk, good, "1-5-9", "274877906945 bytes exceed the limit")
 
     def test_snapshot_with_a_too_large_meta_json_is_skipped_and_reported(
         self, disk: Disk, good: str

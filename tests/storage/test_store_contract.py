@@ -105,6 +105,7 @@ class TestMemory:
 
     def test_a_snapshot_over_the_limit_is_not_kept(self, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr("raft_over_libp2p.limits.MAX_SNAPSHOT_BYTES", 3)
+        monkeypatch.setattr("raft_over_libp2p.limits.MAX_SNAPSHOT_IN_MEMORY_BYTES", 3)
         sink = MemorySnapshots().create(meta(7), 1000)
         with pytest.raises(StorageError, match="exceeds the limit of 3 bytes"):
             sink.write(b"four")

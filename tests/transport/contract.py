@@ -115,6 +115,13 @@ class ListSpool:
     def __init__(self) -> None:
         self.data = bytearray()
         self.is_cancelled = False
+        self.can_store = True
+        self.has_room = trio.Event()
+        self.has_room.set()
+
+    async def drain(self) -> bool:
+        await self.has_room.wait()
+        return self.can_store
 
     def write(self, chunk: bytes) -> None:
         assert not self.is_cancelled

@@ -64,6 +64,9 @@ class _NoSpool:
     def write(self, chunk: bytes) -> None:
         pass
 
+    async def drain(self) -> bool:
+        return True
+
     def cancel(self) -> None:
         pass
 

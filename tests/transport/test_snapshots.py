@@ -13,7 +13,12 @@ from raft_over_libp2p import limits
 from raft_over_libp2p.core.events import CallFailed, RequestReceived, ResponseReceived
 from raft_over_libp2p.core.messages import ErrorResponse, InstallSnapshotRequest
 from raft_over_libp2p.errors import UnauthorisedPeer
-from raft_over_libp2p.transport.inbound import InboundSnapshots
+from raft_over_libp2p.transport import snapshot_sender
+from raft_over_libp2p.transport.inbound_snapshots import (
+    InboundSnapshots,
+    IncomingSnapshot,
+    SnapshotBody,
+)
 from raft_over_libp2p.types import CallID, Configuration, Index, ServerID, Term
 from raft_over_libp2p.wire.responses import encode_response
 from tests.transport.contract import (
@@ -144,6 +149,62 @@ async def test_a_second_snapshot_of_a_peer_takes_the_place_of_one_that_hangs() -
         assert await rest_of(hanging) == b""
 
 
+async def test_a_full_spool_stops_the_reading_without_blaming_the_sender(
+    mock_clock: trio.testing.MockClock,
+) -> None:
+    starts: list[float] = []
+
+    async def read(_size_bytes: int, began: float) -> bytes:
+        starts.append(began)
+        return b"rest!"
+
+    spool = ListSpool()
+    spool.has_room = trio.Event()
+    body = SnapshotBody(8, b"half", read)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(body.copy_to, IncomingSnapshot(CallID(1), spool, trio.CancelScope()))
+        await trio.testing.wait_all_tasks_blocked()
+        mock_clock.jump(1800)
+        assert starts == []
+        spool.has_room.set()
+
+    assert (starts, spool.data, body.surplus) == ([1800], b"halfrest", b"!")
+
+
+async def test_a_snapshot_that_cannot_be_stored_is_answered_before_its_end() -> None:
+    async with raw_world() as world:
+        stream = await world.open_stream(world.encoded(request(world, 12)) + b"half")
+        spool = await the_spool(world)
+        spool.can_store = False
+        await stream.write(b"more")
+        with trio.fail_after(5):
+            received = await world.server.inbox.next(RequestReceived)
+            refusal = ErrorResponse(error="no space")
+            world.server.reply(received.call, refusal)
+            assert await stream.read() == encode_response(refusal, world.server.id)
+            # Go sends the rest in any case.
+            await stream.write(b"last" + world.encoded(heartbeat(world.as_server())))
+            following = await world.server.inbox.next(RequestReceived)
+
+        assert following.request == heartbeat(world.as_server())
+        assert b"last" not in spool.data
+
+
+async def test_an_unknown_leader_may_wait_long_for_the_installation(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with raw_world() as world:
+        world.transport.set_members([world.server.id])
+        stream = await world.open_stream(world.encoded(request(world, 8)) + b"half")
+        await the_spool(world)
+        monkeypatch.setattr(limits, "NONMEMBER_IDLE_S", 0)
+        await stream.write(b"rest")
+        await world.server.inbox.next(RequestReceived)
+        await trio.testing.wait_all_tasks_blocked()
+
+        assert world.transport.refused == {}
+
+
 def test_number_of_peers_that_send_snapshots_is_limited() -> None:
     snapshots = InboundSnapshots()
     exchange = snapshots.exchange = FakeSnapshots()
@@ -214,6 +275,25 @@ async def test_response_before_the_end_of_a_snapshot_counts() -> None:
         )
         await trio.testing.wait_all_tasks_blocked()
         assert [source.is_closed for source in a.snapshots.opened] == [True]
+
+
+async def test_a_large_snapshot_is_not_sent_again_at_once_after_a_refusal(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(snapshot_sender, "SMALL_SNAPSHOT_BYTES", 10)
+
+    async def refuse(stream: INetStream) -> None:
+        await stream.read(4096)
+        await stream.write(encode_response(ErrorResponse(error="no space"), ServerID("x")))
+        await trio.sleep_forever()
+
+    async with against(refuse, PATIENT) as (a, called):
+        a.call(1, id_of(called), snapshot(a, 1000))
+        assert isinstance(await a.inbox.outcome(), ResponseReceived)
+        a.call(2, id_of(called), snapshot(a, 1000))
+        await trio.testing.wait_all_tasks_blocked()
+
+        assert len(a.snapshots.opened) == 1
 
 
 async def test_reset_of_a_snapshot_stream_fails_the_call() -> None:
