@@ -144,12 +144,12 @@ after this time it is asked for an ordinary pin."""
 STATUS_S: Final = 15.0
 """For a member to tell the status of one CID, as in IPFS Cluster."""
 SURVEY_S: Final = 600.0
-"""For a member to tell the status of all its pins. A million pins take some minutes."""
+"""For a member to tell the status of all its pins. A survey adds ``SILENCE_PER_PIN_S`` for each pin."""
 SURVEY_PAUSE_S: Final = 30.0
 """Between two of these statuses. An IPFS daemon takes some seconds to list a million pins."""
-MAX_UNPINNED_REPORTS: Final = 100_000
+MAX_UNPINNED_REPORTS: Final = 10_000_000
 """Statuses that a member may report besides one for each pin in the pinset. They belong to content
-that it has not removed yet."""
+that it has not removed yet, and wait in a table on disk."""
 GARBAGE_COLLECTION_S: Final = 3600.0
 """For the IPFS daemon of another member to collect its garbage."""
 LIVE_MEMBERS_CHECK_S: Final = 5.0

@@ -238,8 +238,8 @@ components:
           type: string
           format: date-time
           description: >-
-            When the pin was written. The fraction of the second depends on the CID, so that each pin has its own
-            time.
+            When this peer got the pin. No other pin on this peer has the same millisecond, and a later pin has a later
+            time. Other peers may tell other times.
         pin: {$ref: "#/components/schemas/Pin"}
         delegates: {type: array, items: {type: string}, description: The addresses of the IPFS daemons of the holders.}
         info:
@@ -251,7 +251,7 @@ components:
       type: object
       required: [count, results]
       properties:
-        count: {type: integer, description: The number of all pins that match.}
+        count: {type: integer, description: "The number of all pins that match, by their [cached status](../status.md#lists-of-the-pinning-service)."}
         results: {type: array, items: {$ref: "#/components/schemas/PinStatus"}}
     Failure:
       description: The body of an error.

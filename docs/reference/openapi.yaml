@@ -315,7 +315,10 @@ paths:
       operationId: listPinStatuses
       tags: [Content]
       summary: Ask the members what they do about all pins
-      description: Each member compares all its pins with its IPFS daemon, so a long list can take minutes to begin.
+      description: >-
+        Each member compares all its pins with its IPFS daemon, so a long list can take minutes to begin. With more than
+        5000 pins, the filter `error` uses the latest comparison instead. See
+        [Lists of statuses](../status.md#lists-of-statuses).
       parameters:
         - name: cids
           in: query

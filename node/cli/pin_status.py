@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import json
+from collections.abc import Iterable
+from functools import lru_cache
+from itertools import starmap
 from typing import Any
 
 import click
 
+from node import limits
+from node.api.results import PeerStatus
 from node.api.waiting import FAILED, reason_of
-from node.cli.console import print_json, warn
+from node.cli.console import warn
 from node.cli.options import Options, api_options
 from node.cli.waiting import status_of, survey
 from node.client.daemons import pin_path
@@ -42,7 +47,9 @@ def status_command(
             found: Iterable[dict[str, Any]] = (client.get(_cid_path(cid), params) for cid in cids)
         else:
             found = survey(client, "/pins", params | ({"filter": statuses} if statuses else {}))
-        _print(found, is_json=options.is_json)
+        _print(
+            found, is_json=options.is_json, batch_pins=1 if cids else limits.MAX_STREAM_CHUNK_PINS
+        )
 
 
 @click.command("recover", short_help="Retry what peers failed to pin or unpin.")
@@ -63,7 +70,9 @@ def recover_command(options: Options, *, cids: tuple[str, ...], local: bool) -> 
             )
         else:
             found = survey(client, "/pins/recover", params, method="POST")
-        _print(found, is_json=options.is_json)
+        _print(
+            found, is_json=options.is_json, batch_pins=1 if cids else limits.MAX_STREAM_CHUNK_PINS
+        )
 
 
 def _cid_path(text: str) -> str:
@@ -73,26 +82,32 @@ def _cid_path(text: str) -> str:
     return pin_path(cid)
 
 
-def _print(statuses: Iterable[dict[str, Any]], *, is_json: bool) -> None:
-    for status in statuses:
-        if is_json:
-            print_json(status)
-        else:
-            for line in _lines(status):
-                click.echo(line)
+def _print(statuses: Iterable[dict[str, Any]], *, is_json: bool, batch_pins: int) -> None:
+    """Write ``batch_pins`` statuses at a time, because each write takes longer than a status."""
+    texts = []
+    try:
+        for status in statuses:
+            texts.append(json.dumps(status, ensure_ascii=False) if is_json else _text(status))
+            if len(texts) == batch_pins:
+                batch, texts = texts, []
+                click.echo("\n".join(batch))
+    finally:
+        if texts:  # They come before the message of an error.
+            click.echo("\n".join(texts))
 
 
-def _lines(fields: dict[str, Any]) -> Iterator[str]:
+def _text(fields: dict[str, Any]) -> str:
     status = status_of(fields)
     name = escape_controls(status.name)
-    yield click.style(status.cid, bold=True) + (f"  {name}" if name else "")
-    for peer_id, peer in sorted(
-        status.holders.items(), key=lambda item: (item[1].peername, item[0])
-    ):
-        colour = (
-            "green" if peer.status == "pinned" else "red" if peer.status in FAILED else "yellow"
-        )
-        attempts = f" (attempt {peer.attempts})" if peer.attempts else ""
-        peername = escape_controls(peer.peername) or peer_id
-        line = f"  {peername:<20}  {click.style(escape_controls(peer.status), fg=colour)}{attempts}"
-        yield f"{line}  {escape_controls(reason_of(peer))}".rstrip()
+    holders = sorted(status.holders.items(), key=lambda item: (item[1].peername, item[0]))
+    title = click.style(status.cid, bold=True) + (f"  {name}" if name else "")
+    return "\n".join([title, *starmap(_holder_line, holders)])
+
+
+@lru_cache(maxsize=256)
+def _holder_line(peer_id: str, peer: PeerStatus) -> str:
+    colour = "green" if peer.status == "pinned" else "red" if peer.status in FAILED else "yellow"
+    attempts = f" (attempt {peer.attempts})" if peer.attempts else ""
+    peername = escape_controls(peer.peername) or peer_id
+    line = f"  {peername:<20}  {click.style(escape_controls(peer.status), fg=colour)}{attempts}"
+    return f"{line}  {escape_controls(reason_of(peer))}".rstrip()

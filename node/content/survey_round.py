@@ -18,6 +18,7 @@ silence, and so waits for nobody to catch up.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
@@ -64,6 +65,8 @@ from raft_over_libp2p.raft.single_error import single_error
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
+
+logger = logging.getLogger(__name__)
 
 LAG_S: Final = 5.0
 """For a peer to catch up with another one. After that, the member has to list all its pins."""
@@ -185,6 +188,8 @@ class SurveyRound:
         if self._members[number].is_proven:
             await self._recheck(number, self._table.doubts())
         elif not self._plan.assumes_usual:
+            peer = self._members[number].peer
+            logger.info("%s has to list all its pins, because this peer lags behind it", peer)
             await self._ask_filtered(number)
 
     # -- members that list only their unusual statuses
@@ -226,6 +231,14 @@ class SurveyRound:
             )
         )
         if plan.lists_usual and not is_current and not plan.assumes_usual:
+            logger.info(
+                "%s has to list all its pins: it is at entry %d (%s), and this peer at %d (%s)",
+                member.peer,
+                opening.applied_index,
+                opening.lineage,
+                self._question.index,
+                lineage_of(self._consensus),
+            )
             return False
         count = 0
         async for reply in answers:

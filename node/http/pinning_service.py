@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection
-from contextlib import suppress
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Final
@@ -24,7 +23,6 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from node import limits
 from node.config.settings import APIConfig
 from node.content.cluster_pins import ClusterPins, wait_for_change
 from node.content.member_trackers import FAILED, FETCHING
@@ -42,7 +40,6 @@ from pinstate.cid import cid_text
 from pinstate.pin import Pin
 from pinstate.pin_json import pin_to_json, time_text
 from pinstate.state import PinState
-from raft_over_libp2p.errors import RaftError
 
 _ALLOCATED: Final = FETCHING | TrackerStatus.PINNED | TrackerStatus.SHARDED | FAILED
 """What peers say about pins that are allocated to them."""
@@ -107,10 +104,7 @@ class _Handlers:
 
         Clients ask for the pin at once, and only the applied pin has its time ``created``.
         """
-        if before is not None and before == PinState([pin]).get(pin.cid):
-            with suppress(RaftError):  # The pin is committed in any case.
-                await self._pins.latest_state(timeout_s=limits.APPLIED_S)
-        else:
+        if before != PinState([pin]).get(pin.cid):  # The pinset stores fewer details.
             await wait_for_change(self._pins.find, pin.cid, before)
         hit = await self._pins.index.get(pin.cid)
         created_ms = hit.created_ms if hit else (pin.timestamp or 0) // NANOSECONDS_PER_MS

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import AsyncIterator, Collection
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -23,7 +23,7 @@ from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from tests.node.cluster_fakes import IPFS, Directory, MetricStore
-from tests.node.world import PEERS, World, three_peers
+from tests.node.world import PEERS, World, a_world
 
 NOW_NS = 1_800_000_000 * NANOSECONDS_PER_S
 
@@ -149,9 +149,17 @@ class Cluster:
 
 
 @asynccontextmanager
-async def surveying(folder: Path, *, earlier: Collection[int] = ()) -> AsyncIterator[Cluster]:
+async def surveying(
+    folder: Path, *, earlier: Collection[int] = (), has_databases: bool = False
+) -> AsyncIterator[Cluster]:
     """The members with the numbers ``earlier`` cannot list only their unusual statuses."""
-    async with three_peers() as world, trio.open_nursery() as nursery:
+    async with a_world() as world, AsyncExitStack() as stack:
+        for peer in PEERS:
+            database = folder / str(peer) if has_databases else None
+            await stack.enter_async_context(world.peer(peer, database=database))
+        for consensus in world.peers.values():
+            await consensus.ready(timeout_s=30)
+        nursery = await stack.enter_async_context(trio.open_nursery())
         await world.leader.log_unpin(pin_of(0))  # Now every member has a pinset.
         await trio.sleep(0.2)
         cluster = Cluster(world)

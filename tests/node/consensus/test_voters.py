@@ -73,7 +73,9 @@ async def test_non_voter_accepts_writes_and_is_not_needed_for_them(autojump_cloc
         assert 2 == len(follower.state())
 
 
-async def test_adding_a_member_again_changes_its_address_but_not_its_suffrage(autojump_clock) -> None:
+async def test_adding_a_member_again_changes_its_address_but_not_its_suffrage(
+    autojump_clock,
+) -> None:
     async with two_voters_and_c() as (world, follower):
         before = world.leader.raft.get_configuration()
 
@@ -232,7 +234,9 @@ async def test_leadership_is_not_transferred_to_a_non_voter(autojump_clock) -> N
 
 
 @pytest.mark.parametrize("seed", range(6))
-async def test_outcomes_of_random_changes_are_true_while_members_are_cut_off(seed: int, autojump_clock) -> None:
+async def test_outcomes_of_random_changes_are_true_while_members_are_cut_off(
+    seed: int, autojump_clock
+) -> None:
     rng = Random(seed)
 
     async def cut(peer: PeerID, after_s: float, for_s: float) -> None:

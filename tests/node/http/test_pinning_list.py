@@ -13,6 +13,7 @@ import trio
 from node.content.replacing import marked
 from node.http.pinning_service import build_pinning_service
 from node.tracker.interface import TrackerStatus
+from raft_over_libp2p.errors import ForwardingUnsupported
 from raft_over_libp2p.types import ServerID
 from tests.node.cluster_fakes import THIRD as STRANGER
 from tests.node.fakes import api_config, client_of
@@ -27,9 +28,7 @@ async def _service(
 ) -> AsyncIterator[tuple[Cluster, httpx.AsyncClient]]:
     """Serve the pins 0 to 29, of which the higher ones are newer."""
     async with surveying(folder, **options) as cluster:
-        for number in range(30):
-            await cluster.world.leader.log_pin(pin_of(number, metadata={"odd": str(number % 2)}))
-        await trio.sleep(0.2)
+        await cluster.add(*(pin_of(n, metadata={"odd": str(n % 2)}) for n in range(30)))
         async with client_of(build_pinning_service(cluster.pins[0], api_config(folder))) as client:
             yield cluster, client
 
@@ -123,3 +122,26 @@ async def test_times_may_have_any_precision_and_zone(tmp_path: Path, autojump_cl
             ('meta={"odd":"\\ud800"}', 0),
         ]:
             assert count == (await _list(client, query))[0], query
+
+
+@pytest.mark.parametrize("is_leader_go", [False, True])
+async def test_pins_after_the_created_of_a_new_pin_are_those_that_were_added_later(
+    tmp_path: Path, autojump_clock, is_leader_go: bool
+) -> None:
+    """All pins have the same timestamp, and a follower with a database serves them."""
+    async with surveying(tmp_path, has_databases=True) as cluster:
+        if is_leader_go:
+            cluster.world.network.speak_only_go(ServerID(str(cluster.peers[0])))
+            with pytest.raises(ForwardingUnsupported):
+                await cluster.world.peers[cluster.peers[1]].raft.propose(b"")
+        async with client_of(
+            build_pinning_service(cluster.pins[1], api_config(tmp_path))
+        ) as client:
+            added = [
+                (await client.post("/pins", json={"cid": pin.cid_text, "name": pin.name})).json()
+                for pin in map(pin_of, range(20))
+            ]
+            for number in (0, 1, 10, 19):
+                query = f"{EVERY}&limit=100&after={added[number]['created']}"
+
+                assert (19 - number, list(range(19, number, -1))) == await _list(client, query)
