@@ -5,20 +5,26 @@ from __future__ import annotations
 from contextlib import suppress
 
 from node.consensus.interface import ServedConsensus
+from node.rpc.unusual import Lineage
 from raft_over_libp2p.errors import ProposalRefused
 from raft_over_libp2p.types import Index
 
 
-def lineage_of(consensus: ServedConsensus) -> str:
-    """Return a text that is equal on two peers if their logs belong to one history.
-
-    A member that missed a recovery has other entries at the same indexes. Without an ID of the cluster,
-    as under a Go leader, two peers share a history if they follow one leader in one term.
-    """
+def lineage_of(consensus: ServedConsensus) -> Lineage:
+    """Return what identifies the history of this peer's log."""
     raft = consensus.raft
-    if cluster_id := consensus.history().cluster_id:
-        return cluster_id
-    return f"term {raft.current_term} of {raft.leader() or consensus.peer_id}"
+    return Lineage(consensus.history().cluster_id, raft.current_term, raft.leader() or "")
+
+
+def is_one_history(first: Lineage, second: Lineage) -> bool:
+    """Tell whether an index means the same entry in two logs.
+
+    A member that missed a recovery has other entries at the same indexes. Some peers have no ID of their
+    cluster, for example under a Go leader. They share a history if they follow one leader in one term.
+    """
+    if first.cluster_id and second.cluster_id:
+        return first.cluster_id == second.cluster_id
+    return bool(first.leader) and (first.term, first.leader) == (second.term, second.leader)
 
 
 async def catch_up(consensus: ServedConsensus, index: int, timeout_s: float) -> None:

@@ -28,7 +28,7 @@ import trio
 
 from node import limits
 from node.consensus.interface import pinset_of
-from node.consensus.lineage import catch_up, lineage_of
+from node.consensus.lineage import catch_up, is_one_history, lineage_of
 from node.content.holders import as_holder_of
 from node.content.member_trackers import (
     FETCHING,
@@ -227,7 +227,7 @@ class SurveyRound:
             opening.applied_index >= self._question.index
             and (
                 member.peer == self._consensus.peer_id
-                or opening.lineage == lineage_of(self._consensus)
+                or is_one_history(opening.lineage, lineage_of(self._consensus))
             )
         )
         if plan.lists_usual and not is_current and not plan.assumes_usual:

@@ -40,12 +40,19 @@ class Question(Struct, frozen=True, kw_only=True):
     wait_s: Annotated[float, Meta(ge=0, le=MAX_WAIT_S)] = 0.0
 
 
+class Lineage(Struct, frozen=True):
+    """Identifies the history of a peer's log. The texts are empty if the peer does not know them."""
+
+    cluster_id: str
+    term: int
+    leader: str
+
+
 class Opening(Struct, frozen=True, kw_only=True, tag=1):
     """Describes the member before it looks at its pins."""
 
     applied_index: _Int64
-    lineage: str
-    """Equal on two peers only if an index means the same entry on both."""
+    lineage: Lineage
     has_ipfs: bool
     outage: str = ""
     """Why the member's IPFS daemon does not answer."""

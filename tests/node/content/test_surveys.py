@@ -11,6 +11,7 @@ import pytest
 import trio
 
 from keys.peer_id import PeerID
+from node.consensus.lineage import is_one_history
 from node.content.member_trackers import FAILED
 from node.content.pin_status import pin_status_of, pin_statuses
 from node.content.pin_survey import PinSurvey
@@ -19,7 +20,7 @@ from node.http.json_objects import json_line
 from node.http.rest.status_json import pin_info_to_json, status_lines
 from node.rpc.methods import PIN_TRACKER_UNUSUAL
 from node.rpc.server import RpcServer
-from node.rpc.unusual import Batch, Closing, Opening, encode_message
+from node.rpc.unusual import Batch, Closing, Lineage, Opening, encode_message
 from node.rpc.wire import PROTOCOL_ID, encode_bytes
 from node.tracker.interface import TrackerStatus
 from pinstate.multiaddr_check import parse_multiaddr
@@ -188,7 +189,26 @@ def _answer_with(cluster: Cluster, *replies: bytes) -> None:
     cluster.world.swarm.host(cluster.peers[2]).serve(PROTOCOL_ID, server.handle)
 
 
-_OPENING = encode_message(Opening(applied_index=99, lineage="another cluster", has_ipfs=True))
+_OPENING = encode_message(
+    Opening(applied_index=99, lineage=Lineage("another", 1, ""), has_ipfs=True)
+)
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_same"),
+    [
+        (("id", 2, "a"), ("id", 3, ""), True),
+        (("id", 2, "a"), ("other", 2, "a"), False),
+        (("id", 2, "a"), ("", 2, "a"), True),
+        (("", 2, "a"), ("", 3, "a"), False),
+        (("", 2, "a"), ("", 2, "b"), False),
+        (("", 2, ""), ("", 2, ""), False),
+    ],
+)
+def test_history_is_known_by_its_id_or_else_by_its_leader(
+    first: tuple, second: tuple, is_same: bool
+) -> None:
+    assert is_same == is_one_history(Lineage(*first), Lineage(*second))
 
 
 async def test_index_of_another_history_proves_nothing(tmp_path: Path, autojump_clock) -> None:
