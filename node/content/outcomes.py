@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import ExitStack, asynccontextmanager, closing
 from typing import Final
 
@@ -80,15 +80,20 @@ class Exceptions:
                 survey.table,
                 lambda pin: self._storing.isdisjoint(pin.allocations or ()),
             )
-        rows = []
+        found: dict[bytes, str] = {}
         for count, info in enumerate(survey.reported(), 1):
-            outcome = await self._outcome(info) if info.pin.cid else self.usual
-            if outcome != self.usual and (hit := await index.get(info.cid)):
-                rows.append((hit.created_ms, info.cid, outcome))
+            if info.pin.cid and (outcome := await self._outcome(info)) != self.usual:
+                found[info.cid] = outcome
+            if len(found) == PAGE_PINS:
+                await self._add(found)
+                found = {}
             if count % _CHUNK_PINS == 0:
-                self._table.write("REPLACE INTO pins VALUES (?, ?, ?)", rows)
-                rows.clear()
                 await trio.lowlevel.checkpoint()
+        await self._add(found)
+
+    async def _add(self, outcomes: Mapping[bytes, str]) -> None:
+        hits = await self._pins.index.get_all(list(outcomes)) if outcomes else []
+        rows = [(hit.created_ms, hit.pin.cid, outcomes[hit.pin.cid]) for hit in hits]
         self._table.write("REPLACE INTO pins VALUES (?, ?, ?)", rows)
 
     async def _outcome(self, info: GlobalPinInfo) -> str:

@@ -131,7 +131,7 @@ class PinLister:
         """Return all hits, newest first, if it is cheaper to ask about each than to make a survey."""
         index = self._pins.index
         if cids:
-            found = [hit for cid in cids if (hit := await index.get(cid)) and search.admits(hit)]
+            found = list(filter(search.admits, await index.get_all(list(cids))))
             return sorted(found, key=lambda hit: -hit.created_ms)
         found = []
         async with aclosing(index.find(search)) as pages:
@@ -166,11 +166,9 @@ class PinLister:
             async for rows in found:
                 for some in in_batches((row for row in rows if row[2] in wanted.outcomes), size):
                     # A pin that was written again since the survey has another place in the list.
-                    yield [
-                        hit
-                        for created_ms, cid, _ in some
-                        if (hit := await index.get(cid)) and hit.created_ms == created_ms
-                    ]
+                    times = {cid: created_ms for created_ms, cid, _ in some}
+                    hits = await index.get_all(list(times))
+                    yield [hit for hit in hits if hit.created_ms == times[hit.pin.cid]]
 
     async def _matching(
         self,

@@ -63,10 +63,15 @@ class DatabaseIndex:
         return count
 
     async def get(self, cid: bytes) -> Hit | None:
+        return next(iter(await self.get_all([cid])), None)
+
+    async def get_all(self, cids: Sequence[bytes]) -> list[Hit]:
         version = await self._written()
-        database = version.database
-        rows = database.read("SELECT cid, created, crc, value FROM pins WHERE cid = ?", cid)
-        return _hit(database, *rows[0]) if rows else None
+        database, query = (
+            version.database,
+            "SELECT cid, created, crc, value FROM pins WHERE cid = ?",
+        )
+        return [_hit(database, *row) for cid in cids for row in database.read(query, cid)]
 
     async def allocated_peers(self) -> set[bytes]:
         version, peers = await self._written(), set[bytes]()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Sequence
 
 import trio
 
@@ -40,7 +40,11 @@ class ScanningIndex:
         return sum(map(search.admits, await self._oldest_first()))
 
     async def get(self, cid: bytes) -> Hit | None:
-        return next((hit for hit in await self._oldest_first() if hit.pin.cid == cid), None)
+        return next(iter(await self.get_all([cid])), None)
+
+    async def get_all(self, cids: Sequence[bytes]) -> list[Hit]:
+        hits = {hit.pin.cid: hit for hit in await self._oldest_first()}
+        return [hits[cid] for cid in cids if cid in hits]
 
     async def allocated_peers(self) -> set[bytes]:
         return {peer for hit in await self._oldest_first() for peer in hit.pin.allocations or ()}

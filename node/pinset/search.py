@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
@@ -120,6 +120,10 @@ class PinIndex(Protocol):
 
     async def get(self, cid: bytes) -> Hit | None:
         """Return the pin of ``cid``, or None."""
+        ...
+
+    async def get_all(self, cids: Sequence[bytes]) -> list[Hit]:
+        """Return the pins of those ``cids`` that have one, in their order. Pass at most a page of them."""
         ...
 
     async def allocated_peers(self) -> set[bytes]:

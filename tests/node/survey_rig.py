@@ -12,6 +12,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.consensus import Consensus
+from node.consensus.services import consensus_methods
 from node.content.cluster_pins import ClusterPins
 from node.content.pin_survey import status_without_asking
 from node.content.services import ContentServices
@@ -167,7 +168,10 @@ async def surveying(
             host, tracker = world.swarm.host(consensus.peer_id), Tracker(consensus)
             services = ContentServices(tracker, None, None)
             streams = {} if number in earlier else unusual_stream(consensus, tracker)
-            server = RpcServer(services.methods(), streams=services.streams() | streams)
+            server = RpcServer(
+                services.methods() | consensus_methods(consensus),
+                streams=services.streams() | streams,
+            )
             host.serve(PROTOCOL_ID, server.handle)
             nursery.start_soon(tracker.run)
             cluster.peers.append(consensus.peer_id)
