@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator
+import os
+import signal
+import time
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -150,3 +153,23 @@ def test_the_exit_code_tells_a_supervisor_whether_to_start_the_daemon_again(
 
     assert ended.value.code == code
     assert capsys.readouterr().err.splitlines()[-1] == told
+
+
+def test_sigterm_ends_a_start_that_builds_the_database(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def load_for_ever(_folder: Path, _pins: object, check: Callable[[], None]) -> None:
+        os.kill(os.getpid(), signal.SIGTERM)
+        while True:
+            check()
+            time.sleep(0.001)
+
+    monkeypatch.setattr("node.pinset.machine.load", load_for_ever)
+    monkeypatch.setattr("node.daemon.run._USUAL_START_S", 0)
+    monkeypatch.setattr("node.daemon.signals._exit_after", lambda _: None)
+    loopback = "/ip4/127.0.0.1/tcp/0"
+
+    with pytest.raises(SystemExit) as ended:
+        main(["-c", str(folder), "daemon", "--listen", loopback, "--api-listen", loopback])
+
+    assert not ended.value.code

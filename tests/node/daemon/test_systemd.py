@@ -12,7 +12,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from node.daemon.systemd import notifying_systemd
+from node.daemon.systemd import ask_systemd_for_time, notifying_systemd
 
 
 class Systemd:
@@ -91,3 +91,10 @@ async def test_the_daemon_runs_on_if_systemd_cannot_be_reached(
             pass
 
     assert "cannot send READY=1 to systemd" in caplog.text
+
+
+async def test_a_long_start_asks_for_more_time(systemd: Systemd, autojump_clock: MockClock) -> None:
+    with trio.move_on_after(25):
+        await ask_systemd_for_time(systemd.environ)
+
+    assert systemd.received() == ["WATCHDOG=1\nEXTEND_TIMEOUT_USEC=60000000"] * 2
