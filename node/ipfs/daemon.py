@@ -1,37 +1,33 @@
-"""The commands of an IPFS daemon (Kubo) that a cluster peer uses."""
+"""The commands of an IPFS daemon (Kubo) about pins. ``node.ipfs.blocks`` has the others."""
 
 from __future__ import annotations
 
 import math
 import re
-import secrets
 from collections.abc import (
     AsyncGenerator,
-    AsyncIterable,
     AsyncIterator,
     Callable,
     Collection,
-    Iterator,
-    Mapping,
     Sequence,
 )
-from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
-from functools import partial
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final
 
 import trio
 from multiaddr import Multiaddr
 from multiaddr.exceptions import Error as MultiaddrError
-from multicodec import Code
 
 from keys.peer_id import PeerID
 from node import limits
 from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.blocks import BlockCommands, RemovedBlock, RepoStat
+from node.ipfs.commands import checked, http_client, ignore, short_question
 from node.ipfs.http_client import HTTPClient, Query
 from node.rpc.peer_description import IPFSDescription
-from pinstate.cid import cid_text, parse_cid, read_varint
+from pinstate.cid import cid_text, cid_texts, parse_cid
 from pinstate.pin import PinMode
 
 __all__ = [
@@ -46,11 +42,6 @@ __all__ = [
     "short_question",
 ]
 
-T = TypeVar("T")
-
-_SETTING: Final = "ipfs_connector.ipfshttp.node_multiaddress"
-_DAG_PB: Final = 0x70
-"""The codec of all CIDs of version 0."""
 _FIRST_KUBO_WITH_NAMES: Final = 38
 """Since 0.38, ``pin/ls`` tells the name of a single pin."""
 _MAX_ORIGINS: Final = 10
@@ -59,24 +50,8 @@ LIST_PAGE_PINS: Final = 256
 """Pins in one page of a list."""
 _LIST_PAUSE_S: Final = 0.002
 """Before more of a list is read that arrives slowly. The daemon sends each pin in a packet of its own."""
-_LISTED_PER_QUESTION: Final = 32
+_LISTED_PER_QUESTION: Final = 20
 """The daemon lists about this many pins in the time in which it answers a question about one."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RepoStat:
-    """The size of a repository, and the configured maximum."""
-
-    size_bytes: int
-    max_bytes: int
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RemovedBlock:
-    """A block that the garbage collector removed, or ``error`` if it failed to remove one."""
-
-    cid: bytes = b""
-    error: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +67,7 @@ class NoProviderError(IPFSError):
     """No connected IPFS peer provides the content at the moment."""
 
 
-class IPFSDaemon:
+class IPFSDaemon(BlockCommands):
     """The HTTP API of one IPFS daemon.
 
     Every method raises ``IPFSUnavailable`` if the daemon does not answer, and ``IPFSError`` if it
@@ -113,17 +88,15 @@ class IPFSDaemon:
             http.close()
 
     def __init__(self, http: HTTPClient, config: IPFSConfig) -> None:
+        super().__init__(http, config)
         self.is_configured = bool(config.node_multiaddr)
         """False if this peer has no IPFS daemon."""
         self.is_unpin_disabled = config.unpin_disable
         self.pin_timeout_s = config.pin_timeout_s
         self.tells_names = True
         """False if :meth:`identity` found a daemon that is too old for the names of pins."""
-        self._http = http
         self._pin_counts = dict.fromkeys(PinMode, math.inf)
         """About how many pins the daemon has. This decides only how it is asked."""
-        self._config = config
-        self._request_timeout_s = config.ipfs_request_timeout_s
 
     # -- pins
 
@@ -181,7 +154,7 @@ class IPFSDaemon:
         query = {"arg": [cid_text(old), cid_text(new)], "unpin": "false"}
         # The daemon reports no progress. An ordinary pin continues with the blocks that arrived.
         with suppress(IPFSError), trio.move_on_after(limits.PIN_UPDATE_S):
-            await self._ask("pin/update", query, _ignore)
+            await self._ask("pin/update", query, ignore)
             return True
         return await self.pin_mode(new) is PinMode.RECURSIVE
 
@@ -195,7 +168,7 @@ class IPFSDaemon:
             ) as answers:
                 async for answer in answers:
                     is_pinned = is_pinned or bool(answer.get("Pins"))
-                    with _checked("pin/add", answer):
+                    with checked("pin/add", answer):
                         arrived = int(answer.get("Progress", 0))
                     if arrived > blocks:
                         blocks, stalled_at = arrived, trio.current_time() + limits.STALLED_PIN_S
@@ -221,7 +194,7 @@ class IPFSDaemon:
         The daemon pins them in order, and fails at the first root block that it lacks. It keeps the
         pins before that one, but does not name them. It searches the network for other missing blocks.
         """
-        texts = {cid_text(cid): cid for cid in cids}
+        texts = dict(zip(cid_texts(cids), cids, strict=True))
         query = {"arg": list(texts), "recursive": "true", "name": name, "offline": "true"}
         named = await self._ask("pin/add", query, lambda answer: set(answer.get("Pins") or ()))
         self._pin_counts[PinMode.RECURSIVE] += len(named)
@@ -249,7 +222,7 @@ class IPFSDaemon:
         """Remove the pin of ``cid``, if there is one."""
         try:
             await self._ask(
-                "pin/rm", {"arg": cid_text(cid)}, _ignore, timeout_s=self._config.unpin_timeout_s
+                "pin/rm", {"arg": cid_text(cid)}, ignore, timeout_s=self._config.unpin_timeout_s
             )
         except IPFSError as error:
             if not _says_not_pinned(error):
@@ -280,7 +253,7 @@ class IPFSDaemon:
         except with the type "all", which reads every pinned block. So this reads the whole list of a
         mode while it is short, and otherwise sends one question for each CID, all at once.
         """
-        texts = {cid_text(cid): cid for cid in cids}
+        texts = dict(zip(cid_texts(cids), cids, strict=True))
         held: dict[bytes, PinMode] = {}
         # A direct pin can become recursive between the two questions, but not the other way round.
         for mode in (PinMode.DIRECT, PinMode.RECURSIVE) if texts else ():
@@ -318,110 +291,13 @@ class IPFSDaemon:
                 count += len(answers)
                 for start in range(0, len(answers), LIST_PAGE_PINS):
                     page = answers[start : start + LIST_PAGE_PINS]
-                    with _checked("pin/ls", page):
+                    with checked("pin/ls", page):
                         pins = [(parse_cid(pin["Cid"]), pin.get("Name", "")) for pin in page]
                     yield pins
                     await trio.lowlevel.checkpoint()
                 if len(answers) < LIST_PAGE_PINS < count:
                     await trio.sleep(_LIST_PAUSE_S)
         self._pin_counts[mode] = count
-
-    # -- content
-
-    async def put_block(self, cid: bytes, data: bytes) -> None:
-        """Store ``data`` as the block ``cid``, without a pin.
-
-        Raises:
-            IPFSError: also if the hash of ``data`` is not that of ``cid``.
-
-        """
-        codec, multihash = _codec_and_multihash(cid)
-        hash_code, start = read_varint(multihash, 0)
-        hash_bytes, _ = read_varint(multihash, start)
-        query = {
-            # A pin that waits for the block notices it only under the same CID version.
-            **({"format": "v0"} if cid == multihash else {"cid-codec": str(Code(codec))}),
-            "mhtype": str(Code(hash_code)),
-            "mhlen": str(hash_bytes),
-            "pin": "false",
-            "allow-big-block": "true",
-        }
-        boundary = secrets.token_hex()
-        head = (
-            f'--{boundary}\r\nContent-Disposition: form-data; name="file"; filename="block"\r\n\r\n'
-        )
-        body = b"%b%b\r\n--%b--\r\n" % (head.encode(), data, boundary.encode())
-        async with self._http.post(
-            "block/put",
-            query,
-            timeout_s=self._request_timeout_s,
-            body=body,
-            content_type=f"multipart/form-data; boundary={boundary}",
-        ) as answers:
-            async for answer in answers:
-                with _checked("block/put", answer):
-                    stored = parse_cid(answer["Key"])
-                if _codec_and_multihash(stored)[1] != multihash:
-                    raise IPFSError(
-                        f"the data of block {cid_text(cid)} is that of {cid_text(stored)}"
-                    )
-
-    def add(
-        self, body: AsyncIterable[bytes], content_type: str, options: Mapping[str, str]
-    ) -> AsyncIterator[dict[str, Any]]:
-        """Add the files in a multipart ``body``. Yields the daemon's answers as they arrive.
-
-        ``options`` are those of the command ``add``. Nothing is kept in memory.
-        """
-        return self._http.upload(
-            "add", options, body, content_type, timeout_s=self._request_timeout_s
-        )
-
-    async def links(self, cid: bytes, *, is_offline: bool) -> list[bytes]:
-        """Return the CIDs in the block ``cid``, a map of links. Unless ``is_offline``, fetch it."""
-        # ``refs`` would need the linked blocks, too.
-        query = {"arg": cid_text(cid), "offline": str(is_offline).lower()}
-        return await self._ask("dag/get", query, lambda a: [parse_cid(v["/"]) for v in a.values()])
-
-    async def blocks(self, root: bytes) -> AsyncGenerator[tuple[bytes, bytes]]:
-        """Yield the CID and data of ``root`` and of each block below it. A missing one is an error."""
-        yield root, await self._get_block(root)
-        async with aclosing(self._refs(root)) as cids:
-            async for cid in cids:
-                yield cid, await self._get_block(cid)
-
-    async def check_complete(self, root: bytes) -> None:
-        """Raise ``IPFSError`` unless the daemon has ``root`` and each block below it."""
-        async for _ in self._refs(root):
-            pass
-
-    async def _get_block(self, cid: bytes) -> bytes:
-        query = {"arg": cid_text(cid), "offline": "true"}
-        return await self._http.read("block/get", query, timeout_s=self._request_timeout_s)
-
-    async def _refs(self, cid: bytes) -> AsyncGenerator[bytes]:
-        query = {"arg": cid_text(cid), "recursive": "true", "unique": "true", "offline": "true"}
-        async with self._http.post("refs", query, timeout_s=self._request_timeout_s) as answers:
-            async for answer in answers:
-                if answer.get("Err"):
-                    raise IPFSError(str(answer["Err"]))
-                with _checked("refs", answer):
-                    link = parse_cid(answer["Ref"])
-                yield link
-
-    async def resolve(self, path: str) -> bytes:
-        """Return the CID that ``path`` leads to, such as ``/ipfs/<cid>/a/b`` or ``/ipns/<name>``.
-
-        Raises:
-            ValueError: ``path`` is ``/ipfs/`` and something that is not a CID.
-
-        """
-        match path.strip("/").split("/"):
-            case ["ipfs", root]:  # The daemon is not needed.
-                return parse_cid(root)
-        return await self._ask(
-            "resolve", {"arg": path}, lambda a: parse_cid(a["Path"].split("/")[2])
-        )
 
     # -- the daemon itself
 
@@ -430,103 +306,8 @@ class IPFSDaemon:
         answer = await self._ask("id", {}, dict)
         version = re.match(r"(?:kubo|go-ipfs)/0\.(\d{1,4})\.", str(answer.get("AgentVersion")))
         self.tells_names = not version or int(version[1]) >= _FIRST_KUBO_WITH_NAMES
-        with _checked("id", answer):
+        with checked("id", answer):
             return _read_identity(answer)
-
-    async def repo_stat(self) -> RepoStat:
-        """Return the size of the repository."""
-        return await self._ask(
-            "repo/stat",
-            {"size-only": "true"},
-            lambda a: RepoStat(size_bytes=int(a["RepoSize"]), max_bytes=int(a["StorageMax"])),
-        )
-
-    async def collect_garbage(self) -> AsyncIterator[RemovedBlock]:
-        """Remove the blocks that no pin covers, and yield each of them."""
-        async with self._http.post(
-            "repo/gc", {"stream-errors": "true"}, timeout_s=self._config.repogc_timeout_s
-        ) as answers:
-            async for answer in answers:
-                with _checked("repo/gc", answer):
-                    key = answer.get("Key")
-                    cid = parse_cid(key["/"]) if key else b""
-                    error = str(answer.get("Error", ""))
-                yield RemovedBlock(cid=cid, error=error)
-
-    async def swarm_peers(self) -> list[PeerID]:
-        """Return the IPFS peers that the daemon is connected to."""
-        return await self._ask(
-            "swarm/peers", {}, lambda a: [PeerID.parse(peer["Peer"]) for peer in a["Peers"] or ()]
-        )
-
-    async def connect(self, addresses: Sequence[str]) -> None:
-        """Connect the daemon to another one, whose multiaddrs end in ``/p2p/<ID>``."""
-        await self._ask("swarm/connect", {"arg": addresses}, _ignore)
-
-    async def _ask(
-        self,
-        command: str,
-        query: Query,
-        read: Callable[[dict[str, Any]], T],
-        *,
-        timeout_s: float | None = None,
-    ) -> T:
-        """Run a command with one answer, and return what ``read`` makes of it."""
-        timeout_s = timeout_s or self._request_timeout_s
-        async with self._http.post(command, query, timeout_s=timeout_s) as exchange:
-            answers = [answer async for answer in exchange]
-        with _checked(command, answers):
-            return read(answers[-1] if answers else {})
-
-
-@contextmanager
-def _checked(command: str, answer: object) -> Iterator[None]:
-    """Raise errors about a malformed ``answer`` as ``IPFSError``."""
-    try:
-        yield
-    except (LookupError, TypeError, ValueError, AttributeError) as error:
-        raise IPFSError(
-            f"the IPFS daemon gave an unexpected answer to {command}: {str(answer)[:200]}"
-        ) from error
-
-
-@contextmanager
-def short_question() -> Iterator[None]:
-    """Limit the time of a short question to the IPFS daemon."""
-    try:
-        with trio.fail_after(limits.IPFS_ANSWER_S):
-            yield
-    except trio.TooSlowError:
-        raise IPFSUnavailable(
-            f"the IPFS daemon did not answer within {limits.IPFS_ANSWER_S:g} s; "
-            "it may be overloaded or hang"
-        ) from None
-
-
-def http_client(address: str) -> HTTPClient:
-    """Return a client for the API at the multiaddr ``address``."""
-    match [(protocol.name, value) for protocol, value in Multiaddr(address or "/").items()]:
-        case [("ip4" | "ip6" | "dns" | "dns4" | "dns6", host), ("tcp", port)]:
-            return HTTPClient(partial(_connect, host, int(port)), host)
-
-    async def refuse() -> NoReturn:
-        if address:
-            raise IPFSUnavailable(
-                f"{_SETTING} in service.json must be an address such as /ip4/127.0.0.1/tcp/5001, and "
-                f"not {address}"
-            )
-        raise IPFSUnavailable("this peer has no IPFS daemon (node_multiaddress is empty)")
-
-    return HTTPClient(refuse, "")
-
-
-async def _connect(host: str, port: int) -> trio.SocketStream:
-    try:
-        return await trio.open_tcp_stream(host, port)
-    except OSError as error:
-        raise IPFSUnavailable(
-            f"no IPFS daemon answers at {host} port {port}; start it, or correct {_SETTING}"
-        ) from error
 
 
 def _read_name(answer: dict[str, Any]) -> str | None:
@@ -542,17 +323,5 @@ def _read_identity(answer: dict[str, Any]) -> IPFSDescription:
     return IPFSDescription(id=str(PeerID.parse(answer["ID"])), addresses=tuple(known))
 
 
-def _codec_and_multihash(cid: bytes) -> tuple[int, bytes]:
-    if cid.startswith(b"\x12\x20"):  # version 0
-        return _DAG_PB, cid
-    _, start = read_varint(cid, 0)
-    codec, start = read_varint(cid, start)
-    return codec, cid[start:]
-
-
 def _says_not_pinned(error: IPFSError) -> bool:
     return "not pinned" in str(error)
-
-
-def _ignore(_answer: object) -> None:
-    pass

@@ -19,7 +19,7 @@ from collections.abc import (
 )
 from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Any, Final, TypeAlias
-from urllib.parse import urlencode
+from urllib.parse import quote_plus
 
 import msgspec
 import trio
@@ -135,7 +135,7 @@ class HTTPClient:
 
     def _head(self, command: str, query: Query, headers: Mapping[str, str]) -> bytes:
         lines = [
-            f"POST /api/v0/{command}?{urlencode(query, doseq=True)} HTTP/1.1",
+            f"POST /api/v0/{command}?{_query_text(query)} HTTP/1.1",
             f"Host: {self._host}",
             *(f"{name}: {value}" for name, value in headers.items()),
         ]
@@ -313,6 +313,15 @@ def _reported() -> Iterator[None]:
         raise IPFSUnavailable("the IPFS daemon does not answer in time") from error
     except (OSError, trio.BrokenResourceError, HttpParserError, HttpParserUpgrade) as error:
         raise IPFSUnavailable(f"the IPFS daemon does not answer: {error}") from error
+
+
+def _query_text(query: Query) -> str:
+    """Encode as ``urlencode`` does, which is slow for texts that need no quoting."""
+    return "&".join(
+        f"{quote_plus(name)}={text if text.isascii() and text.isalnum() else quote_plus(text)}"
+        for name, value in query.items()
+        for text in map(str, value if isinstance(value, (list, tuple)) else (value,))
+    )
 
 
 def _decode(line: bytes) -> dict[str, Any]:

@@ -3,7 +3,8 @@
 Each new pin passes through here. What a batch does not confirm goes on to the workers that fetch.
 
 - A batch fails at once if a root block is missing, and is given up after ``BATCH_S``.
-- A pin that arrives alone skips the batch, so an upload waits for no other pin.
+- A pin that arrives alone skips the batch. In a burst, pins wait up to ``GATHER_S`` for each other, but
+  not while somebody polls a status, as each upload does.
 - The backlog on disk moves on only when no pin waits for a worker. So it buries no new pin.
 """
 
@@ -48,6 +49,8 @@ class Batches:
         self._end = end
         self._report_outage = report_outage
         self._running_pins = 0
+        self._size_pins = limits.BATCH_PINS
+        self._hurries_until = -math.inf
         to_fetch.on_empty = self._offer_backlog
 
     def __len__(self) -> int:
@@ -57,27 +60,39 @@ class Batches:
         if self.queue:
             self.queue.wake()
 
+    def hurry(self) -> None:
+        """Let no pin wait for others in the near future."""
+        self._hurries_until = trio.current_time() + limits.HURRY_S
+
     async def run(self) -> None:
         """Run batches until cancelled."""
         ended_at = -math.inf
         while True:
-            is_burst = trio.current_time() - ended_at < limits.BURST_S
-            if is_burst and 0 < len(self.queue) < limits.BATCH_PINS:
-                await trio.sleep(limits.GATHER_S)
+            if trio.current_time() - ended_at < limits.BURST_S:
+                await self._gather()
             if await self._run_next():
                 ended_at = trio.current_time()
                 await trio.lowlevel.checkpoint()
             else:
                 await self.queue.wait()
 
+    async def _gather(self) -> None:
+        count, until = 0, trio.current_time() + limits.GATHER_S
+        while (
+            count < len(self.queue) < self._size_pins
+            and self._hurries_until < trio.current_time() < until
+        ):
+            count = len(self.queue)
+            await trio.sleep(limits.GATHER_PAUSE_S)
+
     async def _run_next(self) -> bool:
         """Run a batch of the backlog and a batch of new pins. Tell whether there was any."""
         old, new = [], []
         if not (self.queue.is_paused or self._to_fetch):
-            old = self.queue.take_parked(limits.BATCH_PINS)
+            old = self.queue.take_parked(self._size_pins)
             await self._run(old)
         if not self.queue.is_paused:
-            new = self.queue.take_oldest(limits.BATCH_PINS)
+            new = self.queue.take_oldest(self._size_pins)
             await self._run(new)
         return bool(old or new)
 
@@ -94,10 +109,14 @@ class Batches:
         if not batch:
             return
         stored: set[bytes] = set()
-        self._running_pins = len(batch)
+        self._running_pins, began_at = len(batch), trio.current_time()
         with trio.move_on_after(limits.BATCH_S) as waiting:
             await self._try(pins, stored)
         self._running_pins = 0
+        if trio.current_time() - began_at > limits.USUAL_BATCH_S:
+            self._size_pins = max(2, len(batch) // 2)
+        else:
+            self._size_pins = min(limits.BATCH_PINS, self._size_pins + len(batch) // 2)
         for operation in batch:
             operation.is_running = False
             if operation.cid in stored or operation.must_repeat:

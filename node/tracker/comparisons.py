@@ -25,7 +25,7 @@ import trio
 
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
-from node.tracker.custody import Custody
+from node.tracker.histories import Histories
 from node.tracker.interface import TrackerStatus
 from node.tracker.queues import Operations
 from node.tracker.scratch import CidTable
@@ -63,7 +63,7 @@ class Comparisons:
 
     def __init__(
         self,
-        custody: Custody,
+        histories: Histories,
         ipfs: IPFSDaemon,
         share: Share,
         operations: Operations,
@@ -72,7 +72,7 @@ class Comparisons:
         scratch: Path,
         on_loss: Callable[[StorageError], None],
     ) -> None:
-        self._custody = custody
+        self._histories = histories
         self._ipfs = ipfs
         self._share = share
         self._operations = operations
@@ -95,7 +95,7 @@ class Comparisons:
     @property
     def is_due(self) -> bool:
         """Whether :meth:`repair` is needed."""
-        return self._repaired_doubts != self._doubts or not self._custody.is_sorted
+        return self._repaired_doubts != self._doubts or not self._histories.is_sorted
 
     def doubt(self) -> None:
         """Note that the daemon or the pinset may have changed in an unknown way."""
@@ -177,34 +177,34 @@ class Comparisons:
             await comparison.lost.aclose()
 
     async def _compare(self, comparison: Comparison) -> None:
-        state, first, after = self._share.state, self._custody.first_pinset, b""
+        state, first, after = self._share.state, self._histories.first_pinset, b""
         held = comparison.listed.values
         await self._list_daemon(comparison)
         for page in state.pages():
             wanted, last = self._compare_page(comparison, page), page[-1][0]
             await trio.lowlevel.checkpoint()
             if comparison.repairs:
-                await self._custody.sort(after, last, first, wanted=wanted, held=held)
+                await self._histories.sort(after, last, first, wanted=wanted, held=held)
             after = last
         if comparison.repairs:
-            await self._custody.sort(after, AFTER_ALL_CIDS, first, wanted=(), held=held)
+            await self._histories.sort(after, AFTER_ALL_CIDS, first, wanted=(), held=held)
             await self._drop_outdated_errors()
         await trio.lowlevel.checkpoint()  # A table may have been lost.
         if comparison.repairs:
-            self._custody.end_sorting(first)
+            self._histories.end_sorting(first)
             if comparison.missing:
                 logger.info("the IPFS daemon lacks %d pins; pinning them", comparison.missing)
 
     async def _list_daemon(self, comparison: Comparison) -> None:
-        searches = comparison.repairs and self._custody.must_search
+        searches = comparison.repairs and self._histories.must_search
         for mode in PinMode:
             async with aclosing(self._ipfs.pin_pages(mode, with_names=searches)) as pages:
                 async for page in pages:
                     comparison.listed.add([cid for cid, _ in page], mode)
                     if searches:
-                        await self._custody.search(page)
+                        await self._histories.search(page)
         if searches:
-            await self._custody.end_search()
+            await self._histories.end_search()
 
     def _compare_page(
         self, comparison: Comparison, page: Sequence[tuple[bytes, bytes]]

@@ -10,15 +10,15 @@ Invariants:
 4. A recursive pin never becomes a direct one.
 5. If a pin has already expired in a restored pinset, its removal makes it a leftover, and the content
    stays. A user may have extended the pin after the backup was made.
+6. Whether a CID is pinned is asked just before it is pinned, also in a batch. An earlier list is no
+   proof, because the operator may have pinned it since.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Callable, Container, Sequence
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
-from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
@@ -27,16 +27,16 @@ import trio
 from node import limits
 from node.errors import IPFSError
 from node.ipfs.daemon import HeldPin, IPFSDaemon, NoProviderError
+from node.tracker.histories import NAME_PREFIX, Histories, UploadHolds, mode_of
 from node.tracker.record import Entry, PinRecord
 from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
 from pinstate.state import PinState
-from raft_over_libp2p.errors import NoState, OutcomeUnknown, ProposalRefused, StorageError
+from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused, StorageError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
 
-_NAME_PREFIX: Final = "raft-node "
 _UNPIN_DISABLED: Final = "unpin_disable is set on this peer"
 
 
@@ -53,151 +53,18 @@ class Custody:
         clock: Callable[[], int],
     ) -> None:
         """``review`` is called with a CID whose pin may not be needed any more."""
-        self._consensus = consensus
         self._ipfs = ipfs
         self._pinset = pinset
         self._review = review
-        self._clock = clock
-        self._name = f"{_NAME_PREFIX}{consensus.peer_id}"
-        self._open_record: PinRecord | None = None
-        self._has_history = trio.Event()
-        self._is_entering = trio.Lock()
-        self._first_pinset: PinState | None = None
-        """The pinset at the first sync in this history, until the record was compared with it."""
+        self._holds = UploadHolds()
+        self.histories = Histories(
+            consensus, ipfs, self._holds, pinset=pinset, review=review, clock=clock
+        )
         self._locks: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
-        self._uploads: Counter[bytes] = Counter()
-        self._in_doubt_until: dict[bytes, float] = {}
-        self._earlier_uploads_until = 0.0
-        """The end of the wait for the commits of uploads from before the start."""
-
-    @asynccontextmanager
-    async def open(self, record: Path, *, inline: bool) -> AsyncIterator[None]:
-        """Use the file ``record`` during the block."""
-        raft = self._consensus.raft
-        opening = PinRecord.open(record, lambda: raft.applied_index, inline=inline)
-        with ExitStack() as stack:
-            enter = partial(stack.enter_context, opening)
-            self._open_record = enter() if inline else await trio.to_thread.run_sync(enter)
-            try:
-                yield
-            finally:
-                self._open_record = None
 
     @property
     def _record(self) -> PinRecord:
-        if self._open_record is None:
-            raise StorageError("the pin tracker does not run")
-        return self._open_record
-
-    # -- histories
-
-    async def sync(self) -> None:
-        """Apply all acknowledged writes, and notice a new history. Raises ``RaftError``."""
-        await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)
-        await self.enter_history()
-
-    async def enter_history(self) -> None:
-        """Record the history of the pinset, which is in sync."""
-        async with self._is_entering:
-            pinset = self._pinset()
-            if (
-                await self._record.enter(self._consensus.history())
-                or not self._has_history.is_set()
-            ):
-                self._first_pinset = pinset
-                self._earlier_uploads_until = trio.current_time() + limits.UPLOAD_IN_DOUBT_S
-            self._has_history.set()
-
-    def is_in_sync(self) -> bool:
-        """Tell whether the pinset can be trusted to lack only what was removed. Raises ``RaftError``."""
-        with suppress(NoState):
-            self._consensus.state()  # An inconsistent one may lack any pin.
-        return self._consensus.raft.is_in_sync
-
-    @property
-    def is_sorted(self) -> bool:
-        """Whether :meth:`sort` has run in this history."""
-        return self._has_history.is_set() and self._first_pinset is None
-
-    @property
-    def first_pinset(self) -> PinState | None:
-        """The argument of :meth:`sort` and :meth:`end_sorting` for a comparison that begins now."""
-        return self._first_pinset
-
-    @property
-    def must_search(self) -> bool:
-        """Whether lost entries of the record are still to be found by the names of the daemon's pins.
-
-        That happens once in each history, and not at each start, because ``ipfs pin update`` copies the
-        name to the operator's pin.
-        """
-        return not self._record.is_searched
-
-    async def search(self, named_pins: Sequence[tuple[bytes, str]]) -> None:
-        """Record those of a page of the daemon's pins that have this peer's name."""
-        await self._record.add_found([cid for cid, name in named_pins if name == self._name])
-
-    async def end_search(self) -> None:
-        """Record that :meth:`search` has seen all pins of the daemon."""
-        await self._record.end_search()
-
-    async def sort(
-        self,
-        after: bytes,
-        last: bytes,
-        first: PinState | None,
-        *,
-        wanted: Container[bytes],
-        held: Callable[[Sequence[bytes]], Container[bytes]],
-    ) -> None:
-        """Let the recorded pins in a range of CIDs join this history if they are in the pinset.
-
-        Those that are not ``wanted`` are reviewed. ``held`` tells which CIDs the daemon may have pinned.
-        """
-        while page := self._record.outlines(after, last):
-            after = page[-1][0]
-            if cids := [cid for cid, is_plain in page if not (is_plain and cid in wanted)]:
-                on_daemon = held(cids)
-                pinset, joining, gone = self._pinset(), [], []
-                for entry in filter(self._must_join, self._record.entries(cids).values()):
-                    if pin := pinset.get(entry.cid) or (first.get(entry.cid) if first else None):
-                        joining.append(pin)
-                    elif entry.cid not in on_daemon:
-                        gone.append(entry.cid)
-                await self._join(joining)
-                await self._record.remove_earlier(gone)
-                for cid in cids:
-                    self._review(cid)
-            if after == last:
-                return
-            await trio.lowlevel.checkpoint()
-
-    def end_sorting(self, first: PinState | None) -> None:
-        """Note that :meth:`sort` has covered all CIDs."""
-        if self._first_pinset is first:
-            self._first_pinset = None
-
-    async def join(self, *pins: Pin) -> None:
-        """Let ``pins``, which are in the pinset, join this history if they are recorded."""
-        entries = self._record.entries([pin.cid for pin in pins])
-        joining = [pin for pin in pins if self._must_join(entries.get(pin.cid))]
-        await self._join(joining)
-        for pin in joining:
-            self._in_doubt_until.pop(pin.cid, None)
-
-    async def _join(self, pins: list[Pin]) -> None:
-        now, groups = self._clock(), defaultdict(list)
-        for pin in pins:
-            groups[self._mode_of(pin), 0 < (pin.expire_at or 0) <= now].append(pin.cid)
-        for (mode, is_expired), cids in groups.items():
-            await self._record.join(cids, mode, is_expired=is_expired)
-
-    def _must_join(self, entry: Entry | None) -> bool:
-        return entry is not None and (
-            not entry.is_current
-            or entry.joined_expired
-            or (entry.is_upload and entry.cid not in self._uploads)
-        )
+        return self.histories.record
 
     # -- pins
 
@@ -255,13 +122,13 @@ class Custody:
         async with self._lock(pin.cid):
             held = await self._ipfs.held(pin.cid)
             if held is not None and covers(held.mode, pin):
-                await self.join(pin)
+                await self.histories.join(pin)
                 return
             update = pin.pin_update if held is None else None
             if update:  # The new pin inherits the name of the old one.
                 old = await self._ipfs.held(update)
-                update = update if old and old.name in {self._name, None} else None
-            name = await self._claim(pin.cid, self._mode_of(pin), held)
+                update = update if old and old.name in {self.histories.pin_name, None} else None
+            name = await self._claim(pin.cid, self.histories.mode_of(pin), held)
             await self._ipfs.pin(
                 pin.cid,
                 max_depth=pin.max_depth,
@@ -286,22 +153,22 @@ class Custody:
         with ExitStack() as locks:
             free = {}
             for pin in pins:
-                if not (lock := self._lock(pin.cid)).locked() and pin.cid not in self._uploads:
+                if (
+                    not (lock := self._lock(pin.cid)).locked()
+                    and pin.cid not in self._holds.running
+                ):
                     lock.acquire_nowait()
                     locks.callback(lock.release)
                     free[pin.cid] = pin
             held = await self._ipfs.pinned_among(list(free))
             recursive = [cid for cid, mode in held.items() if mode is PinMode.RECURSIVE]
-            await self.join(*(free[cid] for cid in recursive))
+            await self.histories.join(*(free[cid] for cid in recursive))
             for cid in recursive:
                 stored(cid)
             if new := [cid for cid in free if cid not in held]:
                 await self._record.add(new, PinMode.RECURSIVE, is_named=True, is_upload=False)
-                for cid in await self._ipfs.pin_present(new, name=self._name):
+                for cid in await self._ipfs.pin_present(new, name=self.histories.pin_name):
                     stored(cid)
-
-    def _mode_of(self, pin: Pin) -> PinMode:
-        return PinMode.RECURSIVE if self._ipfs.is_store else mode_of(pin)
 
     async def _claim(self, cid: bytes, mode: PinMode, held: HeldPin | None) -> str:
         """Record a pin that is about to be made, and return its name.
@@ -312,10 +179,10 @@ class Custody:
         if held is not None and not _is_ours(entry, held):
             await self._record.remove(cid)
             return held.name or ""
-        is_named, is_upload = self._ipfs.tells_names, cid in self._uploads
+        is_named, is_upload = self._ipfs.tells_names, cid in self._holds.running
         if not (held and entry and not entry.is_current and is_upload):  # A leftover stays one.
             await self._record.add([cid], mode, is_named=is_named, is_upload=is_upload)
-        return self._name if is_named else ""
+        return self.histories.pin_name if is_named else ""
 
     async def unpin(self, cid: bytes, is_allowed: Callable[[Pin | None], bool]) -> bool:
         """Remove the cluster's pin of ``cid``, if it belongs to this history.
@@ -333,7 +200,7 @@ class Custody:
             pin = self._pinset().get(cid)
             if self.is_kept(cid) or self._record.get(cid) != entry or not is_allowed(pin):
                 return False
-            self._in_doubt_until.pop(cid, None)
+            self._holds.in_doubt_until.pop(cid, None)
             if held and pin and held.mode is PinMode.RECURSIVE and not pin.max_depth:
                 return True  # The direct pins of the holders are no copies of this one.
             must_stay = self._ipfs.is_unpin_disabled or (pin is None and entry.joined_expired)
@@ -350,7 +217,7 @@ class Custody:
 
     def why_it_stays(self, cid: bytes, held: HeldPin) -> str:
         """Explain a pin that is not in the pinset. Return nothing if it may still be removed."""
-        if not self.is_sorted:
+        if not self.histories.is_sorted:
             return ""
         entry = self._record.get(cid)
         if entry is None or not _is_ours(entry, held):
@@ -377,22 +244,22 @@ class Custody:
 
         """
         with trio.move_on_after(limits.TRACKER_SYNC_S):
-            await self._has_history.wait()
-        if not self._has_history.is_set():
+            await self.histories.has_entered.wait()
+        if not self.histories.has_entered.is_set():
             raise ProposalRefused("this peer is not in sync with a leader yet")
-        if cid not in self._uploads and self.is_kept(cid):
-            self._in_doubt_until.setdefault(cid, self._earlier_uploads_until)
-        self._uploads[cid] += 1
+        if cid not in self._holds.running and self.is_kept(cid):
+            self._holds.in_doubt_until.setdefault(cid, self._holds.earlier_until)
+        self._holds.running[cid] += 1
         try:
             await self._pin_offline(cid)
             yield
         except (OutcomeUnknown, trio.Cancelled, BaseExceptionGroup):
             if cid not in self._pinset() and self.is_recorded(cid):
-                self._in_doubt_until[cid] = trio.current_time() + limits.UPLOAD_IN_DOUBT_S
+                self._holds.in_doubt_until[cid] = trio.current_time() + limits.UPLOAD_IN_DOUBT_S
             raise
         finally:
-            self._uploads -= Counter([cid])
-            if cid not in self._uploads and cid not in self._in_doubt_until:
+            self._holds.running -= Counter([cid])
+            if cid not in self._holds.running and cid not in self._holds.in_doubt_until:
                 with trio.CancelScope(shield=True), suppress(StorageError):
                     await self._record.set_upload(cid, is_upload=False)
             self._review(cid)
@@ -410,8 +277,8 @@ class Custody:
     def is_kept(self, cid: bytes) -> bool:
         """Tell whether an upload needs the pin of ``cid``."""
         entry = self._record.get(cid)
-        until = self._in_doubt_until.get(cid, self._earlier_uploads_until)
-        return cid in self._uploads or bool(
+        until = self._holds.in_doubt_until.get(cid, self._holds.earlier_until)
+        return cid in self._holds.running or bool(
             entry and entry.is_upload and trio.current_time() < until
         )
 
@@ -421,7 +288,7 @@ class Custody:
     def leftover_count(self) -> int | None:
         """The number of pins of earlier histories that are not in the pinset; None until it is known."""
         with suppress(StorageError):
-            return self._record.earlier_count if self.is_sorted else None
+            return self._record.earlier_count if self.histories.is_sorted else None
         return None
 
     async def leftovers(self) -> AsyncIterator[list[tuple[bytes, PinMode]]]:
@@ -462,8 +329,8 @@ class Custody:
         raise IPFSError(f"{cid_text(cid)} is no leftover of this peer")
 
     async def _sync_sorted(self) -> None:
-        await self.sync()
-        if not (self.is_sorted and self.is_in_sync()):
+        await self.histories.sync()
+        if not (self.histories.is_sorted and self.histories.is_in_sync()):
             raise ProposalRefused("this peer has not yet compared its IPFS daemon with the pinset")
 
     def _is_leftover(self, entry: Entry | None) -> bool:
@@ -471,7 +338,7 @@ class Custody:
             entry is None
             or entry.is_current
             or entry.cid in self._pinset()
-            or entry.cid in self._uploads
+            or entry.cid in self._holds.running
         )
 
 
@@ -479,13 +346,8 @@ def _is_ours(entry: Entry | None, held: HeldPin) -> bool:
     if entry is None:
         return False
     if held.name or (held.name is not None and entry.is_named):
-        return held.name.startswith(_NAME_PREFIX)
+        return held.name.startswith(NAME_PREFIX)
     return held.mode is PinMode.DIRECT or entry.mode != PinMode.DIRECT
-
-
-def mode_of(pin: Pin) -> PinMode:
-    """Return how the IPFS daemon pins ``pin``. It knows no other depths."""
-    return PinMode.RECURSIVE if pin.max_depth else PinMode.DIRECT
 
 
 def covers(held: PinMode | None, pin: Pin) -> bool:

@@ -15,9 +15,15 @@ LARGE_SCRATCH_PINS: Final = 100_000
 STATUS_PAUSE_S: Final = 0.5
 """The longest pause between two batches of statuses while the IPFS daemon lists its pins."""
 BATCH_PINS: Final = 64
-"""CIDs in one ``pin/add``."""
+"""The most CIDs in one ``pin/add``."""
+USUAL_BATCH_S: Final = 0.5
+"""Batches get smaller if they take longer, for example because the IPFS daemon has a slow disk."""
 BATCH_S: Final = 2.0
-"""For that call. The pins of a slower batch go to the workers that make one pin at a time."""
-BURST_S: Final = 0.015
-"""A pin that arrives within this time after a batch waits ``GATHER_S`` for more pins."""
-GATHER_S: Final = 0.05
+"""After this time a batch is given up, and its pins go to the workers that make one pin at a time."""
+BURST_S: Final = 0.1
+"""A pin that arrives within this time after a batch waits for more pins."""
+GATHER_PAUSE_S: Final = 0.04
+"""That wait ends when no pin has arrived for this time, or after ``GATHER_S``."""
+GATHER_S: Final = 0.2
+HURRY_S: Final = 0.5
+"""No pin waits for others during this time after somebody has asked for the status of a CID."""

@@ -104,8 +104,8 @@ class Releases:
         operations = [operation for cid in cids if (operation := waiting.get(cid))]
         moved = [operation.moved for operation in operations if operation.moved]
         try:
-            await self._custody.sync()
-            await self._custody.join(*moved)
+            await self._custody.histories.sync()
+            await self._custody.histories.join(*moved)
             stored = await self._stored_elsewhere(moved)
             for operation in operations:
                 cid = operation.cid

@@ -74,7 +74,7 @@ class IPFSTracker:
             clock=clock,
         )
         self._comparisons = Comparisons(
-            self.custody,
+            self.custody.histories,
             ipfs,
             self._share,
             self._operations,
@@ -127,7 +127,7 @@ class IPFSTracker:
         self._changes = changes = self._consensus.changes()
         try:
             async with (
-                self.custody.open(self._record_path, inline=self._is_inline),
+                self.custody.histories.open(self._record_path, inline=self._is_inline),
                 trio.open_nursery() as nursery,
             ):
                 nursery.start_soon(self._comparisons.run)  # Statuses need it before the first sync.
@@ -153,7 +153,7 @@ class IPFSTracker:
     async def _enter_history(self) -> None:
         while True:
             try:
-                return await self.custody.enter_history()
+                return await self.custody.histories.enter_history()
             except StorageError as error:
                 self._statuses.outage = str(error)
                 await trio.sleep(limits.IPFS_CHECK_INTERVAL_S)
@@ -161,6 +161,7 @@ class IPFSTracker:
     # -- what the interface asks for
 
     async def status(self, cid: bytes) -> PinInfo:
+        self._workers.batches.hurry()
         return await self._statuses.status(cid)
 
     async def status_all(self, wanted: TrackerStatus | None = None) -> AsyncIterator[PinInfo]:
@@ -264,7 +265,7 @@ class IPFSTracker:
         self._statuses.identity, self._workers.releases.ipfs_id = identity, identity.id
         with suppress(ProposalRefused):  # This peer is shut down.
             if self._consensus.raft.is_in_sync:  # The cluster may have got its ID.
-                await self.custody.enter_history()
+                await self.custody.histories.enter_history()
 
     def _resume(self, *, with_unpins: bool) -> None:
         self._statuses.outage = ""

@@ -14,7 +14,8 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, NoProviderError
 from node.tracker.backlog import Backlog
 from node.tracker.batches import Batches
-from node.tracker.custody import Custody, mode_of
+from node.tracker.custody import Custody
+from node.tracker.histories import mode_of
 from node.tracker.interface import TrackerStatus
 from node.tracker.operations import Operation
 from node.tracker.queues import OperationQueue, Operations
@@ -65,20 +66,20 @@ class Workers:
         self._stalled = Backlog()
         """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
         self.releases = Releases(custody, operations, self._unpin_queue.put)
-        self._batches = Batches(
+        self.batches = Batches(
             custody, share, operations, self._queue, end=self._end, report_outage=report_outage
         )
 
     @property
     def queue_length(self) -> int:
         """The number of pins that wait for a worker."""
-        return len(self._batches) + len(self._queue) + len(self._slow_queue)
+        return len(self.batches) + len(self._queue) + len(self._slow_queue)
 
     async def run(self) -> None:
         """Run operations from the first :meth:`resume` until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.releases.run)
-            nursery.start_soon(self._batches.run)
+            nursery.start_soon(self.batches.run)
             nursery.start_soon(self._stalled.run, self._time_out, limits.RECORD_PAGE_PINS)
             for _ in range(self._config.concurrent_pins):
                 nursery.start_soon(self._work, self._queue)
@@ -89,12 +90,12 @@ class Workers:
 
     def pause(self) -> None:
         """Begin no operation until :meth:`resume`."""
-        for queue in (self._batches.queue, self._queue, self._slow_queue, self._unpin_queue):
+        for queue in (self.batches.queue, self._queue, self._slow_queue, self._unpin_queue):
             queue.pause()
 
     def resume(self, *, with_unpins: bool) -> None:
         """Let the waiting operations run."""
-        for queue in (self._batches.queue, self._queue, self._slow_queue):
+        for queue in (self.batches.queue, self._queue, self._slow_queue):
             queue.resume()
         if with_unpins:
             self._unpin_queue.resume()
@@ -138,8 +139,8 @@ class Workers:
                 self.plan(cid, self._share.wanted(cid))
             return
         oldest = self._oldest_with_priority()
-        self._batches.queue.park_new([cid for cid, at in pins if at > oldest], is_priority=True)
-        self._batches.queue.park_new([cid for cid, at in pins if at <= oldest], is_priority=False)
+        self.batches.queue.park_new([cid for cid, at in pins if at > oldest], is_priority=True)
+        self.batches.queue.park_new([cid for cid, at in pins if at <= oldest], is_priority=False)
 
     def _oldest_with_priority(self) -> float:
         return self._clock() - self._config.priority_pin_max_age_s * NANOSECONDS_PER_S
@@ -147,7 +148,7 @@ class Workers:
     def _forget(self, operation: Operation) -> None:
         self._operations.remove(operation)
         if operation.is_pin:
-            for queue in (self._batches.queue, self._queue, self._slow_queue):
+            for queue in (self.batches.queue, self._queue, self._slow_queue):
                 queue.discard(operation)
         else:
             self._unpin_queue.discard(operation)
@@ -161,7 +162,7 @@ class Workers:
             operation.fail(f"{self.queue_length} pins are queued; raise max_pin_queue_size")
             self._operations.park(operation, _FAILED)
         else:
-            (self._slow_queue if operation.is_slow else self._batches.queue).put(operation)
+            (self._slow_queue if operation.is_slow else self.batches.queue).put(operation)
 
     def restart(self, cid: bytes) -> bool:
         """Treat a pin that fetched nothing like a new one. Tell whether there is such a pin."""
@@ -219,7 +220,11 @@ class Workers:
         """Tell whether the evidence that ``Releases`` found holds for the latest ``pin``."""
         if pin and trio.current_time() - operation.confirmed_time > limits.MAX_EVIDENCE_AGE_S:
             return False
-        return pin == operation.moved and not operation.must_repeat and self._custody.is_in_sync()
+        return (
+            pin == operation.moved
+            and not operation.must_repeat
+            and self._custody.histories.is_in_sync()
+        )
 
     async def _pin(self, operation: Operation, pin: Pin) -> None:
         if operation.progress_time is None or not operation.is_slow:

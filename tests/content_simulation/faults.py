@@ -38,14 +38,17 @@ FAULTS = (
     ),
     _fault(
         "a member unpins while it catches up",
-        "tracker.custody:Custody.is_in_sync",
+        "tracker.histories:Histories.is_in_sync",
         "self._consensus.raft.is_in_sync",
         "True",
         *_LOST,
         world=_world("upload", faults=("crash",), compacts_log=False, files=40),
         with_=(
             _fault(
-                "no sync", "tracker.releases:Releases._check", "await self._custody.sync()", "pass"
+                "no sync",
+                "tracker.releases:Releases._check",
+                "await self._custody.histories.sync()",
+                "pass",
             ),
             _fault(
                 "no wait",
@@ -105,6 +108,40 @@ FAULTS = (
             size=2,
             kubo_s=0.002,
         ),
+    ),
+    # Batches, and queues on disk.
+    _fault(
+        "a batch pins what is pinned already",
+        "tracker.custody:Custody.pin_present",
+        "await self._ipfs.pinned_among(list(free))",
+        "{}",
+        "an operator's pin stays",
+        *_LOST,
+        world=_world("pin_many", "pin_on_kubo", request_pause_s=3, kubo_s=0.002),
+    ),
+    _fault(
+        "a batch does not record its pins",
+        "tracker.custody:Custody.pin_present",
+        "self._record.add(new,",
+        "self._record.add([],",
+        "no pin stays behind",
+        world=_world("pin_many", "remove", faults_s=15, recovery_s=60, files=40, kubo_s=0.002),
+    ),
+    _fault(
+        "a failed batch counts as pinned",
+        "tracker.batches:Batches._run",
+        "operation.cid in stored or",
+        "True or",
+        "status is true",
+        world=_world("pin_many", "list_statuses", faults_s=20, files=40, kubo_s=0.002),
+    ),
+    _fault(
+        "a listing skips parked operations",
+        "tracker.queues:Operations.after",
+        "parked + [",
+        "[",
+        "status is true",
+        world=_world("pin_many", "list_statuses", faults_s=30, files=40, has_tiny_limits=True),
     ),
     # A successful upload is safe.
     _fault(

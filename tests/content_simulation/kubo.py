@@ -62,6 +62,8 @@ class KuboModel:
         """Called after a command added, replaced or removed a pin."""
         self.used_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
         """When a command about each CID last began, or a pin of it last waited for a block."""
+        self.asked_at = -math.inf
+        """When a batch last read the list of all pins, in place of a question about each of its CIDs."""
         self._fetching: list[bytes] = []
 
     @property
@@ -209,6 +211,8 @@ class KuboModel:
         assert wanted in {"recursive", "direct"}, "the model lists no indirect pins"
         pins = {cid: pin for cid, pin in self.pins.items() if pin.type == wanted}
         keys = {}
+        if not (request.cids or request.flag("stream")):
+            self.asked_at = trio.current_time()
         for cid in request.cids or pins:
             if cid not in pins:
                 raise IPFSError(f"path '{cid_text(cid)}' is not pinned")

@@ -16,8 +16,11 @@ class _Exchange:
     def __init__(self, answers: Answers) -> None:
         self._answers = answers
 
-    def __aiter__(self) -> Answers:
-        return self._answers
+    def __aiter__(self) -> _Exchange:
+        return self
+
+    async def __anext__(self) -> object:
+        return await anext(self._answers)
 
     async def next_page(self) -> list[object]:
         answer = await anext(self._answers, None)
@@ -43,7 +46,7 @@ class KuboClient:
 
     async def read(self, command: str, query: Query, *, timeout_s: float) -> bytes:
         async with self.post(command, query, timeout_s=timeout_s) as answers:
-            return await anext(aiter(answers))
+            return await anext(answers)
 
     async def post_each(
         self, command: str, queries: Sequence[Query], *, timeout_s: float

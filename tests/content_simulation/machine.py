@@ -69,6 +69,7 @@ class Process:
     async def run(self) -> None:
         machine = self.machine
         CURRENT.set(self)
+        database = self._config.folder.path / "pinset"
         try:
             async with Consensus.open_on(
                 self._host,
@@ -79,6 +80,7 @@ class Process:
                 addresses=self._host,
                 fs=self._files,
                 sync_inline=True,
+                database=database if machine.cluster.profile.has_database else None,
             ) as consensus:
                 self.fsm = consensus._oplog._fsm
                 with self._serving:

@@ -17,6 +17,8 @@ REQUESTS = (
     "race",
     "overtake",
     "move",
+    "pin_many",
+    "list_statuses",
 )
 """The methods of ``Users``."""
 FAULTS = (
@@ -74,6 +76,10 @@ class Profile:
     max_append_entries: int
     has_store: bool = False
     """Whether the first member keeps its pins in a store of its own."""
+    has_database: bool = True
+    """Whether the members keep the pinset in SQLite, as daemons do."""
+    has_tiny_limits: bool = False
+    """Whether the tracker parks almost all operations on disk, and works in pages and batches of two."""
     recovery_s: float = 1200
     """For the cluster to come to rest. Longer than a member keeps an upload with an unknown outcome."""
 

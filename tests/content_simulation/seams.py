@@ -29,6 +29,14 @@ CURRENT: ContextVar[Process | None] = ContextVar("process", default=None)
 """The process to which the current task belongs."""
 _SEGMENT_BYTES = 8192
 _THREAD_S = 0.02
+_TINY_LIMITS = {
+    "node.tracker.limits.QUEUE_MEMORY_PINS": 1,
+    "node.tracker.limits.PAGE_PINS": 2,
+    "node.tracker.limits.BATCH_PINS": 2,
+    "node.tracker.limits.LARGE_SCRATCH_PINS": 5,
+    "node.limits.RECORD_PAGE_PINS": 2,
+    "node.ipfs.daemon._LISTED_PER_QUESTION": 1,
+}
 
 
 class _Idle:
@@ -75,7 +83,7 @@ def _clock_defaults() -> list[tuple[dict[str, Any], str]]:
 
 
 @contextmanager
-def replaced(rng: Random, journal: Journal) -> Iterator[None]:
+def replaced(rng: Random, journal: Journal, *, has_tiny_limits: bool) -> Iterator[None]:
     """Make every member of the block depend on ``rng`` alone."""
     apply, commit = OpFSM._apply, Moves.commit
 
@@ -121,7 +129,7 @@ def replaced(rng: Random, journal: Journal) -> Iterator[None]:
             stack.enter_context(patch.dict(defaults, {key: _time_ns}))
         folder = {"segment_bytes": _SEGMENT_BYTES, "entropy": rng.randbytes}
         stack.enter_context(patch.dict(DataFolder.open.__kwdefaults__, folder))
-        for name, stand_in in stand_ins.items():
+        for name, stand_in in (stand_ins | (_TINY_LIMITS if has_tiny_limits else {})).items():
             stack.enter_context(patch(name, stand_in))
         for log in map(logging.getLogger, ("node", "raft_over_libp2p")):
             stack.enter_context(

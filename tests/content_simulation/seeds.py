@@ -26,13 +26,19 @@ _CHECK_EVERY_S = 20
 def run_seed(seed: int, **fixed: object) -> Journal:
     """Return the journal of ``seed``. ``fixed`` replaces fields of its profile.
 
-    Without ``fixed``, every fourth seed has a member with a store.
+    Without ``fixed``, every fourth seed has a member with a store, every third one has tiny limits, and
+    every fifth one keeps the pinset in memory.
     """
     rng, journal = Random(seed), Journal()
-    profile = replace(Profile.draw(rng), **(fixed or {"has_store": seed % 4 == 3}))
+    by_seed = {
+        "has_store": seed % 4 == 3,
+        "has_tiny_limits": seed % 3 == 1,
+        "has_database": seed % 5 != 0,
+    }
+    profile = replace(Profile.draw(rng), **(fixed or by_seed))
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(rng, journal, profile, Path(folder))
-        with seams.replaced(rng, journal):
+        with seams.replaced(rng, journal, has_tiny_limits=profile.has_tiny_limits):
             trio.run(_run, cluster, clock=trio.testing.MockClock(autojump_threshold=0))
     return journal
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import closing, contextmanager
 from hashlib import sha256
@@ -13,6 +14,7 @@ import pytest
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon, http_client
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
+from pinstate.pin import PinMode
 from tests.chaos.namespaces import missing_for_namespaces
 from tests.content_simulation.blocks import ADD_OPTIONS, CHUNK_BYTES, MULTIPART, multipart, split
 from tests.content_simulation.kubo import KuboModel
@@ -266,6 +268,29 @@ async def test_client_ends_an_offline_pin_that_waits_for_blocks(kubo: API, data:
 
     with pytest.raises(IPFSError, match=r"not found locally|failed to fetch all nodes"):
         await kubo.daemon.pin(root, max_depth=-1, is_offline=True)
+
+
+async def test_batch_ends_at_a_missing_root_and_keeps_earlier_pins(kubo: API, data: bytes) -> None:
+    first, second, last = [parse_cid(await kubo.add(data + bytes([n]))) for n in range(3)]
+
+    with pytest.raises(IPFSError, match="not found locally"):
+        await kubo.daemon.pin_present([first, raw_sha256_cid(data + b"?"), second], name="x")
+
+    assert [("recursive", "x")] == await kubo.pins_of(cid_text(first))
+    assert [] == await kubo.pins_of(cid_text(second))
+    assert [second, last] == await kubo.daemon.pin_present([second, last], name="x")
+
+
+@pytest.mark.parametrize("pin_count", [0, math.inf], ids=["whole list", "questions"])
+async def test_pins_among_many_cids_are_found(kubo: API, data: bytes, pin_count: float) -> None:
+    free, direct, recursive = [await kubo.add(data + bytes([n])) for n in range(3)]
+    await kubo.ask("pin/add", direct, recursive="false")
+    await kubo.ask("pin/add", recursive)
+    kubo.daemon._pin_counts = dict.fromkeys(PinMode, pin_count)
+
+    held = await kubo.daemon.pinned_among([parse_cid(cid) for cid in (free, direct, recursive)])
+
+    assert {parse_cid(direct): PinMode.DIRECT, parse_cid(recursive): PinMode.RECURSIVE} == held
 
 
 async def test_update_copies_the_name_of_the_old_pin(kubo: API, data: bytes) -> None:

@@ -18,7 +18,8 @@ _SHORT = {"size": 3, "faults_s": 25, "requests": REQUESTS, "request_pause_s": 1}
 @pytest.mark.parametrize("has_go_holder", [False, True])
 def test_short_run_keeps_all_content(has_go_holder: bool) -> None:
     faults = ("partition_kubos", "fill_kubo", "shift_clock")
-    journal = run_seed(0, **_SHORT, has_go_holder=has_go_holder, faults=faults, procedures=())
+    fixed = {"has_go_holder": has_go_holder, "has_tiny_limits": not has_go_holder}
+    journal = run_seed(0, **_SHORT, **fixed, faults=faults, procedures=())
 
     assert journal.violation is None, "\n".join(journal.lines)
     assert journal.events["stores"]

@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 
 import trio
 
-from pinstate.cid import cid_text
+from pinstate.cid import cid_text, parse_cid
 from pinstate.pin_json import time_text
 from tests.content_simulation.asgi import Reply
 from tests.content_simulation.blocks import ADD_OPTIONS, multipart, split
@@ -75,6 +75,16 @@ class Users:
 
     async def pin(self) -> None:
         await self._pin(self._provided_cid())
+
+    async def pin_many(self) -> None:
+        """Pin several files at once. Most are on every Kubo already, and some only with their root."""
+        machine = self._cluster.any_python()
+        async with trio.open_nursery() as nursery:
+            for cid in self._rng.sample(self._cids, min(5, len(self._cids))):
+                blocks = split(FILES[cid])[1]
+                for each in self._cluster.machines:
+                    each.kubo.blocks |= self._rng.choice([*[blocks] * 6, {cid: blocks[cid]}, {}])
+                nursery.start_soon(self._pin, cid, None, machine)
 
     async def pin_again(self) -> None:
         """Give a pin other replication factors, and perhaps other holders."""
@@ -143,9 +153,17 @@ class Users:
     async def read_status(self) -> None:
         cid, began_at = self._pinned_cid(), trio.current_time()
         reply = await self._cluster.any_python().request(f"GET /pins/{cid_text(cid)}")
-        if reply.is_success:
+        self._check_statuses(reply, began_at)
+
+    async def list_statuses(self) -> None:
+        began_at = trio.current_time()
+        self._check_statuses(await self._cluster.any_python().request("GET /pins"), began_at)
+
+    def _check_statuses(self, reply: Reply, began_at: float) -> None:
+        for status in reply.objects if reply.is_success else ():
+            cid = parse_cid(status["cid"])
             holders = {str(m.peer) for m in self._cluster.copies.holders_since(cid, began_at)}
-            for peer, info in reply.objects[0]["peer_map"].items():
+            for peer, info in status["peer_map"].items():
                 is_true = info["status"] != "pinned" or peer in holders
                 self._journal.check(
                     is_true, "status is true", f"{peer} has not pinned {cid_text(cid)}"
@@ -156,7 +174,9 @@ class Users:
         cid, machine = self._rng.choice(self._cids), self._cluster.any_python()
         kubo = machine.kubo
         # Kubo has no conditional commands, so no member can spare a pin that races with its own.
-        is_quiet = kubo.is_up and kubo.used_at[cid] < trio.current_time() - _QUIET_S
+        is_quiet = (
+            kubo.is_up and max(kubo.used_at[cid], kubo.asked_at) < trio.current_time() - _QUIET_S
+        )
         # A store cannot tell a second pin of a CID from the first.
         if is_quiet and not (machine.has_store and self._pinset.was_requested(cid)):
             self._journal.note(machine, "gets an operator's pin", cid_text(cid))

@@ -114,3 +114,32 @@ async def test_daemon_without_names_gets_no_batches(tmp_path, autojump_clock) ->
         await peer.until_idle()
 
         assert [1] * 10 == [len(cids) for cids in _added(peer)]
+
+
+async def test_no_pin_waits_for_others_while_somebody_polls_a_status(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path) as peer:
+        await peer.until_idle()
+
+        for each in PINS:
+            peer.consensus.pin(each)
+            await trio.sleep(0.003)
+            assert TrackerStatus.PINNED is (await peer.tracker.status(each.cid)).status
+
+
+async def test_batches_get_smaller_on_a_slow_daemon(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path) as peer:
+        await peer.until_idle()
+        add = peer.ipfs._pin_add
+
+        async def slowly(query, body):
+            await trio.sleep(0.025 * len(query["arg"]))
+            async for answer in add(query, body):
+                yield answer
+
+        peer.ipfs._pin_add = slowly
+        peer.consensus.pin(*map(pin, range(112)))
+        await trio.sleep(5)
+
+        assert [64, 32, 16] == [len(cids) for cids in _added(peer)]

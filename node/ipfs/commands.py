@@ -1,0 +1,105 @@
+"""Reaches the HTTP API of an IPFS daemon, and reads its answers."""
+
+from __future__ import annotations
+
+from collections.abc import (
+    Callable,
+    Iterator,
+)
+from contextlib import contextmanager
+from functools import partial
+from typing import Any, Final, NoReturn, TypeVar
+
+import trio
+from multiaddr import Multiaddr
+
+from node import limits
+from node.config.settings import IPFSConfig
+from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.http_client import HTTPClient, Query
+
+T = TypeVar("T")
+
+_SETTING: Final = "ipfs_connector.ipfshttp.node_multiaddress"
+
+
+class Commands:
+    """Sends commands to one IPFS daemon.
+
+    Every method raises ``IPFSUnavailable`` if the daemon does not answer, and ``IPFSError`` if it
+    answers with an error.
+    """
+
+    def __init__(self, http: HTTPClient, config: IPFSConfig) -> None:
+        self._http = http
+        self._config = config
+        self._request_timeout_s = config.ipfs_request_timeout_s
+
+    async def _ask(
+        self,
+        command: str,
+        query: Query,
+        read: Callable[[dict[str, Any]], T],
+        *,
+        timeout_s: float | None = None,
+    ) -> T:
+        """Run a command with one answer, and return what ``read`` makes of it."""
+        timeout_s = timeout_s or self._request_timeout_s
+        async with self._http.post(command, query, timeout_s=timeout_s) as exchange:
+            answers = [answer async for answer in exchange]
+        with checked(command, answers):
+            return read(answers[-1] if answers else {})
+
+
+@contextmanager
+def checked(command: str, answer: object) -> Iterator[None]:
+    """Raise errors about a malformed ``answer`` as ``IPFSError``."""
+    try:
+        yield
+    except (LookupError, TypeError, ValueError, AttributeError) as error:
+        raise IPFSError(
+            f"the IPFS daemon gave an unexpected answer to {command}: {str(answer)[:200]}"
+        ) from error
+
+
+@contextmanager
+def short_question() -> Iterator[None]:
+    """Limit the time of a short question to the IPFS daemon."""
+    try:
+        with trio.fail_after(limits.IPFS_ANSWER_S):
+            yield
+    except trio.TooSlowError:
+        raise IPFSUnavailable(
+            f"the IPFS daemon did not answer within {limits.IPFS_ANSWER_S:g} s; "
+            "it may be overloaded or hang"
+        ) from None
+
+
+def http_client(address: str) -> HTTPClient:
+    """Return a client for the API at the multiaddr ``address``."""
+    match [(protocol.name, value) for protocol, value in Multiaddr(address or "/").items()]:
+        case [("ip4" | "ip6" | "dns" | "dns4" | "dns6", host), ("tcp", port)]:
+            return HTTPClient(partial(_connect, host, int(port)), host)
+
+    async def refuse() -> NoReturn:
+        if address:
+            raise IPFSUnavailable(
+                f"{_SETTING} in service.json must be an address such as /ip4/127.0.0.1/tcp/5001, and "
+                f"not {address}"
+            )
+        raise IPFSUnavailable("this peer has no IPFS daemon (node_multiaddress is empty)")
+
+    return HTTPClient(refuse, "")
+
+
+async def _connect(host: str, port: int) -> trio.SocketStream:
+    try:
+        return await trio.open_tcp_stream(host, port)
+    except OSError as error:
+        raise IPFSUnavailable(
+            f"no IPFS daemon answers at {host} port {port}; start it, or correct {_SETTING}"
+        ) from error
+
+
+def ignore(_answer: object) -> None:
+    """Read an answer whose content does not matter."""
