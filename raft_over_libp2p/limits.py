@@ -139,6 +139,8 @@ MAX_SPOOLED_BYTES: Final = 4 * MIB
 """Data of a received snapshot that waits for the disk. Above this, the transport stops reading."""
 RESERVED_DISK_BYTES: Final = 64 * MIB
 """Free space that a large snapshot must leave for the log: four segments."""
+PROGRESS_INTERVAL_S: Final = 10.0
+"""Time between two lines in the log about long work on a snapshot."""
 MAX_SNAPSHOT_PAUSE_S: Final = 60.0
 """How long a leader waits before it sends a large snapshot to a peer that refused the last one."""
 MAX_INBOUND_SNAPSHOTS: Final = 4

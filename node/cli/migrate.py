@@ -60,7 +60,7 @@ def _migrate(
     import time
     from pathlib import Path
 
-    from node.cli.recovery import storage_errors
+    from node.cli.recovery import progress_lines, storage_errors
     from node.config import Folder
     from node.errors import FolderError
     from node.migration.from_go import migrate_from_go, plan_from_go
@@ -79,7 +79,7 @@ def _migrate(
         target = None
     started_s = time.monotonic()
     unchanged = "The old data is unchanged."
-    with storage_errors(disk_full=unchanged, disk_failed=unchanged):
+    with storage_errors(disk_full=unchanged, disk_failed=unchanged), progress_lines():
         if dry_run and (unfinished := find_unfinished(fs, base)) is not None:
             raise FolderError(
                 f"{base}: `migrate {unfinished.direction}`, begun at {unfinished.stamp}, is not "

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 
 import click
 
 from node.cli.console import print_fields, print_json, warn
 from node.cli.options import Options, folder_options
+from node.escaping import escape_controls
 
 if TYPE_CHECKING:
     from node.maintenance.recover import Recovery
@@ -30,7 +31,7 @@ def recover_cluster_command(options: Options, *, peers_json: str, dry_run: bool)
     """
     from node.maintenance.recover import recover
 
-    with storage_errors():
+    with storage_errors(), progress_lines():
         recovery = recover(options.folder(), peers_json, is_rehearsal=dry_run)
     _print_recovery(recovery, options, dry_run=dry_run)
 
@@ -79,6 +80,26 @@ def _print_recovery(recovery: Recovery, options: Options, *, dry_run: bool) -> N
         fields["next"] = "run this command on every remaining peer, then start all of them"
         fields["then"] = "run `raft-node pin repair` to replace the lost holders"
     print_fields(fields)
+
+
+@contextmanager
+def progress_lines() -> Iterator[None]:
+    """Print the lines that long work on a snapshot or a pinset logs, on standard error."""
+    import logging
+
+    class Printer(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            click.echo(escape_controls(record.getMessage()), err=True)
+
+    printer = Printer()
+    with ExitStack() as undo:
+        for name in ("raft_over_libp2p.storage.progress", "node.pinset.loading"):
+            logger = logging.getLogger(name)
+            undo.callback(logger.setLevel, logger.level)
+            undo.callback(logger.removeHandler, printer)
+            logger.setLevel(logging.INFO)
+            logger.addHandler(printer)
+        yield
 
 
 @contextmanager

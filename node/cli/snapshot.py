@@ -13,7 +13,7 @@ from node import limits
 from node.api.errors import ClusterError
 from node.cli.console import new_console, print_fields, print_json, progress_bar, warn
 from node.cli.options import Options, api_options, folder_options
-from node.cli.recovery import storage_errors
+from node.cli.recovery import progress_lines, storage_errors
 from node.errors import NodeError
 
 if TYPE_CHECKING:
@@ -43,6 +43,7 @@ def save_command(options: Options, *, file: Path, stale: bool) -> None:
     with (
         options.client() as client,
         storage_errors(disk_full=""),
+        progress_lines(),
         new_console(stderr=True).status("the peer is writing its snapshot") as status,
     ):
         try:
@@ -69,7 +70,7 @@ def _download(
     }
     with client.download("/raft/snapshot", query, timeout_s=limits.SNAPSHOT_S) as (size, parts):
         started()
-        write_snapshot_file(file, _with_progress(size, parts))
+        write_snapshot_file(file, _with_progress(size, parts), size)
 
 
 def _with_progress(size: int, parts: Iterator[bytes]) -> Iterator[bytes]:
@@ -88,15 +89,15 @@ def inspect_command(options: Options, *, snapshot: Path, pins: bool) -> None:
 
     FILE can also be a folder of raft/snapshots. `raft-node pin import` reads the list of --pins.
     """
-    from node.maintenance.recover import inspect
+    from node.maintenance.recover import inspect, saved_pins
     from pinstate.pin_json import pin_to_json
 
-    with storage_errors():
+    with storage_errors(), progress_lines():
+        if pins:
+            for pin in saved_pins(snapshot):
+                print_json(pin_to_json(pin))
+            return
         contents = inspect(snapshot)
-    if pins:
-        for pin in contents.pins.list():
-            print_json(pin_to_json(pin))
-        return
     _print_contents(contents, options, {"checksum": "correct"})
 
 
@@ -116,14 +117,14 @@ def _print_contents(contents: SnapshotContents, options: Options, fields: dict[s
                 "index": snapshot.index,
                 "term": snapshot.term,
                 "members": [{"id": s.id, "suffrage": s.suffrage.name.lower()} for s in servers],
-                "pins": len(contents.pins),
+                "pins": contents.pins,
                 "size_bytes": contents.size_bytes,
             }
         )
         return
     fields |= {
         "taken": f"{taken_at}, up to entry {snapshot.index} of term {snapshot.term}",
-        "pins": f"{len(contents.pins)}, in {contents.size_bytes} bytes",
+        "pins": f"{contents.pins}, in {contents.size_bytes} bytes",
     }
     if contents.saved_by:
         fields["saved by"] = contents.saved_by
@@ -151,7 +152,7 @@ def restore_command(options: Options, *, snapshot: Path) -> None:
     """
     from node.maintenance.recover import restore
 
-    with storage_errors():
+    with storage_errors(), progress_lines():
         peer = restore(options.folder(), snapshot)
     if peer.pins_with_expiry:
         warn(

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -11,20 +13,28 @@ from keys.peer_id import PeerID
 from node.config import Folder, NodeConfig, load_config
 from node.errors import FolderError
 from node.maintenance.snapshot_file import open_snapshot, saved_by
+from node.migration.scratch import check_pinset_space, empty_pinset
+from pinstate.errors import MalformedSnapshot
 from pinstate.log_op import OpCodec
-from pinstate.state import PinState
+from pinstate.pin import Pin
+from pinstate.pin_protobuf import decode_pin, read_outline
+from pinstate.snapshot import read_records
+from raft_over_libp2p import limits
 from raft_over_libp2p.core.ready import SnapshotMeta
-from raft_over_libp2p.errors import ProposalRefused
+from raft_over_libp2p.errors import CorruptSnapshot, ProposalRefused
 from raft_over_libp2p.oplog import OpFSM
 from raft_over_libp2p.raft.recover_cluster import (
     RecoveredCluster,
     recover_cluster,
-    restore_cluster,
+    restore_chunks,
 )
-from raft_over_libp2p.raft.snapshots import decode_snapshot
 from raft_over_libp2p.storage.cluster_store import MemberFile
 from raft_over_libp2p.storage.data_folder import DataFolder
+from raft_over_libp2p.storage.filesystem import RealFileSystem
+from raft_over_libp2p.storage.interface import SnapshotReader
 from raft_over_libp2p.storage.peers_json import read_peers_json
+from raft_over_libp2p.storage.progress import snapshot_chunks
+from raft_over_libp2p.storage.recovery import stored_bytes
 from raft_over_libp2p.types import Configuration, ServerID
 
 
@@ -55,7 +65,7 @@ def recover(folder: Folder, peers_json: str, *, is_rehearsal: bool) -> Recovery:
 
     Raises:
         FolderError: ``folder`` is not a peer's, or the file is missing or malformed.
-        StorageError: the peer is running, or its data is damaged.
+        StorageError: the peer is running, its data is damaged, or the disk lacks the space.
 
     """
     peer_id, config = _read_stopped_peer(folder)
@@ -65,12 +75,12 @@ def recover(folder: Folder, peers_json: str, *, is_rehearsal: bool) -> Recovery:
         configuration = read_peers_json(peers_json)
         _check_peer_ids(configuration)
         with _open_data(config, peer_id) as stores:
-            recovered = recover_cluster(
-                stores,
-                OpFSM(PinState(), OpCodec()),
-                configuration,
-                is_rehearsal=is_rehearsal,
-            )
+            size_bytes = stored_bytes(stores)
+            check_pinset_space(RealFileSystem(), stores.path, size_bytes, "a new snapshot")
+            with empty_pinset(config.data_folder / "scratch.tmp", size_bytes) as pins:
+                recovered = recover_cluster(
+                    stores, OpFSM(pins, OpCodec()), configuration, is_rehearsal=is_rehearsal
+                )
     except ProposalRefused as error:
         raise FolderError(f"{error}. Nothing was changed.") from error
     return Recovery(
@@ -86,7 +96,8 @@ def restore(folder: Folder, saved: Path) -> RestoredPeer:
     Raises:
         ConfigError: service.json is malformed.
         FolderError: ``folder`` is not a peer's, or its configuration names other first voters.
-        StorageError: the snapshot is damaged, the peer is running, or it has Raft state already.
+        StorageError: the snapshot is damaged, the peer is running or has Raft state already, or the
+            disk lacks the space.
 
     """
     peer_id, config = _read_stopped_peer(folder)
@@ -97,19 +108,25 @@ def restore(folder: Folder, saved: Path) -> RestoredPeer:
             "the snapshot. Nothing was changed. Create the folder with `raft-node init` without "
             "--peers, and add the other peers when this one is running."
         )
-    reader = open_snapshot(saved)
-    snapshot = reader.info.meta
-    fsm = OpFSM(PinState(), OpCodec())
-    state = decode_snapshot(fsm, reader)
-    fsm.adopt(state)
-    with _open_data(config, peer_id) as stores:
-        restore_cluster(stores, fsm, snapshot)
+    with closing(open_snapshot(saved)) as reader:
+        info, data = reader.info, config.data_folder.absolute()
+        disk = next(path for path in (data, *data.parents) if path.exists())
+        check_pinset_space(RealFileSystem(), str(disk), info.size_bytes, "the snapshot")
+        pins = pins_with_expiry = 0
+        for _, value in _records(reader):
+            pins += 1
+            pins_with_expiry += bool(read_outline(value)[0])
+    with closing(open_snapshot(saved)) as reader:
+        if reader.info != info:
+            raise CorruptSnapshot(f"{saved} was replaced while it was read. Nothing was changed.")
+        with _open_data(config, peer_id) as stores:
+            restore_chunks(stores, snapshot_chunks(reader, "copying"), info.meta)
     return RestoredPeer(
         peer_id=peer_id,
-        data_folder=str(config.data_folder.absolute()),
-        snapshot=snapshot,
-        pins=len(state),
-        pins_with_expiry=sum(bool(pin.expire_at) for pin in state.unordered()),
+        data_folder=str(data),
+        snapshot=info.meta,
+        pins=pins,
+        pins_with_expiry=pins_with_expiry,
     )
 
 
@@ -121,7 +138,7 @@ class SnapshotContents:
     snapshot: SnapshotMeta
     saved_by: str
     """The ID of the peer that saved it; empty for a folder."""
-    pins: PinState
+    pins: int
     size_bytes: int
 
 
@@ -138,9 +155,34 @@ def inspect(saved: Path) -> SnapshotContents:
         snapshot_id=info.snapshot_id,
         snapshot=info.meta,
         saved_by=saved_by(reader),
-        pins=decode_snapshot(OpFSM(PinState(), OpCodec()), reader),
+        pins=sum(1 for _ in _records(reader)),
         size_bytes=info.size_bytes,
     )
+
+
+def saved_pins(saved: Path) -> Iterator[Pin]:
+    """Yield the pins in the snapshot ``saved``: those of a small one by CID, others in its own order.
+
+    Raises:
+        StorageError: the snapshot is missing or damaged.
+
+    """
+    reader = open_snapshot(saved)
+    records = _records(reader)
+    is_small = reader.size_bytes <= limits.SMALL_SNAPSHOT_BYTES
+    for cid, value in sorted(records) if is_small else records:
+        yield decode_pin(value, cid)
+
+
+def _records(reader: SnapshotReader) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the CID and the protobuf form of each pin, and close ``reader``."""
+    with closing(reader):
+        try:
+            yield from read_records(snapshot_chunks(reader, "reading"))
+        except MalformedSnapshot as error:
+            raise CorruptSnapshot(
+                f"cannot decode snapshot {reader.info.snapshot_id}: {error}"
+            ) from error
 
 
 def _read_stopped_peer(folder: Folder) -> tuple[ServerID, NodeConfig]:

@@ -22,15 +22,19 @@ from typing import BinaryIO, Final
 
 from fastcrc import crc64
 
-from node import limits
 from node.errors import NodeError
 from raft_over_libp2p.errors import CorruptSnapshot, RemoteProtocolError, StorageError
+from raft_over_libp2p.limits import SNAPSHOT_SYNC_BYTES
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.storage.interface import SnapshotInfo, SnapshotReader
+from raft_over_libp2p.storage.progress import snapshot_chunks
 from raft_over_libp2p.storage.snapshot_meta import MAX_META_BYTES, encode_meta, with_checksum
 from raft_over_libp2p.storage.snapshot_store import open_snapshot_folder, parse_info
+from raft_over_libp2p.storage.space import check_free_space
 
 _BLOCK: Final = tarfile.BLOCKSIZE
+_USTAR_LIMIT_BYTES: Final = 8 << 30
+"""A POSIX header cannot state this size. GNU tar, bsdtar and Go read the GNU header."""
 _SAVED_BY: Final = "SavedBy"
 """A key of ``meta.json`` that Raft peers ignore."""
 
@@ -44,14 +48,16 @@ def archive_parts(info: SnapshotInfo, saved_by: str) -> tuple[bytes, bytes]:
     return head + _header(info, "state.bin", info.size_bytes), _padding(info.size_bytes) + end
 
 
-def write_snapshot_file(path: Path, parts: Iterable[bytes]) -> None:
+def write_snapshot_file(path: Path, parts: Iterable[bytes], size_bytes: int) -> None:
     """Write ``parts`` to the file ``path``, and verify it. An error leaves an earlier file unchanged.
 
     Raises:
         NodeError: the file cannot be written.
+        DiskFull: its ``size_bytes`` do not fit.
         CorruptSnapshot: ``parts`` are not a complete archive.
 
     """
+    check_free_space(RealFileSystem(), str(path.absolute().parent), size_bytes, "the backup")
     try:
         file = tempfile.NamedTemporaryFile(  # noqa: SIM115 - it is closed before it gets its name
             dir=path.parent, prefix=f".{path.name}.", delete=False
@@ -61,8 +67,12 @@ def write_snapshot_file(path: Path, parts: Iterable[bytes]) -> None:
     temporary = Path(file.name)
     try:
         with file:
+            synced_bytes = 0
             for part in parts:
                 file.write(part)
+                if file.tell() - synced_bytes >= SNAPSHOT_SYNC_BYTES:  # A peer may share the disk.
+                    os.fsync(file.fileno())
+                    synced_bytes = file.tell()
             file.flush()
             os.fsync(file.fileno())
         open_snapshot(temporary).close()
@@ -123,7 +133,7 @@ class _ArchiveReader:
         start = file.tell()
         crc = 0
         self._left = self.size_bytes
-        while chunk := self.read(limits.SNAPSHOT_CHUNK_BYTES):
+        for chunk in snapshot_chunks(self, "verifying"):
             crc = crc64.xz(chunk, crc)
         if crc.to_bytes(8, "big") != self.info.checksum:
             raise CorruptSnapshot(
@@ -166,7 +176,7 @@ def _header(info: SnapshotInfo, name: str, size: int) -> bytes:
     header.size = size
     header.mode = 0o600
     header.mtime = int(info.snapshot_id.rpartition("-")[2]) // 1000
-    return header.tobuf(tarfile.USTAR_FORMAT)
+    return header.tobuf(tarfile.USTAR_FORMAT if size < _USTAR_LIMIT_BYTES else tarfile.GNU_FORMAT)
 
 
 def _padding(size: int) -> bytes:

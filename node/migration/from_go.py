@@ -2,28 +2,36 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack
 
+from keys.peer_id import PeerID
 from node.config.folder import PINNED_BY_GO
 from node.errors import FolderError
 from node.migration.addresses import without_unusable_addresses
 from node.migration.peer_folder import PeerFolder
+from node.migration.scratch import check_pinset_space
 from node.migration.steps import (
     Migration,
     begin,
     finish,
     lock_folder,
+    parent_of,
     plan_migration,
     read_file,
     replace_file,
     staging,
+    write_file,
 )
 from node.migration.summary import FolderSummary, summarise
 from pinstate.cid import cid_text
+from pinstate.pin_protobuf import decode_pin
+from pinstate.state import PinState
 from raft_over_libp2p import limits
 from raft_over_libp2p.storage.filesystem import FileSystem
 from raft_over_libp2p.storage.go.convert import import_go_folder
 from raft_over_libp2p.storage.go.folder import GO_STORE_NAME, GoFolder
+from raft_over_libp2p.storage.progress import Progress
 
 
 def plan_from_go(
@@ -42,8 +50,8 @@ def plan_from_go(
         lock_path = f"{peer.base}/cluster.lock"
         if fs.exists(lock_path):
             stack.callback(fs.lock(lock_path, across_programs=True).close)
-        with GoFolder(fs, peer.raft) as go:
-            summary = summarise(go, peer.peer_id)
+        go = stack.enter_context(GoFolder(fs, peer.raft))
+        summary, _ = stack.enter_context(_summarise(fs, go, peer, migration))
     _report(without_unusable_addresses(peer.files)[1], summary)
     return summary, migration
 
@@ -69,15 +77,20 @@ def migrate_from_go(
 
     """
     migration = _plan(fs, peer, target, stamp)
-    with lock_folder(fs, "from-go", peer.base, peer.raft), GoFolder(fs, peer.raft) as go:
-        summary = summarise(go, peer.peer_id)
+    with (
+        lock_folder(fs, "from-go", peer.base, peer.raft),
+        GoFolder(fs, peer.raft) as go,
+        _summarise(fs, go, peer, migration) as (summary, pinset),
+    ):
         files, dropped = without_unusable_addresses(peer.files)
         _report(dropped, summary)
-        pinned = "".join(f"{cid_text(cid)}\n" for cid in summary.pins.own).encode()
-        with staging(fs, migration, {**files, PINNED_BY_GO: pinned}) as path:
+        pinned = _held_cids(pinset, PeerID.parse(peer.peer_id).multihash)
+        with staging(fs, migration, files) as path:
             import_go_folder(fs, go, path, peer.peer_id, segment_bytes=segment_bytes)
             if target is None:
                 replace_file(fs, f"{peer.base}/{PINNED_BY_GO}", pinned)
+            else:
+                write_file(fs, f"{migration.staged}/{PINNED_BY_GO}", pinned)
             if target is None and dropped:
                 _drop_addresses_in_place(fs, peer)
             begin(fs, migration)
@@ -85,12 +98,30 @@ def migrate_from_go(
     return summary, migration
 
 
+def _summarise(
+    fs: FileSystem, go: GoFolder, peer: PeerFolder, migration: Migration
+) -> AbstractContextManager[tuple[FolderSummary, PinState]]:
+    check_pinset_space(fs, parent_of(migration.staged), go.state.size_bytes, "the converted folder")
+    return summarise(go, peer.peer_id, migration.scratch)
+
+
+def _held_cids(pinset: PinState, own: bytes) -> Iterator[bytes]:
+    """Yield the CIDs of the pins that the peer ``own`` holds, as lines of text."""
+    progress = Progress(f"writing {PINNED_BY_GO}")
+    for page in pinset.pages():
+        pins = (decode_pin(value, cid) for cid, value in page)
+        held = (pin for pin in pins if pin.is_everywhere or own in (pin.allocations or ()))
+        lines = "".join(f"{cid_text(pin.cid)}\n" for pin in held).encode()
+        progress.advance(len(lines))
+        yield lines
+
+
 def _drop_addresses_in_place(fs: FileSystem, peer: PeerFolder) -> None:
     """Remove unusable addresses from the peer's own files. Go can still start with the others."""
     old = {name: read_file(fs, f"{peer.base}/{name}") for name in peer.files}
     for name, content in without_unusable_addresses(old)[0].items():
         if content != old[name]:
-            replace_file(fs, f"{peer.base}/{name}", content)
+            replace_file(fs, f"{peer.base}/{name}", [content])
 
 
 def _report(dropped: list[str], summary: FolderSummary) -> None:

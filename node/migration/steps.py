@@ -23,7 +23,7 @@ crash in steps 2 to 7, :func:`finish` completes the migration. No old data is de
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from typing import Final, Literal, TypeAlias
@@ -73,6 +73,11 @@ class Migration:
     def staged(self) -> str:
         """Temporary path of the new data."""
         return f"{self.target or self.raft}.{_STAGED_SUFFIX[self.direction]}"
+
+    @property
+    def scratch(self) -> str:
+        """Temporary folder for the database in which a large pinset is counted."""
+        return f"{self.staged}.pinset"
 
     @property
     def backup(self) -> str:
@@ -182,7 +187,7 @@ def staging(fs: FileSystem, migration: Migration, files: Mapping[str, bytes]) ->
         if migration.target is not None:
             fs.mkdir(path)
             for name, content in files.items():
-                write_file(fs, f"{path}/{name}", content)
+                write_file(fs, f"{path}/{name}", [content])
             path = f"{path}/raft"
         yield path
     except StorageError:
@@ -210,7 +215,7 @@ def begin(fs: FileSystem, migration: Migration) -> None:
     """
     fs.sync_directory(migration.staged)
     fs.sync_directory(parent_of(migration.staged))
-    replace_file(fs, migration.journal, (json.dumps(asdict(migration)) + "\n").encode())
+    replace_file(fs, migration.journal, [(json.dumps(asdict(migration)) + "\n").encode()])
 
 
 def finish(fs: FileSystem, migration: Migration) -> None:
@@ -278,20 +283,23 @@ def read_file(fs: FileSystem, path: str) -> bytes:
         return file.pread(limits.MAX_CONFIG_FILE_BYTES, 0)
 
 
-def write_file(fs: FileSystem, path: str, data: bytes) -> None:
-    """Create a file with the content ``data``. The content is durable on return, the name is not."""
+def write_file(fs: FileSystem, path: str, parts: Iterable[bytes]) -> None:
+    """Create a file with the content ``parts``. The content is durable on return, the name is not."""
     with closing(fs.open_file(path, create=True)) as file:
-        file.pwrite(data, 0)
+        offset = 0
+        for part in parts:
+            file.pwrite(part, offset)
+            offset += len(part)
         file.fdatasync()
 
 
-def replace_file(fs: FileSystem, path: str, data: bytes) -> None:
+def replace_file(fs: FileSystem, path: str, parts: Iterable[bytes]) -> None:
     """Create or replace a file atomically and durably. On a full disk, nothing of it remains."""
     temporary = f"{path}.tmp"
     if fs.exists(temporary):
         fs.unlink(temporary)
     try:
-        write_file(fs, temporary, data)
+        write_file(fs, temporary, parts)
         fs.rename(temporary, path)
     except DiskFull:
         if fs.exists(temporary):
@@ -336,7 +344,7 @@ def _block_old_folder(fs: FileSystem, migration: Migration) -> None:
         f"{migration.stamp}).\nThis file prevents a second peer with the same ID from starting here."
         f"\nThe old data is in {migration.backup}.\n"
     )
-    replace_file(fs, migration.raft, text.encode())
+    replace_file(fs, migration.raft, [text.encode()])
 
 
 def _remove(fs: FileSystem, path: str) -> None:

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from dataclasses import dataclass, field
-from functools import partial
-from typing import Final
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
 
-from keys.peer_id import PeerID
+from node.migration.scratch import empty_pinset
 from pinstate.log_op import LogOp
 from pinstate.state import PinState
 from raft_over_libp2p.errors import REJOIN_ADVICE, StorageError
 from raft_over_libp2p.storage.go.folder import GoFolder, GoState
 from raft_over_libp2p.storage.interface import SnapshotReader
+from raft_over_libp2p.storage.progress import reported_entries, snapshot_chunks
 from raft_over_libp2p.types import Index, LogEntry, LogType, ServerID
-
-_READ_BYTES: Final = 1 << 20
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,8 +26,6 @@ class PinCounts:
     """If every entry of the log is committed."""
     first_inapplicable: Index | None
     """The first entry that neither program can apply."""
-    own: tuple[bytes, ...] = field(repr=False)
-    """The CIDs of the pins that this peer holds, if every entry is committed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,21 +38,30 @@ class FolderSummary:
     notes: list[str]
 
 
-def summarise(go: GoFolder, peer_id: ServerID) -> FolderSummary:
-    """Read all of a Go folder.
+@contextmanager
+def summarise(
+    go: GoFolder, peer_id: ServerID, scratch: str
+) -> Iterator[tuple[FolderSummary, PinState]]:
+    """Read all of a Go folder. Yield its summary, and its pinset if every entry is committed.
+
+    A large pinset is in the folder ``scratch`` until the block ends.
 
     Raises:
         StorageError: the snapshot is not a pinset, so no peer could start from it.
 
     """
-    state = go.state
+    with empty_pinset(Path(scratch), go.state.size_bytes) as empty:
+        counts, pinset = _count_pins(empty, go.open_snapshot(), go.entries())
+        yield _summary(go.state, peer_id, counts), pinset
+
+
+def _summary(state: GoState, peer_id: ServerID, pins: PinCounts) -> FolderSummary:
     notes = list(state.notes)
     members = state.configuration
     if not members.servers:
         notes.append("The peer was never in a cluster: its log names no members.")
     elif not members.has(peer_id):
         notes.append(f"{peer_id} is not a member of the cluster: it was removed or never added.")
-    pins = _count_pins(go.open_snapshot(), go.entries(), PeerID.parse(peer_id).multihash)
     if pins.first_inapplicable is not None:
         notes.append(
             f"Entry {pins.first_inapplicable} cannot be applied, by Go or by this program. The state "
@@ -65,13 +71,12 @@ def summarise(go: GoFolder, peer_id: ServerID) -> FolderSummary:
 
 
 def _count_pins(
-    snapshot: SnapshotReader | None, entries: Iterable[LogEntry], own: bytes
-) -> PinCounts:
-    """Apply ``snapshot`` and all ``entries``, as a peer does."""
-    state = PinState()
+    state: PinState, snapshot: SnapshotReader | None, entries: Iterable[LogEntry]
+) -> tuple[PinCounts, PinState]:
+    """Apply ``snapshot`` and all ``entries`` to the empty ``state``, as a peer does."""
     if snapshot is not None:
         try:
-            state = state.restore(iter(partial(snapshot.read, _READ_BYTES), b""))
+            state = state.restore(snapshot_chunks(snapshot, "reading"))
         except ValueError as error:
             raise StorageError(
                 f"snapshot {snapshot.info.snapshot_id} is not a pinset: {error}. Nothing was changed. "
@@ -81,21 +86,17 @@ def _count_pins(
             snapshot.close()
     in_snapshot = len(state)
     inapplicable: Index | None = None
-    for entry in entries:
+    for entry in reported_entries(entries, "applying the log"):
         if entry.type is not LogType.COMMAND:
             continue
         try:
             state = _apply(state, entry.data)
         except ValueError:
             inapplicable = inapplicable or entry.index
-    return PinCounts(
-        in_snapshot=in_snapshot,
-        with_log=len(state),
-        first_inapplicable=inapplicable,
-        own=tuple(
-            pin.cid for pin in state.list() if pin.is_everywhere or own in (pin.allocations or ())
-        ),
+    counts = PinCounts(
+        in_snapshot=in_snapshot, with_log=len(state), first_inapplicable=inapplicable
     )
+    return counts, state
 
 
 def _apply(state: PinState, data: bytes) -> PinState:

@@ -10,6 +10,7 @@ from node.config.folder import Folder
 from node.errors import FolderError
 from node.migration.go_settings import settings_for_go
 from node.migration.peer_folder import PeerFolder
+from node.migration.scratch import check_pinset_space
 from node.migration.steps import (
     Migration,
     begin,
@@ -29,6 +30,7 @@ from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.filesystem import FileSystem
 from raft_over_libp2p.storage.go.convert import export_to_go
 from raft_over_libp2p.storage.go.folder import GoFolder
+from raft_over_libp2p.storage.recovery import stored_bytes
 from raft_over_libp2p.types import Suffrage
 
 
@@ -70,15 +72,20 @@ def migrate_to_go(
                 f"{peer.peer_id} is a non-voter, and a Go peer without a vote does not start. Nothing "
                 "was changed. Start this peer, and run `raft-node peers promote` first."
             )
+        check_pinset_space(
+            fs, parent_of(migration.staged), stored_bytes(folder), "the converted folder"
+        )
         with staging(fs, migration, {**peer.files, "service.json": service}) as path:
             export_to_go(fs, folder, path)
-            with GoFolder(fs, path) as go:
-                summary = summarise(go, peer.peer_id)
-            summary.notes.extend(notes)
+            with (
+                GoFolder(fs, path) as go,
+                summarise(go, peer.peer_id, migration.scratch) as (summary, _),
+            ):
+                summary.notes.extend(notes)
             if not is_rehearsal:
                 if target is None and notes:
                     own_file = f"{peer.base}/service.json"
-                    replace_file(fs, own_file, settings_for_go(read_file(fs, own_file))[0])
+                    replace_file(fs, own_file, [settings_for_go(read_file(fs, own_file))[0]])
                 begin(fs, migration)
         if is_rehearsal:
             discard_staged(fs, migration)

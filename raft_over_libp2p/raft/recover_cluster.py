@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from secrets import token_bytes
@@ -25,6 +25,7 @@ from raft_over_libp2p.raft.state_machine import FSM, GuardedFSM
 from raft_over_libp2p.storage.bootstrap import get_configuration, has_existing_state
 from raft_over_libp2p.storage.cluster_store import NO_FLOOR, ClusterRecord, cluster_store_of
 from raft_over_libp2p.storage.interface import Stores
+from raft_over_libp2p.storage.progress import Progress
 from raft_over_libp2p.storage.recovery import load_initial_state
 from raft_over_libp2p.types import NO_TERM, Configuration, Index, LogType
 from raft_over_libp2p.wire.configuration import GoConfigurationCodec
@@ -86,7 +87,7 @@ def recover_cluster(
         warnings.warn(
             "recover_cluster(codec=...) is deprecated; omit it", DeprecationWarning, stacklevel=2
         )
-    fsm = GuardedFSM(fsm)
+    guarded = GuardedFSM(fsm)
     check_configuration(configuration)
     if not configuration.has(stores.server_id):
         raise ProposalRefused(f"the configuration does not contain this server, {stores.server_id}")
@@ -99,7 +100,7 @@ def recover_cluster(
     previous = get_configuration(stores, codec)
     newest = stores.snapshots.newest_restorable()
     if newest is not None:
-        fsm.adopt(decode_snapshot(fsm, stores.snapshots.open(newest)))
+        guarded.adopt(decode_snapshot(guarded, stores.snapshots.open(newest)))
     last = stores.log.last_index()
     if last == initial.applied_index:
         term = initial.snapshot.term if initial.snapshot else NO_TERM
@@ -109,12 +110,12 @@ def recover_cluster(
         raise StorageError(
             f"{stores.path} contains a term, but no entry and no snapshot to recover"
         )
-    _apply(stores, fsm, Index(initial.applied_index + 1))
+    _apply(stores, guarded, Index(initial.applied_index + 1))
     meta = SnapshotMeta(
         index=last, term=term, configuration=configuration, configuration_index=_CONFIGURATION_INDEX
     )
     try:
-        chunks = fsm.snapshot()
+        chunks = fsm.snapshot()  # No entry follows, so the guard need not copy the chunks.
     except ValueError as error:
         raise StorageError(
             f"cannot write a snapshot of the state in {stores.path}: {error}"
@@ -146,6 +147,11 @@ def restore_cluster(stores: Stores, fsm: FSM[Any, Any], restored: SnapshotMeta) 
         DurabilityLost: the disk failed.
 
     """
+    restore_chunks(stores, fsm.snapshot(), restored)
+
+
+def restore_chunks(stores: Stores, chunks: Iterable[bytes], restored: SnapshotMeta) -> None:
+    """Do :func:`restore_cluster` with the contents of a snapshot that the state machine can decode."""
     if has_existing_state(stores):
         raise StorageError(
             f"{stores.path} already contains Raft state. Nothing was changed. To start a new cluster, "
@@ -161,7 +167,7 @@ def restore_cluster(stores: Stores, fsm: FSM[Any, Any], restored: SnapshotMeta) 
         cluster.begin_history()
         new_id = new_cluster_id(token_bytes(NONCE_BYTES), key=b"")
         cluster.save(ClusterRecord(floor=NO_FLOOR, cluster_id=new_id, is_settled=True))
-    write_snapshot(stores.snapshots, meta, fsm.snapshot(), time.time_ns() // 1_000_000)
+    write_snapshot(stores.snapshots, meta, chunks, time.time_ns() // 1_000_000)
 
 
 def _replace_log(stores: Stores, meta: SnapshotMeta, chunks: Iterator[bytes]) -> None:
@@ -188,12 +194,14 @@ def _record_recovery(stores: Stores, configuration: Configuration) -> None:
 
 def _apply(stores: Stores, fsm: FSM[Any, Any], low: Index) -> None:
     last = stores.log.last_index()
+    progress = Progress("applying the log")
     while low <= last:
         high = Index(min(last, low + limits.MAX_APPLY_BATCH_ENTRIES - 1))
         batch = stores.log.entries(low, high, limits.MAX_INFLIGHT_APPEND_BYTES)
         commands = [entry for entry in batch if entry.type is LogType.COMMAND]
         if commands:
             fsm.apply(commands)
+        progress.advance(sum([entry.size for entry in batch]))
         low = Index(batch[-1].index + 1)
 
 

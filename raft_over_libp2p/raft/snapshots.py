@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 import trio
 
@@ -44,20 +44,18 @@ from raft_over_libp2p.raft.pending import Waiter
 from raft_over_libp2p.raft.spool import SnapshotProgress, SnapshotSpool
 from raft_over_libp2p.raft.state_machine import FSM
 from raft_over_libp2p.raft.worker import Worker
-from raft_over_libp2p.storage.cancellation import check_cancelled
 from raft_over_libp2p.storage.interface import (
     SnapshotInfo,
     SnapshotReader,
     SnapshotSink,
     SnapshotStore,
 )
+from raft_over_libp2p.storage.progress import Progress, snapshot_chunks
 from raft_over_libp2p.storage.snapshot_store import check_snapshot_space
 from raft_over_libp2p.transport.interface import Spool
 from raft_over_libp2p.types import CallID, Index, ServerID, Term
 
 Image = TypeVar("Image")
-
-_CHUNK_BYTES: Final = 256 * limits.KIB
 
 
 def decode_snapshot(fsm: FSM[Any, Image], reader: SnapshotReader) -> Image:
@@ -68,19 +66,13 @@ def decode_snapshot(fsm: FSM[Any, Image], reader: SnapshotReader) -> Image:
 
     """
     try:
-        return fsm.decode_snapshot(_chunks(reader))
+        return fsm.decode_snapshot(snapshot_chunks(reader, "decoding"))
     except ValueError as error:
         raise CorruptSnapshot(
             f"cannot decode snapshot {reader.info.snapshot_id}: {error}"
         ) from error
     finally:
         reader.close()
-
-
-def _chunks(reader: SnapshotReader) -> Iterator[bytes]:
-    while chunk := reader.read(_CHUNK_BYTES):
-        check_cancelled()
-        yield chunk
 
 
 def write_snapshot(
@@ -94,10 +86,11 @@ def write_snapshot(
         StorageError: as described in ``SnapshotSink``.
 
     """
+    progress = Progress(f"writing a snapshot at entry {meta.index}")
     sink = store.create(meta, unix_ms)
     try:
         for chunk in chunks:
-            check_cancelled()
+            progress.advance(len(chunk))
             sink.write(chunk)
         return sink.finish()
     except DurabilityLost:

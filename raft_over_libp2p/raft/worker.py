@@ -24,7 +24,7 @@ class Worker:
         """Return the result of ``work``.
 
         A cancelled caller still waits for a call that has begun. So no thread writes to the data folder
-        after the server has closed it. Long work ends early through ``storage.cancellation``.
+        after the server has closed it. Long work ends early through ``storage.progress``.
         """
         if self._is_inline:
             await trio.lowlevel.checkpoint()

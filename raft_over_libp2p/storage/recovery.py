@@ -95,9 +95,16 @@ def load_initial_state(folder: Stores, codec: ConfigurationCodec) -> InitialStat
     )
 
 
+def stored_bytes(stores: Stores) -> int:
+    """Estimate the size of the newest snapshot and of the entries after it."""
+    for newest in stores.snapshots.list():
+        return newest.size_bytes + _bytes_after(stores.log, newest.meta.index)
+    return _bytes_after(stores.log, NO_INDEX)
+
+
 def _bytes_after(log: LogStore, covered: Index) -> int:
     """Estimate the size of the entries after ``covered``, from a sample of them."""
-    indexes = range(covered + 1, log.last_index() + 1)
+    indexes = range(max(covered + 1, log.first_index()), log.last_index() + 1)
     sample = indexes[:: len(indexes) // _SAMPLED_ENTRIES + 1]
     sampled_bytes = sum(log.entries(Index(index), Index(index), 0)[0].size for index in sample)
     return sampled_bytes * len(indexes) // max(len(sample), 1)

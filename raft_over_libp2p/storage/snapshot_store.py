@@ -27,7 +27,7 @@ name. The names themselves may not be durable yet, so the store syncs them befor
 the snapshot. A start does not read a very large snapshot, because a state machine with a database
 may not need it. No byte of a snapshot is used before its checksum was verified.
 
-Verifying stops when the trio task that waits for it is cancelled (``cancellation``).
+Verifying stops when the trio task that waits for it is cancelled (``progress``).
 """
 
 from __future__ import annotations
@@ -53,7 +53,6 @@ from raft_over_libp2p.errors import (
     StorageError,
     TooManyOpenFiles,
 )
-from raft_over_libp2p.storage.cancellation import check_cancelled
 from raft_over_libp2p.storage.filesystem import File, FileSystem, read_file, write_file
 from raft_over_libp2p.storage.interface import (
     SkippedSnapshot,
@@ -61,6 +60,7 @@ from raft_over_libp2p.storage.interface import (
     SnapshotStore,
     newest_first,
 )
+from raft_over_libp2p.storage.progress import Progress
 from raft_over_libp2p.storage.snapshot_meta import (
     MAX_META_BYTES,
     encode_meta,
@@ -437,9 +437,11 @@ def _check_content(file: File, info: SnapshotInfo) -> None:
     """Raise CorruptSnapshot unless ``file`` has the size and the checksum of ``info``."""
     _check_size(file, info)
     crc = 0
+    progress = Progress(f"verifying snapshot {info.snapshot_id}", info.size_bytes)
     for offset in range(0, info.size_bytes, _CHECK_CHUNK_BYTES):
-        check_cancelled()
-        crc = crc64.xz(file.pread(_CHECK_CHUNK_BYTES, offset), crc)
+        chunk = file.pread(_CHECK_CHUNK_BYTES, offset)
+        crc = crc64.xz(chunk, crc)
+        progress.advance(len(chunk))
     if crc.to_bytes(_CHECKSUM_BYTES, "big") != info.checksum:
         expected = info.checksum.hex() or "a checksum"
         raise CorruptSnapshot(f"{file.path} has the CRC-64 {crc:016x}, expected {expected}")

@@ -32,6 +32,7 @@ from raft_over_libp2p.storage.go.raft_db import (
     uint64_key,
 )
 from raft_over_libp2p.storage.interface import SnapshotReader
+from raft_over_libp2p.storage.progress import reported_entries, snapshot_chunks
 from raft_over_libp2p.storage.recovery import load_initial_state
 from raft_over_libp2p.storage.snapshot_store import FileSnapshotStore
 from raft_over_libp2p.types import Index, LogEntry, LogPosition, ServerID
@@ -40,7 +41,6 @@ from raft_over_libp2p.wire.configuration import GoConfigurationCodec
 _BATCH_ENTRIES: Final = 1024
 _BATCH_BYTES: Final = 4 * limits.MIB
 """Size of one write and fdatasync. Memory use is a few times this."""
-_COPY_BYTES: Final = limits.MIB
 _README: Final = (
     b"This folder belongs to raft-node, not to ipfs-cluster-service. That raft.db is a\n"
     b"directory keeps the latter from starting here, where it would vote a second time\n"
@@ -76,7 +76,7 @@ def import_go_folder(
         if (snapshot := go.open_snapshot()) is not None:
             copy_snapshot(snapshot, folder.snapshots)
             folder.log.reset(state.first_index)
-        for batch in _batches(go.entries()):
+        for batch in _batches(reported_entries(go.entries(), "copying the log")):
             folder.log.write(None, batch)
     _prevent_go_from_starting(fs, path)
     with DataFolder.open(
@@ -142,7 +142,7 @@ def copy_snapshot(snapshot: SnapshotReader, store: FileSnapshotStore) -> None:
     try:
         info = snapshot.info
         sink = store.create(info.meta, int(info.snapshot_id.rpartition("-")[2]))
-        while chunk := snapshot.read(_COPY_BYTES):
+        for chunk in snapshot_chunks(snapshot, "copying"):
             sink.write(chunk)
         copied = sink.finish()
     finally:
@@ -192,7 +192,8 @@ def _conf(state: HardState) -> list[tuple[bytes, bytes]]:
 
 
 def _logs(folder: DataFolder) -> Iterator[tuple[bytes, bytes]]:
-    for entry in stored_entries(folder, folder.log.first_index()):
+    entries = stored_entries(folder, folder.log.first_index())
+    for entry in reported_entries(entries, "copying the log"):
         invariant(entry.encoded is not None, "an entry read from the log has its encoded form")
         yield uint64_key(entry.index), entry.encoded or b""
 
@@ -229,6 +230,6 @@ def _verify_export(fs: FileSystem, folder: DataFolder, initial: InitialState, pa
 
 
 def _compare_entries(path: str, copy: Iterable[LogEntry], source: Iterable[LogEntry]) -> None:
-    for found, expected in zip_longest(copy, source):
+    for found, expected in zip_longest(reported_entries(copy, "verifying the log"), source):
         if found is None or expected is None or found.encoded != expected.encoded:
             raise StorageError(f"{path} differs from its source: {found} and not {expected}")

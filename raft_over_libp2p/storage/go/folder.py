@@ -24,6 +24,7 @@ from raft_over_libp2p.errors import REJOIN_ADVICE, CorruptLog, CorruptSnapshot, 
 from raft_over_libp2p.storage.filesystem import FileSystem
 from raft_over_libp2p.storage.go.raft_db import GoStore, GoVote
 from raft_over_libp2p.storage.interface import SkippedSnapshot, SnapshotInfo
+from raft_over_libp2p.storage.progress import reported_entries
 from raft_over_libp2p.storage.snapshot_store import (
     FileSnapshotReader,
     list_snapshots,
@@ -68,6 +69,11 @@ class GoState:
     store_bytes: int
     notes: tuple[str, ...] = ()
     """Findings for the operator, one sentence each."""
+
+    @property
+    def size_bytes(self) -> int:
+        """Size of the snapshot and the entries to import."""
+        return self.entry_bytes + (self.snapshot.size_bytes if self.snapshot else 0)
 
     @property
     def entry_count(self) -> int:
@@ -134,7 +140,8 @@ def _examine(fs: FileSystem, path: str, store: GoStore) -> GoState:
     stored = store.vote()
     stored_last, stored_last_term = store.last_entry()
     log = _LogTail(store.path, snapshot)
-    for entry in store.entries(Index(max(log.snapshot_index, 1))):
+    entries = store.entries(Index(max(log.snapshot_index, 1)))
+    for entry in reported_entries(entries, f"reading {store.path}"):
         log.add(entry)
     if log.conflict:
         notes.append(log.conflict)

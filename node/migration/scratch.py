@@ -1,0 +1,52 @@
+"""Where an offline command keeps a pinset: a small one in memory, a large one on the disk."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from node.pinset.database import storage_error
+from node.pinset.scratch import scratch_pinset
+from pinstate.state import PinState
+from raft_over_libp2p import limits
+from raft_over_libp2p.storage.filesystem import FileSystem
+from raft_over_libp2p.storage.space import check_free_space
+
+DATABASE_SIZE_RATIO: Final = 2.5
+"""The size of the database of a pinset, for each byte of its snapshot."""
+
+
+def check_pinset_space(fs: FileSystem, directory: str, raft_bytes: int, purpose: str) -> None:
+    """Raise ``DiskFull`` unless ``raft_bytes`` of snapshot and log fit, and a database of their pins."""
+    if raft_bytes > limits.SMALL_SNAPSHOT_BYTES:
+        needed_bytes = int(raft_bytes * (1 + DATABASE_SIZE_RATIO))
+        check_free_space(fs, directory, needed_bytes, f"{purpose} and the database of its pins")
+
+
+@contextmanager
+def empty_pinset(folder: Path, raft_bytes: int) -> Iterator[PinState]:
+    """Yield an empty pinset that can take the pins in ``raft_bytes`` of snapshot and log.
+
+    A large one is in the new ``folder`` until the block ends. The caller holds the lock of the peer, so
+    an existing ``folder`` is that of a killed command, and is deleted.
+
+    Raises:
+        StorageError: ``folder`` cannot be written.
+
+    """
+    if raft_bytes <= limits.SMALL_SNAPSHOT_BYTES:
+        yield PinState()
+        return
+    shutil.rmtree(folder, ignore_errors=True)
+    try:
+        folder.mkdir(mode=0o700)
+    except OSError as error:
+        raise storage_error(folder, error) from error
+    try:
+        with scratch_pinset(folder) as state:
+            yield state
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
