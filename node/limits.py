@@ -98,8 +98,9 @@ CLIENT_UPLOAD_S: Final = 86_400.0
 """For ``add``: between two parts of an upload, and until the answer after it. The holders may need hours
 for large content, and the daemon ends an upload that makes no progress."""
 CLIENT_UPLOAD_CHUNK_BYTES: Final = 256 * KIB
-SNAPSHOT_S: Final = 600.0
-"""For a peer to write the snapshot that ``snapshot save`` asks for, and for the command to wait."""
+SNAPSHOT_S: Final = 7200.0
+"""For a peer to write the snapshot that ``snapshot save`` asks for, and for the command to wait. That can
+take two snapshots, of about ten minutes each with 100 million pins."""
 SNAPSHOT_CHUNK_BYTES: Final = 256 * KIB
 """Of a saved snapshot: read, sent and verified at once."""
 PINSET_REPLY_S: Final = 60.0

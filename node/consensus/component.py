@@ -37,6 +37,7 @@ from node.consensus.unstored_pins import UnstoredPins
 from node.consensus.voters import Voters
 from node.consensus.write_groups import WriteGroups
 from node.consensus_config import ConsensusConfig
+from node.pinset.limits import DATABASE_SIZE_RATIO
 from node.pinset.machine import DatabaseFSM
 from node.pinset.scanning import ScanningIndex
 from node.pinset.search import PinIndex
@@ -291,6 +292,7 @@ class Consensus:
             ) as oplog:  # fmt: skip
                 yield oplog
             return
+        folder.snapshots.state_size_ratio = DATABASE_SIZE_RATIO
         try:
             await fsm.open(folder, self.history().log_id)
             async with (

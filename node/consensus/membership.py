@@ -263,6 +263,9 @@ class ClusterMembership:
                 await self._forwarder.call(leader, call, timeout_s=deadline - trio.current_time())
             problem = await self._wait_until_synced(peer, deadline)
             is_known = True
+        except OutcomeUnknown:
+            is_known = True  # The peer follows the leader. A large snapshot takes minutes.
+            raise
         finally:
             if (
                 not is_known

@@ -75,7 +75,7 @@ class ClusterPeer(LocalCluster):
             allocator: Chooses the holders whenever this peer allocates a pin.
             settings: Other values of service.json by their full names, such as
                 ``{"cluster.mdns_interval": "0s"}``.
-            join_timeout_s: How long a new peer tries to join.
+            join_timeout_s: How long a new peer tries to join. It goes on while it installs a snapshot.
 
         Raises:
             ConfigError, FolderError, ListenFailed: an argument, the folder or a port cannot be used.
@@ -144,6 +144,18 @@ def _check_same_cluster(running: RunningPeer) -> None:
     logger.warning("join= names no member of this peer's cluster, and is ignored")
 
 
+async def _wait_until_ready(consensus: Consensus, timeout_s: float) -> None:
+    """Wait for ``timeout_s``, and for that time again whenever a snapshot was being installed."""
+    while True:
+        snapshot_index = consensus.status().core.snapshot_index
+        try:
+            return await consensus.ready(timeout_s=timeout_s)
+        except RaftError:
+            status = consensus.status()
+            if status.incoming_snapshot is None and status.core.snapshot_index == snapshot_index:
+                raise
+
+
 async def _wait_until_joined(running: RunningPeer, timeout_s: float) -> None:
     """Wait until a peer that joins is in sync. A member does not wait, because the others may be down."""
     consensus = running.backend.consensus
@@ -151,7 +163,7 @@ async def _wait_until_joined(running: RunningPeer, timeout_s: float) -> None:
     if suffrage in {Suffrage.VOTER, Suffrage.NONVOTER} or not running.stored.config.join_multiaddrs:
         return
     try:
-        await consensus.ready(timeout_s=timeout_s)
+        await _wait_until_ready(consensus, timeout_s)
     except RaftError as error:
         reasons = (event.text for event in running.events.latest() if event.component == "member")
         reason = [str(error), *reasons][-1]

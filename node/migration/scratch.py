@@ -6,17 +6,14 @@ import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
 
 from node.pinset.database import storage_error
+from node.pinset.limits import DATABASE_SIZE_RATIO
 from node.pinset.scratch import scratch_pinset
 from pinstate.state import PinState
 from raft_over_libp2p import limits
 from raft_over_libp2p.storage.filesystem import FileSystem
 from raft_over_libp2p.storage.space import check_free_space
-
-DATABASE_SIZE_RATIO: Final = 2.5
-"""The size of the database of a pinset, for each byte of its snapshot."""
 
 
 def check_pinset_space(fs: FileSystem, directory: str, raft_bytes: int, purpose: str) -> None:

@@ -45,7 +45,6 @@ from node.rpc.wire import (
     read_text,
 )
 from node.swarm.addresses import best_address
-from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import MalformedMessage
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.raft.status import RaftStatus
@@ -147,6 +146,11 @@ class Joiner:
                     failures.append(str(error))
                 if self._is_member():
                     return
+            if self._status().core.leader is not None:  # It may take a snapshot for this peer.
+                started = trio.current_time()
+            while self._status().incoming_snapshot is not None:
+                await trio.sleep(_FIRST_PAUSE_S)
+                started = trio.current_time()
             reason = "; ".join(failures) or "the leader has not contacted this peer yet"
             if trio.current_time() - started > limits.JOIN_GIVE_UP_S:
                 raise NodeError(
@@ -301,8 +305,8 @@ class Joiner:
         while True:
             with trio.move_on_after(_REPORT_EVERY_S):
                 return await self._until_joined()
-            core = self._status().core
-            if core.leader is not None and (progress := _progress(core)) != reported:
+            status = self._status()
+            if status.core.leader is not None and (progress := _progress(status)) != reported:
                 self._report(progress)
                 reported = progress
 
@@ -319,7 +323,13 @@ class Joiner:
             await trio.sleep(0.05)
 
 
-def _progress(core: CoreStatus) -> str:
+def _progress(status: RaftStatus) -> str:
+    core, snapshot = status.core, status.incoming_snapshot
+    if snapshot is not None and snapshot.received_bytes < snapshot.size_bytes:
+        share = snapshot.received_bytes / snapshot.size_bytes
+        return f"received {share:.0%} of the leader's snapshot of {snapshot.size_bytes} bytes"
+    if snapshot is not None:
+        return f"installing the leader's snapshot of {snapshot.size_bytes} bytes"
     state = "a member without a vote" if core.configuration.has(core.server_id) else "catching up"
     return (
         f"{state}: applied {core.applied_index} of {core.commit_index} entries, "

@@ -386,6 +386,7 @@ class Driver:
             obstacle=self.standing.obstacle,
             has_lost_state=bool(self.standing.loss),
             unusable=self.standing.unusable_members(),
+            incoming_snapshot=self.snapshots.incoming,
         )
 
     def stats(self) -> dict[str, str]:

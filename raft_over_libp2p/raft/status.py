@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.core.status import CoreStatus, PeerProgress, ProgressMode
+from raft_over_libp2p.raft.spool import SnapshotProgress
 from raft_over_libp2p.transport.interface import Link
 from raft_over_libp2p.types import Index, Server, ServerID
 from raft_over_libp2p.wire.go_time import go_duration
@@ -187,6 +188,8 @@ class RaftStatus:
     """Whether this server lost its folder, and waits until it is removed and added again."""
     unusable: Mapping[ServerID, str] = field(default_factory=dict)
     """The other members that run with a lost or a wrong folder, with the reasons."""
+    incoming_snapshot: SnapshotProgress | None = None
+    """The leader's snapshot that this server receives or decodes."""
 
 
 def stats_of(core: CoreStatus, *, fsm_pending: int) -> dict[str, str]:

@@ -95,7 +95,8 @@ RAFT: Final = Component(
         count(
             "snapshot_threshold",
             8192,
-            "A snapshot is due when this many entries were applied since the last one.",
+            "A snapshot is due when this many entries were applied since the last one. After one "
+            "above 16 MiB, the log must also have grown by a 16th of its size.",
         ),
         *with_effect(
             Effect.IGNORED,

@@ -161,6 +161,22 @@ async def test_new_peer_is_removed_again_if_the_caller_leaves(
     assert NEW not in cluster.leader.peers()
 
 
+async def test_new_peer_that_still_installs_a_snapshot_stays_a_member(
+    cluster: Cluster, autojump_clock
+) -> None:
+    async def lag(_caller: PeerID, _argument: bytes) -> bytes:
+        await trio.sleep(5)
+        raise ProposalRefused("this server was not in sync within 5 s")
+
+    methods = joining_methods(cluster, cluster.new)  # type: ignore[arg-type]
+    cluster.serve(cluster.new, methods | {"Consensus.WaitForSync": lag})
+
+    with pytest.raises(OutcomeUnknown, match="is a member, and has not caught up yet"):
+        await cluster.asked.log_add_peer(address_of(NEW), timeout_s=30)
+
+    assert NEW in cluster.leader.peers()
+
+
 async def test_new_peer_that_does_not_follow_the_go_leader_is_removed_again(
     cluster: Cluster,
     autojump_clock,

@@ -10,6 +10,7 @@ import shutil
 import signal
 import sys
 from contextlib import AsyncExitStack, aclosing
+from dataclasses import replace
 from pathlib import Path
 
 import httpx
@@ -19,7 +20,11 @@ import trio
 from node import ClusterPeer, FolderError
 from node.api.errors import InvalidRequest, NotDone, NotFound, Unavailable, WaitFailed
 from node.api.events import LeaderChanged, MembersChanged, PinAdded, PinRemoved, StatusChanged
+from node.embedding.cluster_peer import _wait_until_ready
+from raft_over_libp2p.errors import RaftError
+from raft_over_libp2p.raft.spool import SnapshotProgress
 from tests.node.embedding.peers import ANY_PORT, SetStore, cid, local
+from tests.node.world import PEERS, a_world
 from tests.system.daemons import Daemon, free_ports
 
 pytestmark = pytest.mark.slow
@@ -227,6 +232,17 @@ async def test_peer_with_a_wrong_secret_says_why_and_joins_with_the_right_one(
                 pass
         async with ClusterPeer.open(tmp_path / "b", secret=first.secret, **joining) as second:
             assert 2 == len(await second.peers())
+
+
+async def test_join_timeout_does_not_end_the_installation_of_a_snapshot(autojump_clock) -> None:
+    async with a_world() as world, world.peer(PEERS[0], None) as consensus:
+        blank = consensus.status()
+        installing = replace(blank, incoming_snapshot=SnapshotProgress(10, 10))
+        consensus.status = lambda: installing if trio.current_time() < 25 else blank  # type: ignore[method-assign]
+        with pytest.raises(RaftError):
+            await _wait_until_ready(consensus, 10)
+
+        assert trio.current_time() == pytest.approx(30)
 
 
 async def test_founder_that_is_told_to_join_does_not_stay_alone_silently(tmp_path: Path) -> None:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import pytest
 import trio
 from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
+from node import limits
 from node.consensus.member_addresses import address_method
 from node.consensus.policy import policy_of
 from node.consensus.services import consensus_methods
@@ -25,6 +26,7 @@ from node.rpc.server import Method, RpcServer
 from node.rpc.wire import PROTOCOL_ID, ServiceID, encode_bytes
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.raft.single_error import single_error
+from raft_over_libp2p.raft.spool import SnapshotProgress
 from tests.node.world import PEERS, Addresses, World, a_world, pin
 
 A, B, C = PEERS
@@ -119,6 +121,25 @@ async def a_cluster_and_a_newcomer(
                 is_non_voter=is_non_voter,
             ),
         )
+
+
+async def test_joining_peer_does_not_give_up_while_it_installs_a_snapshot(autojump_clock) -> None:
+    told: list[str] = []
+    async with a_world() as world, world.peer(C, None) as newcomer:
+        blank = newcomer.status()
+    installing = replace(blank, incoming_snapshot=SnapshotProgress(10, 10))
+    joiner = Joiner(
+        FakeSwarm(world, C),  # type: ignore[arg-type]
+        RpcClient(world.swarm.host(C)),
+        [],
+        [],
+        lambda: installing if trio.current_time() < 1000 else blank,
+        told.append,
+    )
+    with pytest.raises(NodeError, match="no member added this peer"):
+        await joiner._ask_until_member(trio.current_time())
+
+    assert trio.current_time() > 1000 + limits.JOIN_GIVE_UP_S
 
 
 async def test_joining_peer_becomes_a_voter_and_its_address_is_logged(
