@@ -1,4 +1,4 @@
-"""Makes every server a voter, and follows the advice of errors and of ``Raft.status``."""
+"""Makes every server a member, and follows the advice of errors and of ``Raft.status``."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import trio
 
-from raft_over_libp2p import NotAMember, PeerNotAdded
+from raft_over_libp2p import NotAMember, PeerNotAdded, Suffrage
 from raft_over_libp2p.cluster_id import is_created_with
 from tests.server_simulation.clients import call
 from tests.server_simulation.cluster import Cluster
@@ -33,6 +33,10 @@ def _is_estranged(server: Server, other: Server) -> bool:
     """
     own = server.record().cluster_id
     return server.was_retired_early and own not in {"", other.record().cluster_id}
+
+
+def _has_lost_state(server: Server) -> bool:
+    return bool(server.raft and server.raft.status().has_lost_state)
 
 
 class Administrator:
@@ -88,15 +92,28 @@ class Administrator:
         if server.refusal or (is_foreign and not (is_voter and _must_stop(server, leader))):
             if await self._remove(leader, server):
                 self._empty(server)
+        elif server.id in self._cluster.non_voters and not (is_voter and _has_lost_state(server)):
+            await self._take_vote(leader, server)
         elif not is_voter:
             await self._add(leader, server)
-        elif server.raft and server.raft.status().has_lost_state:
+        elif _has_lost_state(server):
             await self._remove(leader, server)
         elif server is self.to_retire:
             self.to_retire = None
             if self._cluster.has_majority(set(configuration.voters) - {server.id}):
                 server.was_retired_early = not server.record().is_settled
                 await self._remove(leader, server)
+
+    async def _take_vote(self, leader: Server, server: Server) -> None:
+        """Add or demote ``server``. A non-voter that lost its folder has to return without help."""
+        configuration = leader.raft.configuration()
+        voters = set(configuration.voters) - {server.id}
+        if not configuration.has(server.id):
+            await self._add(leader, server, "add_nonvoter")
+        elif configuration.suffrage(
+            server.id
+        ) is not Suffrage.NONVOTER and self._cluster.has_majority(voters):
+            await self._change(leader, "demote_voter", server, voters)
 
     def _empty(self, server: Server) -> None:
         self._journal.note("operator", "empties the folder", server.id)
@@ -108,7 +125,7 @@ class Administrator:
         outcome = await self._change(leader, "remove_server", server, voters)
         return isinstance(outcome, int | NotAMember)
 
-    async def _add(self, leader: Server, server: Server) -> None:
+    async def _add(self, leader: Server, server: Server, name: str = "") -> None:
         cluster, begun = self._cluster, trio.current_time()
         voters = {*leader.raft.configuration().voters, server.id}
         if _is_estranged(server, leader):
@@ -116,12 +133,13 @@ class Administrator:
         is_safe = cluster.has_majority(voters) or (len(voters) == 2 and not server.has_lost)
         is_direct = is_safe and cluster.rng.random() < cluster.profile.adds_directly
         was_foreign = server.is_foreign and not leader.raft.is_member(server.id)
-        outcome = await self._change(leader, "add_voter" if is_direct else "join", server, voters)
+        name = name or ("add_voter" if is_direct else "join")
+        outcome = await self._change(leader, name, server, voters)
         if isinstance(outcome, PeerNotAdded) and _FOREIGN in str(outcome):
             self._check_mismatch(leader, server, begun)
             if server.is_foreign or _is_estranged(server, leader):
                 self._empty(server)
-        elif isinstance(outcome, int) and not is_direct and was_foreign:
+        elif isinstance(outcome, int) and name == "join" and was_foreign:
             self._journal.check(not server.is_foreign, "clusters stay apart", f"{server.id} joined")
 
     async def _change(self, leader: Server, name: str, server: Server, voters: set[str]) -> object:

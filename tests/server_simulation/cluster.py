@@ -36,6 +36,8 @@ class Cluster:
         self.servers = [Server(self, each, founders) for each in ids]
         self.planned_voters: Collection[ServerID] = ()
         """The voters after the change that the operator is making."""
+        self.non_voters: set[ServerID] = set()
+        """The servers that the operator wants as members without a vote."""
         self._committed = PlacedConfiguration(1, Configuration.of_voters(*founders))
         for server in self.servers:
             server.start()

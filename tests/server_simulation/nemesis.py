@@ -29,18 +29,28 @@ class Nemesis:
     async def run(self) -> None:
         """Cause faults for the time that the profile gives, and then end them all."""
         cluster, rng, profile = self._cluster, self._rng, self._cluster.profile
+        if profile.has_non_voters:
+            self._choose_non_voters()
         await trio.sleep(profile.calm_s)
         with trio.move_on_after(profile.faults_s):
             async with trio.open_nursery() as nursery:
                 while True:
                     victim = rng.choice([*cluster.servers, cluster.leader() or cluster.servers[0]])
                     nursery.start_soon(getattr(self, rng.choice(profile.moves)), victim)
+                    if profile.has_non_voters and rng.random() < 0.3:
+                        self._choose_non_voters()
                     await trio.sleep(rng.expovariate(1 / profile.pause_s))
         self._note("nemesis", "ends all faults")
         cluster.network.heal()
         for server in cluster.servers:
             server.files.after_change = server.files.capacity_bytes = None
             server.files.full_writes = set()
+
+    def _choose_non_voters(self) -> None:
+        ids = self._cluster.ids
+        chosen = self._rng.sample(ids, self._rng.randrange(len(ids)))
+        self._note("operator", "wants the non-voters", chosen)
+        self._cluster.non_voters = set(chosen)
 
     async def crash(self, victim: Server) -> None:
         for server in self._cluster.servers if self._rng.random() < 0.1 else [victim]:

@@ -47,6 +47,8 @@ class Profile:
     keeps_host: bool
     """Whether the host of a stopped server goes on, and rejects protocols like a Go peer."""
     raft: RaftConfig
+    has_non_voters: bool = False
+    """Whether the operator adds non-voters, and promotes and demotes members during the faults."""
 
     @staticmethod
     def draw(rng: Random) -> Profile:

@@ -18,12 +18,14 @@ from tests.server_simulation.server import STOPS, Server
 from tests.simulation.violation import Violation
 
 _RECOVERY_S = 90
+NON_VOTER_SEEDS = 1_000_000
+"""The seeds from this one on have non-voters."""
 
 
 def run_seed(seed: int, *, has_messages: bool = False, **fixed: object) -> Journal:
     """Return the journal of ``seed``. ``fixed`` replaces fields of its profile."""
     rng, journal = Random(seed), Journal(has_messages=has_messages)
-    profile = replace(Profile.draw(rng), **fixed)
+    profile = replace(Profile.draw(rng), **{"has_non_voters": seed >= NON_VOTER_SEEDS} | fixed)
     with seams.replaced(rng, profile, journal):
         trio.run(_run, rng, journal, profile, clock=trio.testing.MockClock(autojump_threshold=0))
     return journal
@@ -80,12 +82,18 @@ async def _unmet_check(cluster: Cluster) -> str:
     """Return the name of a check that the cluster does not pass yet, or an empty text."""
     if any(server.is_second_cluster and server.raft for server in cluster.servers):
         return "a second cluster stops"
+    if (
+        cluster.non_voters
+    ):  # The operator demotes a voter only when writes show that others are whole.
+        for process in [server.process for server in cluster.running()]:
+            await clients.write(process)
     statuses = []
     for server in cluster.servers:
         process = server.process
         if not (
             server in cluster.running()
-            and set(process.raft.configuration().voters) == set(cluster.ids)
+            and set(process.raft.configuration().voters) == set(cluster.ids) - cluster.non_voters
+            and set(process.raft.configuration().ids) == set(cluster.ids)
             and await clients.write(process)
             and await clients.read(process)
         ):

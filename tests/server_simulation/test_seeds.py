@@ -10,12 +10,22 @@ from pathlib import Path
 
 import pytest
 
-from tests.server_simulation.seeds import run_seed, try_seed
+from tests.server_simulation.seeds import NON_VOTER_SEEDS, run_seed, try_seed
 
 
 @pytest.mark.parametrize("seed", range(14))
 def test_whole_servers_pass_all_checks(seed: int) -> None:
     assert "" == try_seed(seed)
+
+
+def test_servers_with_non_voters_pass_all_checks() -> None:
+    events: Counter[str] = Counter()
+    for seed in range(NON_VOTER_SEEDS, NON_VOTER_SEEDS + 5):
+        journal = run_seed(seed)
+        assert journal.violation is None, try_seed(seed)
+        events += journal.events
+
+    assert {"add_nonvoter done", "demote_voter done"} <= set(events)
 
 
 @pytest.mark.slow
