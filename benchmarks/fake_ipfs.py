@@ -7,24 +7,23 @@ import multiprocessing
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import Final
 from urllib.parse import parse_qs
 
 from benchmarks.prepared_pinset import PreparedPinset
 from keys.identity import Identity
 
-_ANSWERS: Final[Mapping[str, object]] = {
-    "id": {"ID": str(Identity(bytes(32)).peer_id), "Addresses": []},
-    "repo/stat": {"RepoSize": 0, "StorageMax": 10**12},
-}
 _Query = Mapping[str, list[str]]
 
 
 class _Server(ThreadingHTTPServer):
     request_queue_size = 256
 
-    def __init__(self, prepared: PreparedPinset | None) -> None:
+    def __init__(self, prepared: PreparedPinset | None, number: int) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
+        self.answers = {
+            "id": {"ID": str(Identity(number.to_bytes(32)).peer_id), "Addresses": []},
+            "repo/stat": {"RepoSize": 0, "StorageMax": 10**12},
+        }
         self.prepared = prepared
         self.added: dict[str, str] = {}
         """The name of each pin that was made since the start."""
@@ -39,7 +38,7 @@ class _Handler(BaseHTTPRequestHandler):
         command, _, text = self.path.removeprefix("/api/v0/").partition("?")
         query, prepared = parse_qs(text), self.server.prepared
         if not command.startswith("pin/"):
-            self._send(_lines(_ANSWERS.get(command, {})))
+            self._send(_lines(self.server.answers.get(command, {})))
         elif prepared is None and "arg" in query:
             self.rfile.read()  # Returns when the peer closes the connection.
         elif prepared is None:
@@ -117,13 +116,14 @@ def _lines(*answers: object) -> bytes:
 
 
 @contextmanager
-def fake_ipfs(holding: PreparedPinset | None = None) -> Iterator[str]:
+def fake_ipfs(holding: PreparedPinset | None = None, number: int = 0) -> Iterator[str]:
     """Serve the API on loopback from a process of its own, and yield its multiaddr.
 
     The daemon has the pins of ``holding``, and makes each further recursive pin at once. Without
     ``holding`` it never finishes a pin, so every peer queues its pins and spends no time on IPFS.
+    ``number`` determines its peer ID.
     """
-    with _Server(holding) as server:
+    with _Server(holding, number) as server:
         process = multiprocessing.get_context("fork").Process(
             target=server.serve_forever, daemon=True
         )
