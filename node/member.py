@@ -93,7 +93,9 @@ class Member:
             heartbeat_timeout_s=config.consensus.raft.heartbeat_timeout_s,
         )
         self._finder = MemberFinder(consensus, addresses, DHT(swarm, streams, consensus.peers))
-        self._floodsub = Floodsub(streams, identity, TOPIC, consensus.peers)
+        self._floodsub = Floodsub(
+            streams, identity, TOPIC, consensus.peers, is_voter=self._is_voter
+        )
         self._monitor = MetricStore(self._floodsub, consensus.peers, config.metrics)
         record = config.folder.store_pins if ipfs.is_store else config.folder.ipfs_pins
         self._tracker = tracker or IPFSTracker(
@@ -180,6 +182,10 @@ class Member:
             is_removed=lambda: self._raft_monitor.is_removed,
         )
         self._serve_rpc()
+
+    def _is_voter(self) -> bool:
+        raft = self._consensus.raft
+        return raft.configuration().is_voter(raft.server_id)
 
     def _is_closed_to_pins(self) -> bool:
         is_full = self._space.why_full(self._consensus.peer_id) == DISK_FULL

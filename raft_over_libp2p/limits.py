@@ -42,6 +42,9 @@ FIRST_BYTE_TO_FRAME_S: Final = 10.0
 NONMEMBER_IDLE_S: Final = 60.0
 """How long a stream of a non-member may be idle. Streams of members have no such limit."""
 MAX_INBOUND_STREAMS: Final = 64
+"""Open streams of all peers together, beyond those that are reserved for members."""
+RESERVED_STREAMS_PER_MEMBER: Final = 4
+"""A follower keeps streams to the leader open for greetings, writes, reads and votes."""
 MAX_INBOUND_STREAMS_PER_MEMBER: Final = 16
 """Go opens a stream for each call outside its pipeline, rarely more than four at once."""
 MAX_INBOUND_STREAMS_PER_NONMEMBER: Final = 5

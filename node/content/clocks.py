@@ -61,7 +61,10 @@ class Clocks:
     async def agreed_time(self) -> int | None:
         """Return a time that a majority of voters agree about and have reached; None if there is none."""
         voters = self._consensus.raft.configuration().voters
-        readings = await self._read()
+        peers = self._consensus.peers()
+        if str(self._consensus.peer_id) not in voters:  # Only the few voters compare all members.
+            peers = [peer for peer in peers if str(peer) in voters]
+        readings = await self._read(peers)
         votes = sorted(reading for peer, reading in readings.items() if str(peer) in voters)
         quorum = len(voters) // 2 + 1
         agreed = _earliest_of_majority(votes, quorum)
@@ -91,7 +94,7 @@ class Clocks:
     def _behind_ns(self) -> int:
         return 0 if self._likely is None else self._likely + _elapsed_ns() - self._clock()
 
-    async def _read(self) -> dict[PeerID, int]:
+    async def _read(self, peers: Sequence[PeerID]) -> dict[PeerID, int]:
         readings = {self._consensus.peer_id: self._clock() - _elapsed_ns()}
 
         async def ask(peer: PeerID) -> None:
@@ -100,7 +103,7 @@ class Clocks:
                 if info.status == TrackerStatus.UNPINNED and info.since:
                     readings[peer] = info.since - _elapsed_ns()  # A slow answer makes it earlier.
 
-        others = [peer for peer in self._consensus.peers() if peer not in readings]
+        others = [peer for peer in peers if peer not in readings]
         async with trio.open_nursery() as nursery:
             for peer in others:
                 nursery.start_soon(ask, peer)

@@ -136,7 +136,8 @@ class Duties:
         # A member that runs only ``Consensus`` votes and answers calls, but publishes no ping.
         missing = [peer for peer in silent if not self._directory.latest(peer).ipfs.error]
         # Without a majority nothing could be committed. So the metrics are lost, not the members.
-        if 2 * len(missing) >= len(members):
+        voters = self._consensus.raft.configuration().voters
+        if 2 * sum(str(peer) in voters for peer in missing) >= len(voters):
             return frozenset(members)
         return frozenset(members - {peer.multihash for peer in silent})
 

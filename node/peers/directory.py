@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -33,6 +34,14 @@ _REFRESH_EVERY_S: Final = 15.0
 """The interval at which IPFS Cluster's peers publish their metrics."""
 
 
+@dataclass(slots=True)
+class _Turn:
+    """When a member is asked next, and the pause after that."""
+
+    due_at: float = -math.inf
+    pause_s: float = _FIRST_PAUSE_S
+
+
 class Directory:
     """Describes this peer and the members."""
 
@@ -55,20 +64,22 @@ class Directory:
         self._latest: dict[PeerID, PeerDescription] = {}
 
     async def keep_up_to_date(self) -> None:
-        """Ask all members for their descriptions from time to time, until cancelled.
+        """Ask each member for its description from time to time, until cancelled.
 
-        After a new member was added, and at the start, ask them more often.
+        A member that is new to this peer is asked more often at first. The others are not: while many
+        peers join, all members would ask each other every second.
         """
-        pause_s = _FIRST_PAUSE_S
+        turns: dict[PeerID, _Turn] = {}
         while True:
-            await self.describe_peers()
-            due_at = trio.current_time() + pause_s
-            pause_s = min(2 * pause_s, _REFRESH_EVERY_S)
-            while trio.current_time() < due_at:
-                await trio.sleep(_FIRST_PAUSE_S)
-                if not self._latest.keys() >= set(self._consensus.peers()):
-                    pause_s = _FIRST_PAUSE_S
-                    break
+            turns = {peer: turns.get(peer) or _Turn() for peer in self._consensus.peers()}
+            due = [peer for peer, turn in turns.items() if turn.due_at <= trio.current_time()]
+            found = dict(zip(due, await describe_all(due, self.describe_peer), strict=True))
+            self._latest = {peer: found.get(peer) or self.latest(peer) for peer in turns}
+            for peer in due:
+                turn = turns[peer]
+                turn.due_at = trio.current_time() + turn.pause_s
+                turn.pause_s = min(2 * turn.pause_s, _REFRESH_EVERY_S)
+            await trio.sleep(_FIRST_PAUSE_S)
 
     def ipfs_peers(self) -> list[PeerID] | None:
         """Return the members with an IPFS daemon, which can hold content.

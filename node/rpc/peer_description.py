@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TypeAlias
+from functools import lru_cache
+from typing import Final, TypeAlias
 
 import trio
 from multiaddr import Multiaddr
@@ -27,8 +28,13 @@ from node.rpc.wire import (
     without_empty,
 )
 from node.swarm.addresses import is_loopback
+from node.swarm.limits import MAX_ADDRESS_BYTES
 from pinstate import go_msgpack
 from raft_over_libp2p.errors import MalformedMessage, RemoteProtocolError
+
+_CACHED_TEXTS: Final = 1024
+"""Each member regularly asks all others, and each answer names all members. Their IDs and addresses are
+slow to convert."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -150,7 +156,22 @@ async def describe_all(peers: Sequence[PeerID], describe: Describe) -> list[Peer
 
 
 def _multiaddr_bytes(addresses: Sequence[str]) -> list[bytes]:
-    return [Multiaddr(address).to_bytes() for address in addresses]
+    return list(map(_address_bytes, addresses))
+
+
+@lru_cache(maxsize=_CACHED_TEXTS)
+def _address_bytes(address: str) -> bytes:
+    return bytes(Multiaddr(address).to_bytes())
+
+
+@lru_cache(maxsize=_CACHED_TEXTS)
+def _address_text(address: bytes) -> str:
+    return str(Multiaddr(address))
+
+
+@lru_cache(maxsize=_CACHED_TEXTS)
+def _id_text(multihash: bytes) -> str:
+    return str(PeerID.from_bytes(multihash))
 
 
 def _items(value: object) -> list[object]:
@@ -160,11 +181,16 @@ def _items(value: object) -> list[object]:
 
 
 def _peer_text(value: object) -> str:
-    return str(PeerID.from_bytes(go_msgpack.read_bytes(value)))
+    return _id_text(go_msgpack.read_bytes(value))
 
 
 def _multiaddr_texts(value: object) -> tuple[str, ...]:
     try:
-        return tuple(str(Multiaddr(item)) for item in _items(value))
+        return tuple(
+            _address_text(item)
+            if isinstance(item, bytes) and len(item) <= MAX_ADDRESS_BYTES
+            else str(Multiaddr(item))
+            for item in _items(value)
+        )
     except (MultiaddrError, TypeError) as error:
         raise ValueError(f"a multiaddr is expected: {error}") from error

@@ -32,7 +32,7 @@ MAX_PUBSUB_RPC_BYTES: Final = 64 * KIB
 """Go sends each message in an RPC of its own. A metric takes 300 bytes, or some KiB with many addresses."""
 PUBSUB_ITEMS_PER_S: Final = 100
 """Messages and subscriptions that are read from one peer. 50 members publish 20 messages per second,
-and each peer passes all of them on. Above this rate, reading waits."""
+and each voter passes all of them on. Above this rate, reading waits."""
 PUBSUB_ITEMS_BURST: Final = 1024
 """When a cluster starts, each member publishes its metrics again for each new subscriber."""
 MAX_SEEN_PER_MEMBER: Final = 512

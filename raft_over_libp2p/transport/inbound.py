@@ -168,10 +168,16 @@ class Inbound:
         if not self._is_in_rate(peer):
             self.reject(peer, UnauthorisedPeer("the peer opens streams too fast"))
             return False
-        if of_peer < limit and len(self._streams) < limits.MAX_INBOUND_STREAMS:
+        if of_peer < limit and self._has_room_for(peer):
             return True
         self.reject(peer, UnauthorisedPeer(f"the peer has {of_peer} open streams already"))
         return False
+
+    def _has_room_for(self, peer: ServerID) -> bool:
+        """Tell whether another stream of ``peer`` is reserved, or fits into the limit for all peers."""
+        reserved = Counter(dict.fromkeys(self._members, limits.RESERVED_STREAMS_PER_MEMBER))
+        unreserved = Counter([peer, *(stream.peer for stream in self._streams)]) - reserved
+        return unreserved.total() <= limits.MAX_INBOUND_STREAMS
 
     def _is_in_rate(self, peer: ServerID) -> bool:
         now = trio.current_time()

@@ -48,6 +48,7 @@ class Consensus(FakeConsensus):
     """The pinset on the leader, if this peer has an older one."""
     early_voters: list[PeerID] | None = None
     """The voters that this peer knows of until it gets in sync."""
+    non_voters: set[PeerID] = field(default_factory=set)
     is_in_sync: bool = True
     leader_is_go: bool = False
     sync_s: float = 0.0
@@ -81,7 +82,7 @@ class Consensus(FakeConsensus):
             is_in_sync=self.is_in_sync,
             is_disk_full=self.is_disk_full,
             configuration=lambda: Configuration.of_voters(
-                *map(str, self.early_voters or self.members)
+                *(str(p) for p in self.early_voters or self.members if p not in self.non_voters)
             ),
         )
 

@@ -218,7 +218,8 @@ async def test_streams_opened_too_fast_are_refused_though_few_are_open(is_member
 async def test_streams_beyond_the_limit_for_all_peers_are_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(limits, "MAX_INBOUND_STREAMS", 3)
+    monkeypatch.setattr(limits, "MAX_INBOUND_STREAMS", 1)
+    monkeypatch.setattr(limits, "RESERVED_STREAMS_PER_MEMBER", 2)
     async with raw_world() as world:
         for _ in range(3):
             await world.open_stream()

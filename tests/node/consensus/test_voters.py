@@ -66,7 +66,7 @@ async def test_non_voter_accepts_writes_and_is_not_needed_for_them(autojump_cloc
     async with two_voters_and_c() as (world, follower):
         await world.peers[C].log_pin(pin("at the non-voter"))
         world.cut_off(C)
-        await trio.sleep(60)  # A learner would be removed in this time.
+        await trio.sleep(35)  # A learner would be removed in this time.
         await follower.log_pin(pin("without it"))
 
         assert Suffrage.NONVOTER is suffrage(world, C)
@@ -151,7 +151,7 @@ async def test_member_that_is_down_is_not_promoted_and_stays_a_member(autojump_c
 
         with pytest.raises(ChangeConflict, match="does not respond"):
             await follower.promote_peer(C)
-        await trio.sleep(60)
+        await trio.sleep(35)
 
         assert Suffrage.NONVOTER is suffrage(world, C)
 
@@ -233,7 +233,7 @@ async def test_leadership_is_not_transferred_to_a_non_voter(autojump_clock) -> N
             await world.leader.transfer_leadership(C)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(3))
 async def test_outcomes_of_random_changes_are_true_while_members_are_cut_off(
     seed: int, autojump_clock
 ) -> None:

@@ -172,6 +172,16 @@ async def test_pins_of_two_silent_members_are_moved(autojump_clock) -> None:
     assert dict.fromkeys(cids, (OWN_ID,)) == _holders(member)
 
 
+async def test_pins_are_moved_although_most_members_are_silent_non_voters(autojump_clock) -> None:
+    member = Member()
+    member.consensus.non_voters = member.monitor.silent = {OTHER, THIRD}
+
+    async with _duties(member, _held_by(OTHER_ID, CIDS[0])):
+        await trio.sleep(SYNC_S + 20)
+
+    assert {CIDS[0]: (OWN_ID,)} == _holders(member)
+
+
 async def test_voter_without_metrics_does_not_keep_pins_on_a_dead_member(autojump_clock) -> None:
     member = Member()
     member.monitor.silent = {OTHER, THIRD}

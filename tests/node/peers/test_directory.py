@@ -98,6 +98,28 @@ async def test_new_member_is_asked_for_its_name_within_seconds(
     assert "x" == directory.latest(PeerID.parse(C)).peername
 
 
+async def test_new_member_causes_no_extra_questions_to_the_others(
+    autojump_clock, nursery: trio.Nursery
+) -> None:
+    asked: list[float] = []
+
+    def answer() -> bytes:
+        asked.append(trio.current_time())
+        return encode_description(PeerDescription(id=B))
+
+    directory = _directory({B: answer, C: _refused})
+    members = directory._consensus.peers()
+    directory._consensus.peers = lambda: members[:2]
+    nursery.start_soon(directory.keep_up_to_date)
+    await trio.sleep(100)
+    asked.clear()
+
+    directory._consensus.peers = lambda: members
+    await trio.sleep(30)
+
+    assert 2 == len(asked)
+
+
 async def test_a_member_that_no_longer_answers_keeps_its_name() -> None:
     answers = {
         B: lambda: encode_description(PeerDescription(id=B, peername="node-b")),

@@ -50,8 +50,21 @@ def signed(
 class Peer:
     """A peer with the floodsub under test, which collects what it receives."""
 
-    def __init__(self, swarm: MemorySwarm, identity: Identity, members: list[PeerID]) -> None:
-        self.floodsub = Floodsub(swarm.host(identity.peer_id), identity, TOPIC, lambda: members)
+    def __init__(
+        self,
+        swarm: MemorySwarm,
+        identity: Identity,
+        members: list[PeerID],
+        *,
+        is_voter: bool = True,
+    ) -> None:
+        self.floodsub = Floodsub(
+            swarm.host(identity.peer_id),
+            identity,
+            TOPIC,
+            lambda: members,
+            is_voter=lambda: is_voter,
+        )
         self.received: list[tuple[PeerID, bytes]] = []
         self._running = trio.CancelScope()
         swarm.nursery.start_soon(self._run)
@@ -142,6 +155,21 @@ async def test_message_of_a_member_is_passed_on_to_the_others_only(
     await trio.sleep(1)
 
     assert ([], [], [b"news"]) == (sender.received, publisher.received, other.received)
+
+
+async def test_non_voter_publishes_and_receives_but_passes_nothing_on(
+    autojump_clock, swarm: MemorySwarm
+) -> None:
+    peer = Peer(swarm, A, ids(A, B, C), is_voter=False)
+    publisher, other = (PlayedPeer(swarm, identity) for identity in (B, C))
+    stream = await publisher.open(A)
+    await trio.sleep(2)
+
+    await stream.send(signed(B))
+    peer.floodsub.publish(b"own")
+    await trio.sleep(1)
+
+    assert ([b"data"], [b"own"]) == (data_of(peer.received), other.received)
 
 
 async def test_messages_recorded_from_go_peers_are_received(
