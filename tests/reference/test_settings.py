@@ -65,6 +65,8 @@ def _first_values(name: str, folder: Path) -> dict[str, JSONValue]:
         "api.pinsvcapi.http_listen_multiaddress": "/ip4/127.0.0.1/tcp/0",
     }
     section, _, key = name.rpartition(".")
+    if key == "non_voter":
+        values |= {f"{section}.bootstrap": False, f"{section}.join_multiaddresses": [_ADDRESS]}
     if key.startswith("ssl_"):
         for part, path in zip(("cert", "key"), self_signed(folder), strict=True):
             Path(f"{path}.copy").write_bytes(path.read_bytes())

@@ -77,7 +77,7 @@ class MemoryCluster(Cluster):
     async def _record(self, *arguments):
         self.calls.append(arguments)
 
-    _peers = _add_peer = _remove_peer = _transfer_leadership = _watch = _record
+    _peers = _add_peer = _remove_peer = _set_vote = _transfer_leadership = _watch = _record
 
     def _now(self):
         return self.clock_s

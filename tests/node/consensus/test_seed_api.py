@@ -30,6 +30,9 @@ BEYOND_THE_SEED = {
     "log_if_unchanged",
     "serve_log_if_unchanged",
     "transfer_leadership",
+    "add_non_voter",
+    "promote_peer",
+    "demote_peer",
 }
 """Of ``Consensus``: what the seed had nothing like."""
 
