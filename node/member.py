@@ -22,6 +22,7 @@ from node.content.intake import Intake
 from node.content.metric_store import TOPIC, MetricStore
 from node.content.own_allocator import OwnAllocator
 from node.content.services import ContentServices
+from node.content.settling import settled_method
 from node.content.unusual import unusual_stream
 from node.http.backend import Backend
 from node.http.server.http_stream import HTTP_PROTOCOL, HTTPStream
@@ -199,6 +200,7 @@ class Member:
                 backend.consensus, self._swarm, self._addresses, backend.directory.describe_peer
             )
             | content.methods()
+            | settled_method(backend.consensus, backend.tracker)
             | self._intake.methods()
             | self._overview.methods()
             | self._census.methods()

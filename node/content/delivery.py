@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -20,6 +19,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.content.holders import is_version_of
 from node.content.pin_survey import CALL_FAILED, reason_of
+from node.content.settling import settled
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.repo_info import decode_repo_stat, encode_block
 from node.ipfs.store import TAKES_NO_BLOCKS
@@ -27,9 +27,9 @@ from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcCli
 from node.rpc.methods import (
     BLOCK_STREAM,
     PIN_TRACKER_RECOVER,
+    PIN_TRACKER_SETTLED,
     PIN_TRACKER_STATUS,
     REPO_STAT,
-    WAIT_FOR_SYNC,
 )
 from node.rpc.wire import EMPTY_STRUCT, ServiceID, encode_bytes
 from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
@@ -63,8 +63,8 @@ _FIRST_RETRY_S: Final = 0.1
 """After a stream to a working holder broke. A peer resets streams while it serves too many."""
 _PROBE_PAUSES_S: Final = (0.0, 0.05, 0.15)
 """Before each attempt to reach a member. One broken connection does not show that it is down."""
-_SYNC_S: Final = 0.1
-"""For a holder to apply the pin before it is first asked for the status."""
+_HEAD_START_S: Final = 0.05
+"""For the holders that are enough to report small content, before the others are asked, too."""
 _MIN_POLL_S: Final = 0.005
 _POLL_GROWTH: Final = 1.2
 """The pause between two requests for a status grows by this factor."""
@@ -98,6 +98,8 @@ class _Holder:
     """How long to wait for its progress if it is not needed."""
     has_blocks: bool = False
     may_fetch: bool = False
+    can_wait: bool = True
+    """False if it lacks ``PinTracker.Settled``, as a Go member does."""
     transfer_s: float = 0.0
     active_at: float | None = None
     """The time of the last progress, while blocks are sent to it."""
@@ -132,6 +134,11 @@ class Delivery:
         self._small: list[bytes] | None = None
         """The encoded blocks of small content."""
 
+    @property
+    def is_small(self) -> bool:
+        """Whether :meth:`read` has put all blocks into memory."""
+        return self._small is not None
+
     async def read(self) -> None:
         """Check that this peer has all blocks, or raise ``IPFSError``. Call this first.
 
@@ -159,7 +166,7 @@ class Delivery:
 
         """
         connected: set[str] = set()
-        if is_pinned and self._small is None:
+        if is_pinned and not self.is_small:
             with suppress(IPFSError):  # The daemon may run with --offline.
                 connected = set(map(str, await self._ipfs.swarm_peers()))
 
@@ -182,7 +189,16 @@ class Delivery:
             TooFewCopies: they did not, or the pin was removed or got other holders.
 
         """
-        await self._gather(peers, needed, partial(self._wait_until_stored, pin))
+        holders = [self._holder(peer) for peer in peers]
+        holders.sort(key=lambda h: (h.peer != self._own, not h.has_blocks, h.transfer_s))
+        spare = holders[needed if needed > 0 else limits.EVERYWHERE_COPIES :]
+
+        async def wait(holder: _Holder) -> None:
+            if holder.has_blocks and holder in spare:
+                await trio.sleep(_HEAD_START_S)
+            await self._wait_until_stored(pin, holder)
+
+        await self._gather(peers, needed, wait)
 
     # -- all holders
 
@@ -244,26 +260,17 @@ class Delivery:
     # -- the report of one holder
 
     async def _wait_until_stored(self, pin: Pin, holder: _Holder) -> None:
-        # A holder that took the blocks quickly pins them quickly, too.
-        pause_s = max(_MIN_POLL_S, min(holder.transfer_s / 2, _SYNC_S))
+        pause_s = _MIN_POLL_S
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._supply, holder)
-            await self._hasten(holder)
-            while True:
+            while not await self._is_stored(pin, holder):
                 await trio.sleep(pause_s)
                 pause_s = min(_POLL_GROWTH * pause_s, limits.MAX_STATUS_PAUSE_S)
-                if await self._is_stored(pin, holder):
-                    break
             nursery.cancel_scope.cancel()
 
-    async def _hasten(self, holder: _Holder) -> None:
-        """Have a Python holder ask for the commit index, which a leader sends after ``commit_timeout``."""
-        if holder.peer != self._own:
-            with suppress(*CALL_FAILED):
-                await self._client.call(holder.peer, WAIT_FOR_SYNC, EMPTY_STRUCT, timeout_s=_SYNC_S)
-
     async def _is_stored(self, pin: Pin, holder: _Holder) -> bool:
-        info = holder.reported = await self._ask_tracker(holder, PIN_TRACKER_STATUS)
+        method = PIN_TRACKER_SETTLED if holder.can_wait else PIN_TRACKER_STATUS
+        info = holder.reported = await self._ask_tracker(holder, method)
         current = self._pins.find(pin.cid)
         if current is None or (current.allocations, current.mode) != (pin.allocations, pin.mode):
             raise _GaveUp("the pin was changed meanwhile")
@@ -273,15 +280,22 @@ class Delivery:
         return is_version_of(info.pin, pin) or is_version_of(info.pin, current)
 
     async def _ask_tracker(self, holder: _Holder, method: ServiceID) -> PinInfo | None:
-        with suppress(*CALL_FAILED):
-            if holder.peer == self._own:
-                ask = self._pins.status if method == PIN_TRACKER_STATUS else self._pins.recover
-                return (await ask(self._cid, is_local=True)).peers[self._own]
-            reply = await self._client.call(
-                holder.peer, method, encode_bytes(self._cid), timeout_s=limits.STATUS_S
-            )
-            return decode_pin_info(reply)
-        return None
+        try:
+            if holder.peer != self._own:
+                reply = await self._client.call(
+                    holder.peer, method, encode_bytes(self._cid), timeout_s=limits.STATUS_S
+                )
+                return decode_pin_info(reply)
+            if method == PIN_TRACKER_RECOVER:
+                return (await self._pins.recover(self._cid, is_local=True)).peers[self._own]
+            return await settled(self._own_status)
+        except CALL_FAILED as error:
+            if isinstance(error, RemoteError) and method == PIN_TRACKER_SETTLED:
+                holder.can_wait = False
+            return None
+
+    async def _own_status(self) -> PinInfo:
+        return (await self._pins.status(self._cid, is_local=True)).peers[self._own]
 
     async def _supply(self, holder: _Holder) -> None:
         """Help ``holder`` to store the pin until cancelled, or raise ``_GaveUp``."""

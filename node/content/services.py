@@ -47,11 +47,11 @@ class ContentServices:
     def methods(self) -> dict[str, Method]:
         """Return the methods with one argument and one reply."""
         return {
-            str(PIN_TRACKER_STATUS): _in_time(self._status),
-            str(PIN_TRACKER_RECOVER): _in_time(self._recover),
-            str(RECOVER_LOCAL): _in_time(self._recover),
-            str(SWARM_PEERS): _in_time(self._swarm_peers),
-            str(REPO_STAT): _in_time(self._repo_stat),
+            str(PIN_TRACKER_STATUS): in_time(self._status),
+            str(PIN_TRACKER_RECOVER): in_time(self._recover),
+            str(RECOVER_LOCAL): in_time(self._recover),
+            str(SWARM_PEERS): in_time(self._swarm_peers),
+            str(REPO_STAT): in_time(self._repo_stat),
         }
 
     def streams(self) -> dict[str, StreamingMethod]:
@@ -66,10 +66,10 @@ class ContentServices:
         }
 
     async def _status(self, argument: bytes) -> bytes:
-        return encode_pin_info(await self._tracker.status(_cid(argument)))
+        return encode_pin_info(await self._tracker.status(cid_of(argument)))
 
     async def _recover(self, argument: bytes) -> bytes:
-        return encode_pin_info(await self._tracker.recover(_cid(argument)))
+        return encode_pin_info(await self._tracker.recover(cid_of(argument)))
 
     async def _swarm_peers(self, _argument: bytes) -> bytes:
         peers = await self._ipfs.swarm_peers()
@@ -150,7 +150,7 @@ async def removed_blocks(ipfs: IPFSDaemon) -> list[RemovedBlock]:
     return listed
 
 
-def _in_time(serve: Callable[[bytes], Awaitable[bytes]]) -> Method:
+def in_time(serve: Callable[[bytes], Awaitable[bytes]]) -> Method:
     """Return a method that fails after ``SERVED_S``, so that a stuck IPFS daemon blocks no other calls."""
 
     async def method(_caller: PeerID, argument: bytes) -> bytes:
@@ -161,7 +161,8 @@ def _in_time(serve: Callable[[bytes], Awaitable[bytes]]) -> Method:
     return method
 
 
-def _cid(argument: bytes) -> bytes:
+def cid_of(argument: bytes) -> bytes:
+    """Return the CID in the argument of a call."""
     cid = decode_bytes(argument)
     check_cid_bytes(cid)
     return cid

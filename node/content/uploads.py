@@ -22,8 +22,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Sequence
-from contextlib import nullcontext
+from contextlib import AsyncExitStack, nullcontext
+from functools import partial
 from typing import TYPE_CHECKING, Final
+
+import trio
 
 from keys.peer_id import PeerID
 from node.content.allocation import CannotAllocate, NotEnoughPeers
@@ -34,6 +37,7 @@ from node.content.pin_survey import is_holder
 from node.errors import IPFSError
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
 from raft_over_libp2p.errors import OutcomeUnknown, RaftError
+from raft_over_libp2p.raft.single_error import single_error
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -117,8 +121,8 @@ class Uploads:
 
     async def _pin(self, pin: Pin, delivery: Delivery, *, is_local: bool, timeout_s: float) -> Pin:
         is_safe_here = is_local and self._custody is not None
-        async with self._custody.keep(pin.cid) if self._custody else nullcontext():
-            pin = await self._send(pin, delivery, is_local=is_local, is_pinned=True)
+        async with AsyncExitStack() as kept:
+            pin = await self._keep_and_send(kept, pin, delivery, is_local=is_local)
             pin = await self._pins.pin(pin, timeout_s=timeout_s)
             try:
                 found = self._pins.find(pin.cid)
@@ -127,6 +131,35 @@ class Uploads:
                 return self._current(pin) if is_safe_here else await self._confirm(pin, delivery)
             except _FAILED as error:
                 raise OutcomeUnknown(f"the upload was pinned, but is not safe: {error}") from error
+
+    async def _keep_and_send(
+        self, kept: AsyncExitStack, pin: Pin, delivery: Delivery, *, is_local: bool
+    ) -> Pin:
+        """Pin the content here until ``kept`` closes, and do as :meth:`_send`.
+
+        Small content is in memory, so it is sent while the IPFS daemon pins it. A peer that is not
+        in sync waits in ``keep`` first, and chooses the holders afterwards.
+        """
+        keeping = self._custody.keep(pin.cid) if self._custody else nullcontext()
+        send = partial(self._send, pin, delivery, is_local=is_local, is_pinned=True)
+        if is_local or not (delivery.is_small and self._consensus.raft.is_in_sync):
+            await kept.enter_async_context(keeping)
+            return await send()
+        sent: list[Pin | Exception] = []
+
+        async def send_meanwhile() -> None:
+            try:
+                sent.append(await send())
+            except _FAILED as error:  # A cancelled ``keep`` would hold its pin for minutes.
+                sent.append(error)
+
+        with single_error():
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(send_meanwhile)
+                await kept.enter_async_context(keeping)
+        if isinstance(sent[0], Exception):
+            raise sent[0]
+        return sent[0]
 
     async def _send(self, pin: Pin, delivery: Delivery, *, is_local: bool, is_pinned: bool) -> Pin:
         """Choose the holders and send them the blocks. Replace holders that fail, if that is needed."""

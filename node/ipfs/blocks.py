@@ -10,7 +10,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -103,7 +103,10 @@ class BlockCommands(Commands):
 
     async def blocks(self, root: bytes) -> AsyncGenerator[tuple[bytes, bytes]]:
         """Yield the CID and data of ``root`` and of each block below it. A missing one is an error."""
-        yield root, await self._get_block(root)
+        data = await self._get_block(root)
+        yield root, data
+        if _is_lone_file_block(root, data):
+            return
         async with aclosing(self._refs(root)) as cids:
             async for cid in cids:
                 yield cid, await self._get_block(cid)
@@ -172,6 +175,15 @@ class BlockCommands(Commands):
     async def connect(self, addresses: Sequence[str]) -> None:
         """Connect the daemon to another one, whose multiaddrs end in ``/p2p/<ID>``."""
         await self._ask("swarm/connect", {"arg": addresses}, ignore)
+
+
+def _is_lone_file_block(cid: bytes, data: bytes) -> bool:
+    """Tell whether ``data`` is a DAG-PB node that consists of its field ``Data``, and so has no links."""
+    with suppress(ValueError):
+        if _codec_and_multihash(cid)[0] == _DAG_PB and data.startswith(b"\x0a"):
+            size, start = read_varint(data, 1)
+            return start + size == len(data)
+    return False
 
 
 def _codec_and_multihash(cid: bytes) -> tuple[int, bytes]:

@@ -54,6 +54,8 @@ SET_DRAINING: Final = ServiceID("Cluster", "SetDraining")
 """Stop or resume the allocation of new pins to the called peer."""
 PIN_TRACKER_UNUSUAL: Final = ServiceID("PinTracker", "Unusual")
 """Stream the statuses that do not follow from the pinset (``node.rpc.unusual``)."""
+PIN_TRACKER_SETTLED: Final = ServiceID("PinTracker", "Settled")
+"""Return the status of a new pin after a short wait for its end (``node.content.settling``)."""
 PEER_REPORT: Final = ServiceID("Cluster", "Report")
 """Return what only the called peer knows: its disk and, on the leader, the election and the members."""
 

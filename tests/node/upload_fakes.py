@@ -15,7 +15,7 @@ from node.errors import IPFSError
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
-from node.rpc.methods import PIN_TRACKER_RECOVER, REPO_STAT, WAIT_FOR_SYNC
+from node.rpc.methods import PIN_TRACKER_RECOVER, PIN_TRACKER_SETTLED, REPO_STAT
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.wire import ErrorType, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -34,6 +34,8 @@ class Holder:
     block_s: float = 0.0
     fetch_s: float = math.inf
     """When its IPFS daemon has fetched the content by itself."""
+    calls: list[ServiceID] = field(default_factory=list)
+    is_go: bool = False
     is_connected: bool = False
     is_down: bool = False
     is_hanging: bool = False
@@ -72,6 +74,8 @@ class Cluster(FakeIPFS):
     """Roots whose last block is missing."""
     kept: list[tuple[bool, bool]] = field(default_factory=list)
     """Whether this peer's pinset had the CID at the start and at the end of each temporary pin."""
+    keep_s: float = 0.0
+    """How long this peer's IPFS daemon needs for the temporary pin."""
     largest_batch: int = 0
 
     def pins(self) -> ClusterPins:
@@ -94,6 +98,7 @@ class Cluster(FakeIPFS):
 
     @asynccontextmanager
     async def keep(self, cid: bytes) -> AsyncIterator[None]:
+        await trio.sleep(self.keep_s)
         before = cid in self.consensus.pins
         yield
         self.kept.append((before, cid in self.consensus.pins))
@@ -114,8 +119,9 @@ class Cluster(FakeIPFS):
     ) -> bytes:
         holder, now = self.holders[peer], trio.current_time()
         await holder.reach(timeout_s)
-        if method == WAIT_FOR_SYNC:
-            raise RemoteError("rpc: can't find method WaitForSync", ErrorType.SERVER)
+        holder.calls.append(method)
+        if method == PIN_TRACKER_SETTLED and holder.is_go:
+            raise RemoteError("rpc: can't find method Settled", ErrorType.SERVER)
         if method == REPO_STAT:
             return encode_repo_stat(
                 RepoStat(size_bytes=int(1000 * now / holder.fetch_s), max_bytes=1)

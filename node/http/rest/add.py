@@ -12,6 +12,7 @@ from collections.abc import AsyncGenerator, AsyncIterable
 from contextlib import aclosing
 from typing import Final
 
+import trio
 from starlette.datastructures import QueryParams
 from starlette.requests import Request
 from starlette.routing import Route
@@ -26,6 +27,7 @@ from node.http.rest.held_lines import HeldLines
 from node.ipfs.daemon import short_question
 from node.ipfs.importer import Imported, ImportOptions, Progress, import_files
 from pinstate.cid import cid_text
+from raft_over_libp2p.raft.single_error import single_error
 
 _FLAGS: Final = {
     **dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True),
@@ -37,6 +39,8 @@ _IGNORED: Final = frozenset({"mode", "pin-update"})
 _STREAM_HEADERS: Final = {"X-Chunked-Output": "1", "Cache-Control": "no-cache"}
 _BAD_OPTIONS: Final = ("unrecognized chunker option", "unrecognized hash function")
 """Errors of Kubo that the client caused."""
+_CHECK_AFTER_S: Final = 0.1
+"""The IPFS daemon adds a small file in less time, and then needs no other check."""
 _CID: Final = re.compile(r"\b(Qm\w{44}|baf[a-z2-7]{30,})\b")
 
 
@@ -82,17 +86,17 @@ class AddHandlers:
         timeout_s = timeout_of(query, self._timeout_s)
         is_local, is_pinned = _flag(query, "local"), not _flag(query, "no-pin")
         items = import_files(self._ipfs, body, content_type, _import_options(query))
-        with short_question():  # An upload would wait minutes for a daemon that hangs.
-            await self._ipfs.identity()
         roots: list[bytes] = []
         async with aclosing(HeldLines()) as held, aclosing(items):
-            async for item in items:
+            item = await self._first_of(items)
+            while item is not None:
                 if isinstance(item, Progress) and is_streamed:
                     yield [_to_json(item)]
-                    continue
-                await held.add(len(roots), _to_json(item))
+                else:
+                    await held.add(len(roots), _to_json(item))
                 if isinstance(item, Imported) and item.is_root:
                     roots.append(item.cid)
+                item = await anext(items, None)
             holders = await self._uploads.store(
                 roots, options, is_local=is_local, is_pinned=is_pinned, timeout_s=timeout_s
             )
@@ -101,6 +105,23 @@ class AddHandlers:
                     if line["cid"]:
                         line["allocations"] = list(map(str, holders[root]))
                 yield [line for _, line in batch]
+
+    async def _first_of(
+        self, items: AsyncGenerator[Imported | Progress]
+    ) -> Imported | Progress | None:
+        """Return the first item. If it is late, check the daemon: one that hangs would take minutes."""
+
+        async def check_daemon() -> None:
+            await trio.sleep(_CHECK_AFTER_S)
+            with short_question():
+                await self._ipfs.identity()
+
+        with single_error():
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(check_daemon)
+                item = await anext(items, None)
+                nursery.cancel_scope.cancel()
+        return item
 
 
 async def _with_failure(

@@ -12,6 +12,7 @@ from node.content import delivery
 from node.content.delivery import TooFewCopies
 from node.content.uploads import Uploads
 from node.errors import IPFSError
+from node.rpc.methods import PIN_TRACKER_SETTLED, PIN_TRACKER_STATUS
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -81,6 +82,63 @@ async def test_blocks_and_pin_go_where_ipfs_cluster_puts_them(
     assert copies == cluster.copies()
     assert is_pinned == (ROOT in cluster.consensus.pins)
     assert ([(False, True)] if is_pinned else []) == cluster.kept
+
+
+async def test_small_upload_asks_only_the_fastest_other_holder_and_only_once(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.holders[OTHER].block_s = 0.01
+
+    await store(cluster)
+
+    assert [[], [PIN_TRACKER_SETTLED]] == [cluster.holders[peer].calls for peer in (OTHER, THIRD)]
+
+
+async def test_spare_holder_is_asked_if_the_fastest_one_does_not_pin(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.holders[OTHER].block_s, cluster.holders[THIRD].is_queued = 0.01, True
+
+    with trio.fail_after(0.2):
+        await store(cluster)
+
+    assert [PIN_TRACKER_SETTLED] == cluster.holders[OTHER].calls
+
+
+async def test_go_holder_is_asked_for_an_ordinary_status(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.holders[OTHER].is_go = True
+
+    await store(cluster, 1, OTHER)
+
+    assert [PIN_TRACKER_SETTLED, PIN_TRACKER_STATUS] == cluster.holders[OTHER].calls
+
+
+@pytest.mark.parametrize(("keep_s", "block_s"), [(3, 0.5), (2, 1)])
+async def test_small_content_is_sent_while_it_is_pinned_here_and_committed_after_both(
+    cluster: Cluster, autojump_clock: object, keep_s: float, block_s: float
+) -> None:
+    cluster.keep_s, cluster.holders[OTHER].block_s = keep_s, block_s
+    began, times = trio.current_time(), []
+    after_commit(cluster, lambda: times.append(trio.current_time() - began))
+
+    await store(cluster, 1, OTHER)
+
+    assert [pytest.approx(3)] == times
+
+
+async def test_failed_sending_does_not_cancel_the_pin_of_this_peer(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.keep_s, began = 5, trio.current_time()
+    for holder in cluster.holders.values():
+        holder.is_full = True
+
+    with pytest.raises(TooFewCopies):
+        await store(cluster, 3)
+
+    assert (5, []) == (trio.current_time() - began, cluster.consensus.committed)
 
 
 async def test_local_upload_of_pinned_content_is_allocated_to_this_peer(

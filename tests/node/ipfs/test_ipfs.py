@@ -81,6 +81,32 @@ async def test_waiting_pin_of_a_cid_v0_notices_its_block(kubo: Kubo) -> None:
         assert PinMode.RECURSIVE is await ipfs.pin_mode(cid)
 
 
+@pytest.mark.parametrize(
+    ("codec", "data", "asks_for_links"),
+    [
+        (b"", b"\x0a\x03abc", False),
+        (b"\x01\x70", b"\x0a\x03abc", False),
+        (b"", b"\x0a\x03abc\x12\x00", True),
+        (b"", b"\x12\x03abc", True),
+        (b"", b"\x0a\x80", True),
+        (b"\x01\x71", b"\x0a\x03abc", True),
+    ],
+)
+async def test_links_are_looked_up_unless_the_root_is_a_file_of_one_block(
+    codec: bytes, data: bytes, *, asks_for_links: bool
+) -> None:
+    async def get_block(_cid: bytes) -> bytes:
+        return data
+
+    async def refs(_cid: bytes) -> AsyncIterator[bytes]:
+        yield OTHER
+
+    ipfs, root = IPFSDaemon(None, CONFIG), codec + b"\x12\x20" + bytes(32)
+    ipfs._get_block, ipfs._refs = get_block, refs
+
+    assert [root] + [OTHER] * asks_for_links == [cid async for cid, _ in ipfs.blocks(root)]
+
+
 async def test_block_is_freed_without_the_cycle_collector() -> None:
     ours, theirs = socket_streams()
     async with ours, theirs:

@@ -277,8 +277,11 @@ async def test_upload_with_too_many_files_pins_nothing(
 async def test_upload_to_a_hanging_ipfs_daemon_is_refused(
     tmp_path: Path, autojump_clock: object
 ) -> None:
+    async def add(*_: object):
+        yield await trio.sleep_forever()
+
     cluster = Cluster()
-    cluster.identity = trio.sleep_forever
+    cluster.identity, cluster.add = trio.sleep_forever, add
 
     assert 503 == (await _add(tmp_path, cluster=cluster))[0]
 
