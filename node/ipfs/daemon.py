@@ -27,6 +27,7 @@ from node.ipfs.blocks import BlockCommands, RemovedBlock, RepoStat
 from node.ipfs.commands import checked, http_client, ignore, short_question
 from node.ipfs.http_client import HTTPClient, Query
 from node.rpc.peer_description import IPFSDescription
+from pinstate import base32
 from pinstate.cid import cid_text, cid_texts, parse_cid
 from pinstate.pin import PinMode
 
@@ -46,6 +47,8 @@ _FIRST_KUBO_WITH_NAMES: Final = 38
 """Since 0.38, ``pin/ls`` tells the name of a single pin."""
 _MAX_ORIGINS: Final = 10
 """Origins of a pin that are connected to, as in IPFS Cluster."""
+_USUAL_CID: Final = re.compile(r"baf(?:kr|yb)ei[a-h][a-z2-7]{51}")
+"""Raw or dag-pb, with sha2-256."""
 LIST_PAGE_PINS: Final = 256
 """Pins in one page of a list."""
 _LIST_PAUSE_S: Final = 0.002
@@ -292,8 +295,8 @@ class IPFSDaemon(BlockCommands):
                 for start in range(0, len(answers), LIST_PAGE_PINS):
                     page = answers[start : start + LIST_PAGE_PINS]
                     with checked("pin/ls", page):
-                        pins = [(parse_cid(pin["Cid"]), pin.get("Name", "")) for pin in page]
-                    yield pins
+                        cids = _parse_cids([pin["Cid"] for pin in page])
+                    yield [(cid, pin.get("Name", "")) for cid, pin in zip(cids, page, strict=True)]
                     await trio.lowlevel.checkpoint()
                 if len(answers) < LIST_PAGE_PINS < count:
                     await trio.sleep(_LIST_PAUSE_S)
@@ -308,6 +311,15 @@ class IPFSDaemon(BlockCommands):
         self.tells_names = not version or int(version[1]) >= _FIRST_KUBO_WITH_NAMES
         with checked("id", answer):
             return _read_identity(answer)
+
+
+def _parse_cids(texts: Sequence[str]) -> list[bytes]:
+    """Parse a page of CIDs. Those of the usual form of version 1 are decoded together."""
+    usual = list(filter(_USUAL_CID.fullmatch, texts))
+    # Six more digits give each CID 40 whole bytes.
+    data = base32.decode("".join([f"{text[1:]}aaaaaa" for text in usual]).encode())
+    decoded = {text: data[40 * i : 40 * i + 36] for i, text in enumerate(usual)}
+    return [decoded.get(text) or parse_cid(text) for text in texts]
 
 
 def _read_name(answer: dict[str, Any]) -> str | None:

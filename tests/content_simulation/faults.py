@@ -132,8 +132,8 @@ FAULTS = (
         "tracker.batches:Batches._run",
         "operation.cid in stored or",
         "True or",
-        "status is true",
-        world=_world("pin_many", "list_statuses", faults_s=20, files=40, kubo_s=0.002),
+        "progress",
+        world=_world("pin_many", faults_s=10, recovery_s=60, files=40, kubo_s=0.002),
     ),
     _fault(
         "a listing skips parked operations",

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import math
+import threading
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from random import Random
@@ -229,6 +230,27 @@ async def test_store_that_does_not_answer_is_an_error_and_not_an_empty_store(
         for question in (connector.held(cid(1)), anext(connector.pin_pages(PinMode.RECURSIVE))):
             with pytest.raises(IPFSError, match="did not answer within 300 s"):
                 await question
+
+
+async def test_lazy_list_is_read_in_one_thread_and_only_as_far_as_needed() -> None:
+    threads, ended = [], threading.Event()
+
+    class Endless(SetStore):
+        def list(self):
+            try:
+                while True:
+                    threads.append(threading.get_ident())
+                    yield text(len(threads))
+            finally:
+                ended.set()
+
+    async with StoreConnector.open_store(Endless(), WITHOUT_KUBO, OWN) as connector:
+        async with aclosing(connector.pin_pages(PinMode.RECURSIVE)) as pages:
+            assert (cid(1), "") == (await anext(pages))[0]
+        assert await trio.to_thread.run_sync(ended.wait, 20)
+
+    assert 1 == len(set(threads))
+    assert len(threads) < 2000
 
 
 async def test_list_of_paths_is_an_error_and_not_an_empty_store() -> None:

@@ -13,6 +13,7 @@ from node.tracker import limits
 from node.tracker.interface import ANY_ERROR, USUAL, TrackerStatus
 from pinstate.pin import PinMode, PinType
 from pinstate.state import PinState
+from tests.node.fake_ipfs import fake_ipfs
 from tests.node.tracker_rig import OTHER, cid, on_other_peer, pin, running
 
 LOST = TrackerStatus.UNEXPECTEDLY_UNPINNED
@@ -245,3 +246,12 @@ async def test_listing_calls_only_held_pins_usual_while_everything_changes(
             for p in steady
             if p.cid in peer.ipfs.missing and p.is_everywhere and p.type != PinType.META
         )
+
+
+async def test_list_of_the_daemon_may_mix_all_forms_of_cids(autojump_clock) -> None:
+    prefixes = [b"", b"\1\x55", b"\1\x70", b"\1\x71", b"\1\xa9\2"]
+    cids = [prefixes[n % 5] + cid(n)[2:] for n in range(300)]
+    async with fake_ipfs() as (fake, ipfs):
+        fake.pinned = dict.fromkeys(cids, PinMode.RECURSIVE)
+
+        assert cids == [c async for page in ipfs.pin_pages(PinMode.RECURSIVE) for c, _ in page]
