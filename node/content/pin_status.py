@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
+from functools import lru_cache
 from typing import Final, Generic, TypeVar
 
 from keys.peer_id import PeerID
@@ -80,6 +81,7 @@ def _peer_statuses(peers: Mapping[PeerID, PinInfo]) -> dict[str, PeerStatus]:
     }
 
 
+@lru_cache
 def status_text(status: TrackerStatus) -> str:
     """Return the name of ``status`` in IPFS Cluster's API."""
     return (status.name or "undefined").lower().replace("|", ",")

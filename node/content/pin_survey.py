@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import islice
+from itertools import chain, islice
 from typing import Final, NamedTuple, Self
 
 import trio
@@ -41,6 +41,8 @@ _REFUSALS: Final = {
     ErrorType.AUTHORISATION: "it does not accept this peer as a member",
 }
 _NO_PIN: Final = Pin()
+_PAGE_REPORTED: Final = 32
+"""A reported pin takes ten times as long as another one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,35 +131,35 @@ class Survey:
 
     def get(self, cid: bytes) -> GlobalPinInfo:
         """Return the wanted statuses of ``cid``."""
-        return self._merged(cid, self.table.get(cid))
+        return self._merged(cid, self.table.get(cid), self.state.get(cid))
 
     def reported(self) -> Iterator[GlobalPinInfo]:
         """Yield the wanted statuses of each CID in the table. A CID may have none."""
-        return (self._merged(cid, reports) for cid, reports in self.table.by_cid())
+        for cid, reports in self.table.by_cid():
+            yield self._merged(cid, reports, self.state.get(cid))
 
     def pages(self) -> Iterator[StatusPage]:
         """Yield all results. Each page takes a few milliseconds at most."""
-        found = self.reported()
-        ahead = next(found, None)
-        for pins in self.state.pages() if self.needs_scan else ():
-            if ahead is None or ahead.cid > pins[-1][0]:
-                yield StatusPage((), pins)
-                continue
+        if not self.needs_scan:
+            found = self.reported()
+            while infos := list(islice(found, _PAGE_REPORTED)):
+                yield _page(infos)
+            return
+        rows = self.table.by_cid()
+        ahead = next(rows, None)
+        for pins in chain(self.state.pages(), [()]):  # After the last pin, the rest of the table.
             plain, infos = dict(pins), []
-            while ahead is not None and ahead.cid <= pins[-1][0]:
-                plain.pop(ahead.cid, None)
-                infos.append(ahead)
-                ahead = next(found, None)
-                if len(infos) == limits.MAX_STREAM_CHUNK_PINS:
+            while ahead is not None and (not pins or ahead[0] <= pins[-1][0]):
+                cid, reports = ahead
+                pin = decode_pin(plain.pop(cid), cid) if cid in plain else None
+                infos.append(self._merged(cid, reports, pin))
+                ahead = next(rows, None)
+                if len(infos) == _PAGE_REPORTED:
                     yield _page(infos)
                     infos = []
             yield _page(infos, list(plain.items()))
-        while ahead is not None:
-            yield _page([ahead, *islice(found, limits.MAX_STREAM_CHUNK_PINS - 1)])
-            ahead = next(found, None)
 
-    def _merged(self, cid: bytes, reports: Reports) -> GlobalPinInfo:
-        pin = self.state.get(cid)
+    def _merged(self, cid: bytes, reports: Reports, pin: Pin | None) -> GlobalPinInfo:
         infos = {}
         # To find the usual statuses, the members had to report the unwanted ones, too.
         listed = self.wanted if self.wanted and self.wanted & USUAL else None

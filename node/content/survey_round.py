@@ -189,7 +189,7 @@ class SurveyRound:
             await self._recheck(number, self._table.doubts())
         elif not self._plan.assumes_usual:
             peer = self._members[number].peer
-            logger.info("%s has to list all its pins, because this peer lags behind it", peer)
+            logger.info("%s has to list all its pins, because this peer could not follow the log", peer)
             await self._ask_filtered(number)
 
     # -- members that list only their unusual statuses
@@ -220,17 +220,18 @@ class SurveyRound:
             raise MalformedMessage("its list of statuses has no opening")
         member.peername, member.has_ipfs = opening.peername, opening.has_ipfs
         member.ipfs_id, member.ipfs_addresses = opening.ipfs_id, opening.ipfs_addresses
-        if plan.assumes_usual and opening.outage:
-            member.failure = opening.outage
+        member.failure = opening.outage
+        if member.failure and plan.assumes_usual:
             return True
-        is_current = plan.lists_usual and (
+        needs_proof = plan.lists_usual and not member.failure
+        is_current = needs_proof and (
             opening.applied_index >= self._question.index
             and (
                 member.peer == self._consensus.peer_id
                 or is_one_history(opening.lineage, lineage_of(self._consensus))
             )
         )
-        if plan.lists_usual and not is_current and not plan.assumes_usual:
+        if needs_proof and not is_current and not plan.assumes_usual:
             logger.info(
                 "%s has to list all its pins: it is at entry %d (%s), and this peer at %d (%s)",
                 member.peer,
@@ -243,7 +244,7 @@ class SurveyRound:
         count = 0
         async for reply in answers:
             if isinstance(reply, Closing):
-                member.omits_usual = plan.lists_usual
+                member.omits_usual = needs_proof
                 if is_current:
                     self._ends[number] = reply.applied_index
                 return True

@@ -24,7 +24,7 @@ from node.rpc.unusual import (
     encode_message,
 )
 from node.rpc.wire import NIL
-from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
+from node.tracker.interface import USUAL, PinInfo, PinTracker, TrackerStatus
 from pinstate.pin import Pin, PinType
 
 if TYPE_CHECKING:
@@ -67,20 +67,22 @@ async def answer(
 ) -> AsyncGenerator[Answer]:
     """Yield the replies to ``question``."""
     await catch_up(consensus, question.index, question.wait_s)
-    usual = tracker.usual(_EVERYWHERE)
+    usual, outage = tracker.usual(_EVERYWHERE), _short(tracker.outage)
     yield Opening(
         applied_index=consensus.raft.applied_index,
         lineage=lineage_of(consensus),
         has_ipfs=usual.status is TrackerStatus.PINNED,
-        outage=_short(tracker.outage),
+        outage=outage,
         peername=usual.peername,
         ipfs_id=usual.ipfs_id,
         ipfs_addresses=usual.ipfs_addresses,
     )
-    wanted = question.wanted
+    wanted = TrackerStatus(question.wanted) or ~USUAL
     # A queued pin is an error while the IPFS daemon is down. At other times the queue need not be read.
-    stuck = FETCHING if tracker.outage and wanted & FAILED == FAILED else 0
-    batches = tracker.unusual(TrackerStatus(wanted | stuck) or None, is_fresh=question.is_fresh)
+    stuck = FETCHING if outage and FAILED in wanted else 0
+    if outage:  # The opening has told this for all pins without an operation.
+        wanted &= ~TrackerStatus.CLUSTER_ERROR
+    batches = tracker.unusual(wanted | stuck, is_fresh=question.is_fresh)
     async with closing(batches):
         async for infos in batches:
             reports = [

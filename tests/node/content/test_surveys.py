@@ -138,6 +138,24 @@ async def test_queued_pin_is_an_error_only_while_the_ipfs_daemon_is_down(
     assert {"pin 1": "- - pin_error"} == found
 
 
+async def test_outage_of_an_ipfs_daemon_is_one_fact(tmp_path: Path, autojump_clock) -> None:
+    async with surveying(tmp_path) as cluster:
+        await cluster.add(pin_of(1), pin_of(2, cluster.peers[0]), pin_of(3))
+        cluster.trackers[2].outage = "refused"
+        cluster.trackers[2].special[pin_of(3).cid] = QUEUED
+
+        found = await _table(cluster, cluster.pins[0].status_all())
+        survey = await cluster.pins[0].surveyor.statuses(FAILED)
+
+    assert {
+        "pin 1": "pinned pinned cluster_error",
+        "pin 2": "pinned remote remote",
+        "pin 3": "pinned pinned pin_error",
+    } == found
+    assert [pin_of(3).cid] == [cid for cid, _ in survey.table.by_cid()]
+    assert "refused" == survey.get(pin_of(1).cid).peers[cluster.peers[2]].error
+
+
 async def test_member_that_lags_names_its_pins_itself(tmp_path: Path, autojump_clock) -> None:
     async with surveying(tmp_path) as cluster:
         await cluster.add(pin_of(1))
@@ -261,14 +279,14 @@ async def test_many_reports_go_to_a_file_without_a_name_and_its_failure_blames_n
     monkeypatch.setattr("node.content.scratch_table.MAX_MEMORY_BYTES", 16 * 1024)
     async with surveying(tmp_path) as cluster:
         await cluster.add(*map(pin_of, range(300)))
-        cluster.trackers[1].outage = "refused"
+        cluster.trackers[1].special = {pin_of(number).cid: QUEUED for number in range(300)}
         found = await _table(cluster, cluster.pins[0].status_all())
         await trio.Path(tmp_path).rmdir()  # This fails if a file is left.
 
         with pytest.raises(ScratchFailed, match=tmp_path.name):
             await anext(cluster.pins[0].status_all())
 
-    assert ["pinned cluster_error pinned"] * 300 == list(found.values())
+    assert ["pinned pin_queued pinned"] * 300 == list(found.values())
 
 
 @pytest.mark.parametrize("seed", range(4))
