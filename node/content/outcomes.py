@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
-from contextlib import ExitStack, asynccontextmanager, closing
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Final
 
 import trio
@@ -138,7 +138,7 @@ class Outcomes:
     @asynccontextmanager
     async def exceptions(self) -> AsyncIterator[tuple[Exceptions, Survey | None]]:
         """Yield the exceptions, and their survey if it was made for this call. Raises ``RaftError``."""
-        with ExitStack() as stack:
+        async with AsyncExitStack() as stack:
             survey = None
             async with self._turn:
                 began = trio.current_time()
@@ -146,7 +146,7 @@ class Outcomes:
                 if found is None:
                     self._kept = None
                     survey = await self._pins.surveyor.unusual(is_fresh=False)
-                    stack.enter_context(closing(survey.table))
+                    stack.push_async_callback(survey.table.aclose)
                     found = Exceptions(self._pins, survey)
                     await found.fill(survey)
                     self._keep(found, trio.current_time() - began)

@@ -8,6 +8,7 @@ silence about a pin means that it holds the pin.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass
 from itertools import chain, islice
 from typing import Final, NamedTuple, Self
@@ -227,12 +228,10 @@ class PinSurvey:
     async def pages(self) -> AsyncGenerator[tuple[Survey, StatusPage]]:
         """Yield the same results as the iteration, without objects for the pins that nobody reported."""
         survey = await self._ask()
-        try:
+        async with aclosing(survey.table):
             for page in survey.pages():
                 yield survey, page
                 await trio.lowlevel.checkpoint()
-        finally:
-            survey.table.close()
 
     def __aiter__(self) -> Self:
         return self

@@ -41,7 +41,14 @@ class ScratchTables:
 
     def _use(self, database: sqlite3.Connection) -> None:
         self._database = database
-        self.close = weakref.finalize(self, database.close)
+        self._close = weakref.finalize(self, database.close)
+
+    async def aclose(self) -> None:
+        """Drop all rows, also if cancelled. A thread frees the file, which may be large."""
+        if self._is_on_disk:
+            with trio.CancelScope(shield=True):
+                await trio.to_thread.run_sync(self._close)
+        self._close()
 
     def write(self, statement: str, rows: Sequence[Sequence[object]]) -> None:
         """Run ``statement`` for each of ``rows``."""
@@ -57,13 +64,6 @@ class ScratchTables:
         with self._errors():
             return self._database.execute(query, arguments).fetchall()
 
-    async def aclose(self) -> None:
-        """Do as ``close``. The removal of a large file takes long, so a thread does it."""
-        if self._is_on_disk:
-            with trio.CancelScope(shield=True):
-                await trio.to_thread.run_sync(self.close)
-        self.close()
-
     def _move_to_disk(self) -> None:
         descriptor, path = tempfile.mkstemp(prefix="scratch-", dir=self._folder)
         os.close(descriptor)
@@ -71,7 +71,7 @@ class ScratchTables:
             on_disk = _connect(path)
         finally:
             Path(path).unlink()
-        close_memory, in_memory = self.close, self._database
+        close_memory, in_memory = self._close, self._database
         self._use(on_disk)
         self._is_on_disk = True
         in_memory.commit()

@@ -31,12 +31,8 @@ class StatusTable:
         """Many reports go to a file in ``folder``."""
         self._tables = ScratchTables(_SCHEMA, folder)
 
-    def close(self) -> None:
-        """Free the memory and the file."""
-        self._tables.close()
-
     async def aclose(self) -> None:
-        """Do as :meth:`close`, without blocking."""
+        """Free the memory and the file. Otherwise that happens when this object is dropped."""
         await self._tables.aclose()
 
     def add(self, member: int, reports: Sequence[Report]) -> None:

@@ -189,7 +189,9 @@ class SurveyRound:
             await self._recheck(number, self._table.doubts())
         elif not self._plan.assumes_usual:
             peer = self._members[number].peer
-            logger.info("%s has to list all its pins, because this peer could not follow the log", peer)
+            logger.info(
+                "%s has to list all its pins, because this peer could not follow the log", peer
+            )
             await self._ask_filtered(number)
 
     # -- members that list only their unusual statuses

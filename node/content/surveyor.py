@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, aclosing, suppress
+from contextlib import AsyncExitStack, aclosing, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -105,29 +105,27 @@ class Surveyor:
         return len(pinset_of(self._consensus)) <= ALWAYS_FRESH_PINS
 
     async def _survey(self, plan: Plan) -> Survey:
-        async with self._slots:
-            peers = [self._consensus.peer_id] if plan.is_local else self._consensus.peers()
+        async with self._slots, AsyncExitStack() as undo:
             table = StatusTable(self.folder)
-            with ExitStack() as undo, single_error():
-                undo.callback(table.close)
-                members = list(map(self._described, peers))
-                state = await SurveyRound(
-                    self._consensus, self._trackers, plan, members, table
-                ).run()
-                survey = Survey(
-                    state=state,
-                    members=members,
-                    table=table,
-                    wanted=plan.wanted,
-                    time=self._clock(),
-                )
-                wants_errors = plan.wanted is None or plan.wanted & TrackerStatus.CLUSTER_ERROR
-                if wants_errors and not plan.is_local:
-                    survey.orphans = await self._orphans(members)
-                    if plan.assumes_usual or not survey.needs_scan:
-                        await self._mark_orphans(survey.orphans, table)
-                undo.pop_all()
+            undo.push_async_callback(table.aclose)
+            with single_error():
+                survey = await self._ask(plan, table)
+            undo.pop_all()
             return survey
+
+    async def _ask(self, plan: Plan, table: StatusTable) -> Survey:
+        peers = [self._consensus.peer_id] if plan.is_local else self._consensus.peers()
+        members = list(map(self._described, peers))
+        state = await SurveyRound(self._consensus, self._trackers, plan, members, table).run()
+        survey = Survey(
+            state=state, members=members, table=table, wanted=plan.wanted, time=self._clock()
+        )
+        wants_errors = plan.wanted is None or plan.wanted & TrackerStatus.CLUSTER_ERROR
+        if wants_errors and not plan.is_local:
+            survey.orphans = await self._orphans(members)
+            if plan.assumes_usual or not survey.needs_scan:
+                await self._mark_orphans(survey.orphans, table)
+        return survey
 
     def _described(self, peer: PeerID) -> Surveyed:
         known = self._directory.latest(peer)

@@ -55,7 +55,7 @@ class Opening(Struct, frozen=True, kw_only=True, tag=1):
     lineage: Lineage
     has_ipfs: bool
     outage: str = ""
-    """Why the member's IPFS daemon does not answer. Each of its pins that it does not list then has this error."""
+    """Why the member's IPFS daemon does not answer. Its unlisted pins then have this error."""
     peername: str = ""
     ipfs_id: str = ""
     ipfs_addresses: Annotated[tuple[str, ...], Meta(max_length=MAX_IPFS_ADDRESSES)] = ()
