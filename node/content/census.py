@@ -26,6 +26,7 @@ from node.content.pin_survey import CALL_FAILED
 from node.content.pinset_versions import Versions
 from node.content.placement_counts import PlacementCounts
 from node.content.status_table import StatusTable
+from node.content.surveyor import ALWAYS_FRESH_PINS
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.server import Method
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID
@@ -132,8 +133,10 @@ class Census:
             await consensus.wait_for_sync(timeout_s=_CALL_S + missing.cost_s)
             counting, later = CensusRound(missing), self._versions.now()
             counts = await counting.tally(self._placements, asked, later, self._clock())
-        # One count that was slow by chance does not lengthen the pause.
-        expected_s = max(self._last_cost_s, len(asked.state) * SILENCE_PER_PIN_S)
+        # One slow count does not lengthen the pause. The first one reads the whole pinset.
+        expected_s = max(
+            self._last_cost_s, min(len(asked.state), ALWAYS_FRESH_PINS) * SILENCE_PER_PIN_S
+        )
         cost_s = min(counting.cost_s, expected_s)
         self._last_cost_s = counting.cost_s
         took_s = trio.current_time() - started

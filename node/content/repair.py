@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Collection, Iterable, Iterator, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
@@ -101,10 +101,14 @@ class Repair:
         retries: bool,
     ) -> None:
         copies, inquiry = await known.of(pins), known.inquiry
-        plans = [self.plan(pin, copies[pin.cid]) for pin in pins]
         # A member that takes no new pins still stores those for everywhere.
         storing = frozenset(p.multihash for p in self._consensus.peers()) - inquiry.without_ipfs
-        plans = [replace(p, holders=storing) if p.old.is_everywhere else p for p in plans]
+        plans = [
+            Plan(pin, pin, storing, copies[pin.cid])
+            if pin.is_everywhere
+            else self.plan(pin, copies[pin.cid])
+            for pin in pins
+        ]
         shrinking = [plan.old for plan in plans if plan.can_spare(inquiry.without_ipfs)]
         if is_dry_run:
             progress.changed += sum(plan.new != plan.old for plan in plans) + len(shrinking)
