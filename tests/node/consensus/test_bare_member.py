@@ -33,6 +33,7 @@ from node.rpc.peer_description import (
 )
 from node.rpc.peer_report import decode_report
 from node.rpc.server import RpcServer
+from node.rpc.unusual import Closing, Question, decode_answer, encode_message
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ErrorType, ServiceID, encode_bytes
 from node.swarm.stream_host import SwarmStreams
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -111,7 +112,10 @@ async def test_bare_member_commits_pins_of_others_and_says_that_it_stores_none(p
         listed = [await pair.listed(wanted) for wanted in (0, TrackerStatus.SHARDED, 16 | 4096)]
         pinset = await pair.stream(methods.PINSET, go_msgpack.pack_int(1))
         recovered = await pair.stream(methods.RECOVER_ALL_LOCAL)
+        unusual = await pair.stream(methods.PIN_TRACKER_UNUSUAL, encode_message(Question()))
 
+    opening, closing = map(decode_answer, unusual)
+    assert (False, Closing(opening.applied_index)) == (opening.has_ipfs, closing)
     assert TrackerStatus.UNPINNED is absent.status
     assert before_ns <= absent.since <= time.time_ns()
     assert is_without_ipfs(pinned)
