@@ -23,7 +23,8 @@ ELECTIONS: Final = "elections"
 MEMORY: Final = "peak memory, MB"
 _WRITE_PAUSE_S: Final = 0.05
 _IDLE_WINDOW_S: Final = 0.5
-_IDLE_CORES: Final = 0.3
+_IDLE_CORES: Final = 0.6
+"""The concurrent writer alone keeps Python peers busy for about a third of a core."""
 
 
 @dataclass(slots=True)
