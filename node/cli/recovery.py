@@ -77,7 +77,7 @@ def _print_recovery(recovery: Recovery, options: Options, *, dry_run: bool) -> N
         fields["dry run"] = "nothing was changed"
     else:
         fields["written"] = f"a snapshot in {recovery.data_folder}/snapshots; the log is empty"
-        fields["next"] = "run this command on every remaining peer, then start all of them"
+        fields["next"] = "run this command on every remaining voter, then start all of them"
         fields["then"] = "run `raft-node pin repair` to replace the lost holders"
     print_fields(fields)
 

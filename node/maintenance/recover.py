@@ -64,7 +64,8 @@ def recover(folder: Folder, peers_json: str, *, is_rehearsal: bool) -> Recovery:
     A rehearsal changes nothing, except what every start of the daemon would write.
 
     Raises:
-        FolderError: ``folder`` is not a peer's, or the file is missing or malformed.
+        FolderError: ``folder`` is not a peer's, or the file is missing or malformed, or gives this peer
+            no vote.
         StorageError: the peer is running, its data is damaged, or the disk lacks the space.
 
     """
@@ -74,6 +75,13 @@ def recover(folder: Folder, peers_json: str, *, is_rehearsal: bool) -> Recovery:
     try:
         configuration = read_peers_json(peers_json)
         _check_peer_ids(configuration)
+        if configuration.has(peer_id) and not configuration.is_voter(peer_id):
+            # No election asks a non-voter, so the voters could use its term again for other entries.
+            raise FolderError(
+                "the file makes this peer a non-voter, and its log may be newer than that of the "
+                f"voters. Nothing was changed. Recover only the voters. Then move {config.data_folder} "
+                "away and start this peer: it gets the log from the leader."
+            )
         with _open_data(config, peer_id) as stores:
             size_bytes = stored_bytes(stores)
             check_pinset_space(RealFileSystem(), stores.path, size_bytes, "a new snapshot")

@@ -25,6 +25,8 @@ _WITHOUT_PROCEDURE = {
     "What is refused",
     "Why it is safe",
     "Time and space",
+    "With Go peers and earlier releases",
+    "Many members",
 }
 
 

@@ -103,6 +103,25 @@ def test_drained_peer_is_removed_with_its_disk_and_added_again(cluster: Cluster)
         run(first, "peers", "drain", "--cancel", old.peer_id)
 
 
+@follows("Non-voters")
+def test_non_voter_holds_content_and_is_promoted_drained_and_removed(cluster: Cluster) -> None:
+    first, second, holder = cluster.members
+    with sole_copies(cluster) as files:
+        run(first, "peers", "demote", holder.name)
+        run(holder, "peers", "promote", holder.name)
+        run(holder, "peers", "demote", holder.name)
+        files.add(holder)
+        assert "nonvoter" in run(holder, "peers", "ls")
+
+        assert "may be removed" in run(second, "peers", "drain", holder.name, *PATIENT)
+        assert "\n0 pins left without a holder" in run(first, "peers", "rm", holder.name)
+        holder.daemon.wait_until(lambda status: status["standing"] == "removed")
+        files.read_back(first, second)
+
+        assert "is a voter" in run(first, "peers", "add", holder.daemon.multiaddr)
+        run(first, "peers", "drain", "--cancel", holder.peer_id)
+
+
 @follows("Replacing a lost peer", "Adding a peer")
 def test_lost_peer_is_replaced_and_its_pins_are_repaired(cluster: Cluster) -> None:
     first, second, lost = cluster.members

@@ -85,15 +85,18 @@ def test_non_voter_is_not_migrated_to_go(
     assert (tmp_path / "peer/raft/FORMAT").is_file()
 
 
-@pytest.mark.parametrize("stays", [False, True])
-def test_recovery_warns_if_it_gives_a_non_voter_a_vote(
-    run: Run, non_voter: ServerID, tmp_path: Path, *, stays: bool
+@pytest.mark.parametrize(
+    ("keys", "code", "said"),
+    [({}, 0, "had no vote and gets one"), ({"non_voter": True}, 2, "Recover only the voters")],
+)
+def test_non_voter_is_recovered_only_as_a_voter_and_with_a_warning(
+    run: Run, non_voter: ServerID, tmp_path: Path, *, keys: dict[str, bool], code: int, said: str
 ) -> None:
     file = tmp_path / "peers.json"
-    own = {"id": non_voter, "address": non_voter} | ({"non_voter": True} if stays else {})
+    own = {"id": non_voter, "address": non_voter} | keys
     file.write_text(json.dumps([{"id": B, "address": B}, own]))
 
     ran = run("recover-cluster", str(file))
 
-    assert f"{non_voter} {'nonvoter' if stays else 'voter'} (this peer)" in ran.out
-    assert stays != ("had no vote and gets one" in ran.err)
+    assert code == ran.code
+    assert said in ran.err
