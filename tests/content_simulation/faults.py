@@ -21,6 +21,7 @@ def _world(*requests: str, **fields: object) -> dict[str, object]:
         "has_go_holder": False,
         "loses_member": False,
         "interference": 0,
+        "has_database": False,  # A member that restarts then goes through all its old pinsets.
     }
     short = {"size": 3, "faults_s": 60, "request_pause_s": 1, "fault_pause_s": 8, "files": 12}
     return calm | short | {"requests": requests} | fields
