@@ -107,7 +107,7 @@ def replaced(rng: Random, journal: Journal, *, has_tiny_limits: bool) -> Iterato
 
     stand_ins = {
         "node.member.SwarmStreams": lambda host, _dial: host,
-        "node.member.Floodsub": lambda host, *_: host.floodsub,
+        "node.member.Floodsub": lambda host, *_, **__: host.floodsub,
         "node.member.AddressSync": _Idle,
         "node.member.MemberFinder": _Idle,
         "node.monitoring.condition_monitor.ConditionMonitor.run": _Idle.run,
