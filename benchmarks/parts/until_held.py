@@ -107,11 +107,13 @@ def _is_pinned(port: int, cid: str) -> bool:
 
 @contextmanager
 def _kubos(folder: Path) -> Iterator[list[Kubo]]:
-    """Yield three daemons that are connected to each other."""
+    """Yield three daemons that are connected to each other. As usual, they have no swarm key."""
     with ExitStack() as stack:
         kubos: list[Kubo] = []
         for number in range(3):
-            kubo = Kubo(build_ipfs(), folder / f"kubo-{number}", launcher=LAUNCHER)
+            kubo = Kubo(
+                build_ipfs(), folder / f"kubo-{number}", launcher=LAUNCHER, has_swarm_key=False
+            )
             stack.callback(kubo.stop)
             kubo.start()
             for other in kubos:

@@ -24,7 +24,7 @@ from node.content.moves import Moves, has_surplus
 from node.content.replacing import marked, unmarked
 from node.content.shards import parts_of
 from node.rpc.client import RpcClient
-from node.tracker.interface import PinTracker
+from node.tracker.interface import PinInfo, PinTracker
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import (
@@ -301,6 +301,10 @@ class ClusterPins(ClusterStatus):
         """Return a pinset with all acknowledged writes, under any leader. Raises ``RaftError``."""
         await self._sync(trio.current_time() + timeout_s)
         return self._state()
+
+    async def own_status(self, cid: bytes) -> PinInfo:
+        """Return what this peer's tracker reports. This is cheaper than a local :meth:`status`."""
+        return await self._tracker.status(cid)
 
     def _get(self, cid: bytes) -> Pin:
         pin = self.find(cid)

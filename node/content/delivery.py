@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -37,7 +38,7 @@ from node.tracker.pin_info import decode_pin_info
 from pinstate.pin import Pin
 
 if TYPE_CHECKING:
-    from node.content.cluster_status import ClusterStatus
+    from node.content.cluster_pins import ClusterPins
     from node.ipfs.daemon import IPFSDaemon
     from node.peers.directory import Directory
 
@@ -119,7 +120,7 @@ class Delivery:
         self,
         cid: bytes,
         own: PeerID,
-        pins: ClusterStatus,
+        pins: ClusterPins,
         ipfs: IPFSDaemon,
         client: RpcClient,
         directory: Directory,
@@ -288,14 +289,11 @@ class Delivery:
                 return decode_pin_info(reply)
             if method == PIN_TRACKER_RECOVER:
                 return (await self._pins.recover(self._cid, is_local=True)).peers[self._own]
-            return await settled(self._own_status)
+            return await settled(partial(self._pins.own_status, self._cid))
         except CALL_FAILED as error:
             if isinstance(error, RemoteError) and method == PIN_TRACKER_SETTLED:
                 holder.can_wait = False
             return None
-
-    async def _own_status(self) -> PinInfo:
-        return (await self._pins.status(self._cid, is_local=True)).peers[self._own]
 
     async def _supply(self, holder: _Holder) -> None:
         """Help ``holder`` to store the pin until cancelled, or raise ``_GaveUp``."""

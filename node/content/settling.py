@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 SETTLE_S: Final = 0.1
 """The longest wait for the commit, and for a running pin. A waiting call occupies a slot of the RPC."""
-_FIRST_PAUSE_S: Final = 0.001
+_FIRST_PAUSE_S: Final = 0.002
 _PAUSE_GROWTH: Final = 1.2
 
 

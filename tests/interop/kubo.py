@@ -31,14 +31,16 @@ class Kubo:
         *,
         address: str = "127.0.0.1",
         launcher: Sequence[str] = (),
+        has_swarm_key: bool = True,
     ) -> None:
         """Other IPFS daemons connect to ``address``. ``launcher`` is a prefix of the daemon's command."""
         self.folder = folder
         self._binary = binary
         self._launcher = launcher
+        self._has_swarm_key = has_swarm_key
         self._environment = os.environ | {
             "IPFS_PATH": str(folder),
-            "LIBP2P_FORCE_PNET": "1",
+            "LIBP2P_FORCE_PNET": "1" if has_swarm_key else "",
             "IPFS_TELEMETRY": "off",
         }
         self._process: subprocess.Popen[bytes] | None = None
@@ -51,7 +53,8 @@ class Kubo:
     def init(self) -> None:
         """Create an empty repository with a new peer ID."""
         self.run("init", "--empty-repo")
-        (self.folder / "swarm.key").write_text(_SWARM_KEY)
+        if self._has_swarm_key:
+            (self.folder / "swarm.key").write_text(_SWARM_KEY)
         file = self.folder / "config"
         config = json.loads(file.read_text())
         config |= {

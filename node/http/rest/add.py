@@ -18,6 +18,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from node.content.uploads import Uploads
+from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.body import BodyStream
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
@@ -110,17 +111,25 @@ class AddHandlers:
         self, items: AsyncGenerator[Imported | Progress]
     ) -> Imported | Progress | None:
         """Return the first item. If it is late, check the daemon: one that hangs would take minutes."""
+        item, failure = None, None
 
         async def check_daemon() -> None:
+            nonlocal failure
             await trio.sleep(_CHECK_AFTER_S)
-            with short_question():
-                await self._ipfs.identity()
+            try:
+                with short_question():
+                    await self._ipfs.identity()
+            except IPFSError as error:  # If the upload fails too, only its error is raised.
+                failure = error
+                nursery.cancel_scope.cancel()
 
         with single_error():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(check_daemon)
                 item = await anext(items, None)
                 nursery.cancel_scope.cancel()
+        if failure is not None:
+            raise failure
         return item
 
 

@@ -25,7 +25,7 @@ CID = raw_sha256_cid(b"root")
         (OWN, 0.05, TrackerStatus.PINNING, 0.02, TrackerStatus.PINNED, 0.02),
         (OTHER, 0.05, TrackerStatus.PINNING, 0.02, TrackerStatus.PINNED, 0.05),
         (OWN, 0, TrackerStatus.PINNING, math.inf, TrackerStatus.PINNING, SETTLE_S),
-        (OWN, 0, TrackerStatus.PIN_QUEUED, 0.02, TrackerStatus.PIN_QUEUED, 0.001),
+        (OWN, 0, TrackerStatus.PIN_QUEUED, 0.02, TrackerStatus.PIN_QUEUED, 0.002),
         (OTHER, math.inf, TrackerStatus.UNPINNED, math.inf, TrackerStatus.UNPINNED, SETTLE_S),
     ],
 )

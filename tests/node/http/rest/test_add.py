@@ -286,6 +286,25 @@ async def test_upload_to_a_hanging_ipfs_daemon_is_refused(
     assert 503 == (await _add(tmp_path, cluster=cluster))[0]
 
 
+async def test_ipfs_daemon_that_fails_the_upload_and_its_check_at_once_gives_one_error(
+    tmp_path: Path, autojump_clock: object
+) -> None:
+    dies_at = trio.current_time() + 1
+
+    async def die() -> None:
+        with trio.CancelScope(shield=True):
+            await trio.sleep_until(dies_at)
+        raise IPFSUnavailable("it closed the connection")
+
+    async def add(*_: object):
+        yield await die()
+
+    cluster = Cluster()
+    cluster.identity, cluster.add = die, add
+
+    assert 503 == (await _add(tmp_path, cluster=cluster))[0]
+
+
 async def test_unknown_chunker_is_a_bad_request(tmp_path: Path) -> None:
     cluster = Cluster(error=IPFSError("unrecognized chunker option: zz"))
 
