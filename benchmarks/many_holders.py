@@ -112,6 +112,14 @@ class _Run:
         for daemon in daemons:
             self._cluster.wait_until(daemon, lambda d: call(port_of(d.url), "GET /health/ready"))
         print(f"  {len(daemons)} started and ready after {time.perf_counter() - began:.1f} s")
+        for daemon in self._cluster.daemons:
+            self._cluster.wait_until(daemon, self._knows_all_holders)
+        print(f"  all have each other's metrics after {time.perf_counter() - began:.1f} s")
+
+    def _knows_all_holders(self, daemon: Daemon) -> bool:
+        """Tell whether ``daemon`` can allocate pins to each running member."""
+        metrics = call(port_of(daemon.url), "GET /monitor/metrics/freespace").decode()
+        return all(member.peer_id in metrics for member in self._cluster.daemons)
 
     def _idle(self, seconds: float) -> None:
         leader = self._cluster.wait_for_leader()
