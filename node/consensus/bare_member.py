@@ -67,6 +67,7 @@ class BareMember:
         calls = {
             methods.PEER_REPORT: self._report,
             methods.PIN_TRACKER_STATUS: self._status,
+            methods.PIN_TRACKER_SETTLED: self._status,
             methods.PIN_TRACKER_RECOVER: self._status,
             methods.RECOVER_LOCAL: self._status,
             methods.SET_DRAINING: _set_draining,

@@ -27,6 +27,8 @@ _WITHOUT_PROCEDURE = {
     "Time and space",
     "With Go peers and earlier releases",
     "Many members",
+    "The order of pins, and long queues",
+    "Work on the whole pinset",
 }
 
 

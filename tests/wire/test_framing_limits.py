@@ -78,8 +78,8 @@ ATTACKS: dict[str, tuple[bytes, type[RemoteProtocolError]]] = {
         b"\x02\x81" + pack_text("Configuration") + b"\xdb\x00\x20\x00\x00",
         FrameTooLarge,
     ),
-    "a snapshot of more than 1 GiB": (
-        b"\x02\x81\xa4Size\xd3\x00\x00\x00\x00\x40\x00\x00\x01",
+    "a snapshot of more than 256 GiB": (
+        b"\x02\x81\xa4Size\xd3\x00\x00\x00\x40\x00\x00\x00\x01",
         FrameTooLarge,
     ),
     "a snapshot of negative size": (b"\x02\x81\xa4Size\xff", MalformedMessage),

@@ -156,6 +156,7 @@ async def test_bare_member_serves_every_method_and_only_open_ones_to_strangers(p
         methods.CLUSTER_ID,
         methods.CLUSTER_ID_STREAM,
         methods.CLUSTER_VERSION,
+        methods.NON_VOTERS,  # A new peer asks this before it joins.
         methods.WAIT_FOR_SYNC,
     }
     refusals = {}

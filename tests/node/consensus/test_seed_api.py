@@ -27,6 +27,7 @@ BEYOND_THE_SEED = {
     "is_trusted",
     "linearizable_state",
     "history",
+    "index",
     "log_if_unchanged",
     "serve_log_if_unchanged",
     "transfer_leadership",

@@ -128,6 +128,9 @@ class _DiskFails(FakeConsensus):
     async def rm_peer(self, peer: object, **_: object) -> None:
         """No peer is removed."""
 
+    async def add_non_voter(self, multiaddr: object, **_: object) -> None:
+        """No peer is added."""
+
 
 @pytest.mark.parametrize(
     ("error", "code", "told"),
