@@ -26,4 +26,4 @@ GATHER_PAUSE_S: Final = 0.04
 """That wait ends when no pin has arrived for this time, or after ``GATHER_S``."""
 GATHER_S: Final = 0.2
 HURRY_S: Final = 0.5
-"""No pin waits for others during this time after somebody has asked for the status of a CID."""
+"""No pin waits for others during this time after somebody has asked about an unfinished pin."""

@@ -161,8 +161,10 @@ class IPFSTracker:
     # -- what the interface asks for
 
     async def status(self, cid: bytes) -> PinInfo:
-        self._workers.batches.hurry()
-        return await self._statuses.status(cid)
+        info = await self._statuses.status(cid)
+        if not info.status & USUAL:  # The caller may be waiting for this pin.
+            self._workers.batches.hurry()
+        return info
 
     async def status_all(self, wanted: TrackerStatus | None = None) -> AsyncIterator[PinInfo]:
         async with aclosing(self._statuses.pages(wanted, is_fresh=True)) as pages:

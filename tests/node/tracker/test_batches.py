@@ -123,6 +123,7 @@ async def test_no_pin_waits_for_others_while_somebody_polls_a_status(
         await peer.until_idle()
 
         for each in PINS:
+            await peer.tracker.status(each.cid)
             peer.consensus.pin(each)
             await trio.sleep(0.003)
             assert TrackerStatus.PINNED is (await peer.tracker.status(each.cid)).status
