@@ -276,7 +276,12 @@ class IPFSDaemon(BlockCommands):
 
     async def _ask_each(self, mode: PinMode, texts: Sequence[str]) -> Collection[str]:
         queries = [{"arg": text, "type": mode.name.lower()} for text in texts]
-        errors = await self._http.post_each("pin/ls", queries, timeout_s=self._request_timeout_s)
+        try:
+            errors = await self._http.post_each(
+                "pin/ls", queries, timeout_s=self._request_timeout_s
+            )
+        except IPFSUnavailable as closed:  # A proxy may close the connection after any answer.
+            raise IPFSError(f"not all questions were answered: {closed}") from closed
         for error in map(IPFSError, filter(None, errors)):
             if not _says_not_pinned(error):
                 raise error

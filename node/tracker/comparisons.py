@@ -1,6 +1,6 @@
 """Compares the pins of the IPFS daemon with the pinset, page by page.
 
-The daemon's list goes into a table on disk. The pinset is then read in the order of its CIDs. A
+The daemon's list is sorted on disk. It is then read beside the pinset, in the order of the CIDs. A
 comparison that *repairs* queues the missing pins, and has the record sorted. Any other only notes them
 as *lost*. Invariants:
 
@@ -14,12 +14,15 @@ as *lost*. Invariants:
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Container, Iterator, Sequence
+from bisect import bisect_right
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
+from operator import itemgetter
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
 
 import trio
 
@@ -27,26 +30,29 @@ from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.histories import Histories
 from node.tracker.interface import TrackerStatus
+from node.tracker.listed_pins import ListedPins
 from node.tracker.queues import Operations
 from node.tracker.scratch import CidTable
 from node.tracker.share import Share
 from node.tracker.workers import Workers
 from pinstate.pin import NANOSECONDS_PER_S, PinMode
+from pinstate.state import PinState
 from raft_over_libp2p.errors import StorageError
 
 logger = logging.getLogger(__name__)
 
 AFTER_ALL_CIDS: Final = b"\xff"
 """A CID begins with the byte 0x01 or 0x12."""
-_TOUCHED: Final = -1
-"""In place of a mode in the daemon's list; see invariant 2."""
+_Page: TypeAlias = Sequence[tuple[bytes, bytes]]
 
 
 @dataclass(slots=True)
 class Comparison:
     """One comparison, and those who wait for it."""
 
-    listed: CidTable
+    listed: ListedPins
+    touched: CidTable
+    """The CIDs of invariant 2."""
     lost: CidTable
     repairs: bool = False
     callers: int = 0
@@ -56,6 +62,10 @@ class Comparison:
     error: IPFSError | StorageError | None = None
     ended: trio.Event = field(default_factory=trio.Event)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+
+    def maybe_held(self, modes: Mapping[bytes, int], cids: Sequence[bytes]) -> Container[bytes]:
+        """Return those of ``cids`` that the daemon may have pinned. ``modes`` is its list for them."""
+        return modes.keys() | self.touched.among(cids)
 
 
 class Comparisons:
@@ -78,6 +88,7 @@ class Comparisons:
         self._operations = operations
         self._workers = workers
         self._new_table = partial(CidTable, scratch, on_loss)
+        self._new_list = partial(ListedPins, scratch, on_loss)
         self.lost = self._new_table()
         """The pins of this peer that the daemon lacks, and that have no operation."""
         self._doubts = 1
@@ -105,7 +116,7 @@ class Comparisons:
         """Note that ``cid`` was planned anew, or that its operation has ended."""
         self.lost.discard(cid)
         if self._running is not None:
-            self._running.listed.replace(cid, _TOUCHED)
+            self._running.touched.add([cid])
             self._running.lost.discard(cid)
 
     def abort(self, error: StorageError) -> None:
@@ -124,7 +135,9 @@ class Comparisons:
             or comparison.doubts != self._doubts
             or comparison.scope.cancel_called
         ):
-            self._next = comparison = self._next or Comparison(self._new_table(), self._new_table())
+            self._next = comparison = self._next or Comparison(
+                self._new_list(), self._new_table(), self._new_table()
+            )
             self._requests.unpark()
         comparison.callers += 1
         try:
@@ -174,20 +187,20 @@ class Comparisons:
                 comparison.error = comparison.error or StorageError("the pin tracker does not run")
                 comparison.ended.set()
             await comparison.listed.aclose()
+            await comparison.touched.aclose()
             await comparison.lost.aclose()
 
     async def _compare(self, comparison: Comparison) -> None:
         state, first, after = self._share.state, self._histories.first_pinset, b""
-        held = comparison.listed.values
         await self._list_daemon(comparison)
-        for page in state.pages():
-            wanted, last = self._compare_page(comparison, page), page[-1][0]
+        for page, modes, last in _side_by_side(state, comparison.listed):
+            wanted = self._compare_page(comparison, page, modes)
             await trio.lowlevel.checkpoint()
             if comparison.repairs:
+                held = partial(comparison.maybe_held, modes)
                 await self._histories.sort(after, last, first, wanted=wanted, held=held)
             after = last
         if comparison.repairs:
-            await self._histories.sort(after, AFTER_ALL_CIDS, first, wanted=(), held=held)
             await self._drop_outdated_errors()
         await trio.lowlevel.checkpoint()  # A table may have been lost.
         if comparison.repairs:
@@ -207,19 +220,22 @@ class Comparisons:
             await self._histories.end_search()
 
     def _compare_page(
-        self, comparison: Comparison, page: Sequence[tuple[bytes, bytes]]
+        self, comparison: Comparison, page: _Page, modes: Mapping[bytes, int]
     ) -> Container[bytes]:
-        """Compare a page of the pinset, and return the CIDs in it that this peer must store."""
-        cids = [cid for cid, _ in page]
-        ours = self._share.of_page(page)
-        modes, operations = comparison.listed.values(cids), self._operations.among(cids)
+        """Compare a page of the pinset. For a repair, return its CIDs that this peer must store."""
+        operations = self._operations.among([cid for cid, _ in page])
         recursive, direct = int(PinMode.RECURSIVE), int(PinMode.DIRECT)
+        if not comparison.repairs:  # Most pins need not be decoded.
+            page = [row for row in page if modes.get(row[0]) != recursive or row[0] in operations]
+        ours = self._share.of_page(page)
         lacking = {
-            cid: pin
+            cid
             for cid, pin in ours.items()
             if (mode := modes.get(cid)) != recursive and (mode != direct or pin.max_depth)
         }
-        missing = [cid for cid in lacking if cid not in operations and modes.get(cid) != _TOUCHED]
+        touched = comparison.touched.among(list(lacking | operations.keys()))
+        missing = sorted(lacking - touched - operations.keys())
+        lacking |= touched
         if comparison.repairs:
             comparison.missing += len(missing)
             self._workers.plan_missing(
@@ -250,3 +266,16 @@ class Comparisons:
                     self._workers.plan(cid, None)
             after = cids[-1]
             await trio.lowlevel.checkpoint()
+
+
+def _side_by_side(
+    state: PinState, listed: ListedPins
+) -> Iterator[tuple[_Page, Mapping[bytes, int], bytes]]:
+    """Divide all CIDs into small ranges. Yield the pins of both lists in each range, and its last CID."""
+    for page in chain(state.pages(), [()]):
+        end, last, start = page[-1][0] if page else AFTER_ALL_CIDS, b"", 0
+        while last != end:
+            modes, last = listed.take(end)
+            stop = bisect_right(page, last, key=itemgetter(0))
+            yield page[start:stop], modes, last
+            start = stop

@@ -8,6 +8,10 @@ QUEUE_MEMORY_PINS: Final = 2048
 """Operations that each queue keeps in memory. The others wait on disk."""
 PAGE_PINS: Final = 256
 """CIDs that are read from a scratch database at once."""
+SORTED_RUN_PINS: Final = 16_384
+"""Pins of the IPFS daemon that are sorted in memory at once, in about 10 ms."""
+SORTED_BLOCK_PINS: Final = 64
+"""The part of each run that is in memory during the merge: 30 MB in all for 100 million pins."""
 SCRATCH_CACHE_KIB: Final = 2048
 """Memory of each scratch database. A smaller database never writes to the disk."""
 LARGE_SCRATCH_PINS: Final = 100_000

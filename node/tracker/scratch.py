@@ -19,7 +19,7 @@ from node.tracker import limits
 from node.tracker.record import marks, storage_error
 from raft_over_libp2p.errors import StorageError
 
-_CID_TABLE: Final = "CREATE TABLE cids (cid BLOB PRIMARY KEY, value INTEGER) WITHOUT ROWID;"
+_CID_TABLE: Final = "CREATE TABLE cids (cid BLOB PRIMARY KEY) WITHOUT ROWID;"
 
 
 class Scratch:
@@ -62,39 +62,37 @@ class Scratch:
         if database is not None:
             database.close()
 
+    async def aclose(self, *, rows: int) -> None:
+        """As :meth:`close`, in a thread if there are many ``rows``. A cancellation does not stop it."""
+        if rows < limits.LARGE_SCRATCH_PINS:
+            self.close()
+            return
+        with trio.CancelScope(shield=True):
+            await trio.to_thread.run_sync(self.close)
+
 
 class CidTable:
-    """A map from CIDs to small numbers."""
+    """A set of CIDs."""
 
     def __init__(self, path: Path, on_loss: Callable[[StorageError], None]) -> None:
         self._scratch = Scratch(path, _CID_TABLE, on_loss)
         self._added = 0
 
-    def add(self, cids: Sequence[bytes], value: int = 0) -> None:
-        """Give ``value`` to those of ``cids`` that have none."""
-        for start in range(0, len(cids), limits.PAGE_PINS):
-            page = cids[start : start + limits.PAGE_PINS]
-            self._added += len(page)
-            rows = marks(len(page), f"(?, {value:d})")
-            self._scratch.run(f"INSERT OR IGNORE INTO cids VALUES {rows}", page)
-
-    def replace(self, cid: bytes, value: int) -> None:
-        """Give ``value`` to ``cid``."""
-        self._added += 1
-        self._scratch.run("REPLACE INTO cids VALUES (?, ?)", (cid, value))
+    def add(self, cids: Sequence[bytes]) -> None:
+        """Add a page of CIDs."""
+        if cids:
+            self._added += len(cids)
+            self._scratch.run(f"INSERT OR IGNORE INTO cids VALUES {marks(len(cids), '(?)')}", cids)
 
     def discard(self, cid: bytes) -> None:
         """Remove ``cid`` if it is there."""
         if self._added:
             self._scratch.run("DELETE FROM cids WHERE cid = ?", (cid,))
 
-    def values(self, cids: Sequence[bytes]) -> dict[bytes, int]:
-        """Return the values of a page of CIDs."""
-        if not self._added:
-            return {}
-        return dict(
-            self._scratch.run(f"SELECT * FROM cids WHERE cid IN ({marks(len(cids))})", cids)
-        )
+    def among(self, cids: Sequence[bytes]) -> set[bytes]:
+        """Return those of a page of CIDs that are in the set."""
+        query = f"SELECT cid FROM cids WHERE cid IN ({marks(len(cids))})"
+        return {cid for (cid,) in self._scratch.run(query, cids)} if self._added and cids else set()
 
     def after(self, cid: bytes) -> list[bytes]:
         """Return the page of CIDs that follows ``cid``."""
@@ -105,8 +103,4 @@ class CidTable:
     async def aclose(self) -> None:
         """Drop all rows, also if the caller is cancelled."""
         added, self._added = self._added, 0
-        if added < limits.LARGE_SCRATCH_PINS:
-            self._scratch.close()
-            return
-        with trio.CancelScope(shield=True):
-            await trio.to_thread.run_sync(self._scratch.close)
+        await self._scratch.aclose(rows=added)

@@ -174,7 +174,7 @@ class Statuses:
         last = others[most - 1] if len(others) >= most else AFTER_ALL_CIDS
         values, last = scan.take(after, last) if scan else ({}, last)
         cids = sorted({*values, *(cid for cid in others if cid <= last)})
-        operations, lacking = self._operations.among(cids), lost.values(cids)
+        operations, lacking = self._operations.among(cids), lost.among(cids)
         state, infos = self._share.state, []
         if scan is None or scan.state is not state:
             values = {}

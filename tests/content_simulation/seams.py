@@ -32,6 +32,8 @@ _THREAD_S = 0.02
 _TINY_LIMITS = {
     "node.tracker.limits.QUEUE_MEMORY_PINS": 1,
     "node.tracker.limits.PAGE_PINS": 2,
+    "node.tracker.limits.SORTED_RUN_PINS": 3,
+    "node.tracker.limits.SORTED_BLOCK_PINS": 2,
     "node.tracker.limits.BATCH_PINS": 2,
     "node.tracker.limits.LARGE_SCRATCH_PINS": 5,
     "node.limits.RECORD_PAGE_PINS": 2,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
+from node.errors import IPFSUnavailable
 from node.ipfs import daemon
 from node.tracker.interface import TrackerStatus
 from pinstate.pin import PinMode
@@ -144,3 +145,21 @@ async def test_batches_get_smaller_on_a_slow_daemon(tmp_path, autojump_clock) ->
         await trio.sleep(5)
 
         assert [64, 32, 16] == [len(cids) for cids in _added(peer)]
+
+
+async def test_proxy_that_answers_one_request_of_many_is_no_outage(
+    tmp_path, autojump_clock, monkeypatch
+) -> None:
+    async def close_early(*_, **__) -> None:
+        raise IPFSUnavailable("it closed the connection")
+
+    monkeypatch.setattr(daemon, "_LISTED_PER_QUESTION", 0)
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        monkeypatch.setattr(peer.tracker._ipfs._http, "post_each", close_early)
+
+        peer.consensus.pin(*PINS)
+        await trio.sleep(0.5)
+
+        assert 11 == len(peer.ipfs.pinned)
+        assert not peer.tracker.outage
