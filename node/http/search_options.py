@@ -4,7 +4,7 @@ No option is ignored: a search that finds more than its user asked for may end i
 pins. So an unknown, repeated or empty option is an error.
 
 A cursor holds a ``Place``, which only the peer that wrote it can interpret, and only for the same conditions.
-It carries a hash of both, so that any other use is refused.
+It carries a hash of both and of ``PinIndex.generation``, so that any other use is refused.
 """
 
 from __future__ import annotations
@@ -69,14 +69,14 @@ def limit_of(query: Mapping[str, str]) -> int:
     return int(text)
 
 
-def cursor_of(place: Place, search: PinSearch, peer: PeerID) -> str:
+def cursor_of(place: Place, search: PinSearch, peer: PeerID, generation: str) -> str:
     """Return the text with which ``peer`` continues ``search`` after ``place``."""
-    head = _CURSOR_HEAD.pack(*_hashes(search, peer), place.created_ms)
+    head = _CURSOR_HEAD.pack(*_hashes(search, peer, generation), place.created_ms)
     data = head + (place.name_key if search.name_prefix else b"")
     return base64.b32encode(data).decode().rstrip("=").lower()
 
 
-def place_of(cursor: str, search: PinSearch, peer: PeerID) -> Place:
+def place_of(cursor: str, search: PinSearch, peer: PeerID, generation: str) -> Place:
     """Return the place in a result of :func:`cursor_of`. Raises APIError."""
     data = b""
     with suppress(ValueError):
@@ -84,17 +84,21 @@ def place_of(cursor: str, search: PinSearch, peer: PeerID) -> Place:
     if not 0 <= len(data) - _CURSOR_HEAD.size <= NAME_KEY_BYTES:
         raise APIError(400, f"{cursor[:40]!r} is not the cursor of a search")
     peer_hash, search_hash, created_ms = _CURSOR_HEAD.unpack_from(data)
-    own_hash, expected_hash = _hashes(search, peer)
+    own_hash, expected_hash = _hashes(search, peer, generation)
     if peer_hash != own_hash:
         raise APIError(421, "the cursor is from another peer; ask that one, or search again")
     if search_hash != expected_hash:
-        raise APIError(400, "the cursor is from a search with other conditions")
+        raise APIError(
+            400,
+            "the cursor is from a search with other conditions, or from before this peer rebuilt its "
+            "database; search again",
+        )
     return Place(data[_CURSOR_HEAD.size :], created_ms)
 
 
-def _hashes(search: PinSearch, peer: PeerID) -> tuple[bytes, bytes]:
+def _hashes(search: PinSearch, peer: PeerID, generation: str) -> tuple[bytes, bytes]:
     conditions = [sorted(each) if isinstance(each, frozenset) else each for each in astuple(search)]
-    return _hash(peer.multihash), _hash(repr(conditions).encode())
+    return _hash(peer.multihash), _hash(repr([generation, conditions]).encode())
 
 
 def _hash(data: bytes) -> bytes:

@@ -34,6 +34,7 @@ class DatabaseIndex:
     def __init__(self, written: Callable[[], Awaitable[Version]]) -> None:
         """``written`` waits until the applied changes are written. Its version keeps the file open."""
         self._written = written
+        self.generation = ""
 
     async def find(
         self, search: PinSearch, after: Place | None = None

@@ -64,7 +64,8 @@ _SORTS: Final = (
     SELECT n, rank + max(earliest_ms - rank) OVER (ORDER BY rank ROWS UNBOUNDED PRECEDING)
     FROM ranks ORDER BY n""",
     """INSERT OR FAIL INTO pins
-    SELECT cid, 0, created, crc, value FROM records CROSS JOIN record_times USING (n) ORDER BY cid""",
+    SELECT cid, 0, created, crc, value FROM records CROSS JOIN record_times USING (n)
+    ORDER BY CAST(cid AS TEXT)""",  # The order is the same, and SQLite sorts text faster.
     "INSERT INTO times SELECT created, cid FROM pins ORDER BY created",
     """INSERT INTO terms
     SELECT term, created FROM record_terms CROSS JOIN record_times USING (n) ORDER BY term, created""",

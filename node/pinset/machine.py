@@ -242,6 +242,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
     def adopt(self, image: PinState) -> None:
         database = _stored(image).version.database
         self._writer = next(w for w in self._writers if w.database is database)
+        self.index.generation = database.path.stem
         self._write_error = None
         self._is_due.set()
         super().adopt(image)

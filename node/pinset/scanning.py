@@ -20,6 +20,8 @@ class ScanningIndex:
     change when a pin of the same second is added.
     """
 
+    generation = ""
+
     def __init__(self, state: Callable[[], PinState]) -> None:
         self._state = state
 

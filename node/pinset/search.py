@@ -106,6 +106,11 @@ class PinIndex(Protocol):
     The methods let other tasks run between two pages. They raise ``StorageError``.
     """
 
+    @property
+    def generation(self) -> str:
+        """Changes when the pins get new values of ``created_ms``. Earlier places are then invalid."""
+        ...
+
     def find(self, search: PinSearch, after: Place | None = None) -> AsyncGenerator[list[Hit]]:
         """Yield the hits in pages that are not empty, newest first.
 

@@ -49,7 +49,8 @@ class SearchHandlers:
         """Return the page that ``query`` asks for, in JSON. It is from this peer's own copy."""
         own, members = self._consensus.peer_id, self._consensus.peers()
         search, limit = search_of(query, members, self._directory), limit_of(query)
-        after = place_of(query["cursor"], search, own) if "cursor" in query else None
+        origin = search, own, self._consensus.index.generation
+        after = place_of(query["cursor"], *origin) if "cursor" in query else None
         hits = await self._of_cid(query["q"], search) if "q" in query and not after else []
         if not hits:
             async with aclosing(self._consensus.index.find(search, after)) as pages:
@@ -57,7 +58,7 @@ class SearchHandlers:
                     hits += page
                     if len(hits) > limit:
                         break
-        cursor = cursor_of(hits[limit - 1].place, search, own) if len(hits) > limit else None
+        cursor = cursor_of(hits[limit - 1].place, *origin) if len(hits) > limit else None
         return {"hits": await self._in_json(hits[:limit], members), "cursor": cursor}
 
     async def _of_cid(self, text: str, search: PinSearch) -> list[Hit]:

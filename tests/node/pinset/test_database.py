@@ -86,9 +86,11 @@ async def test_a_start_rebuilds_a_damaged_database(
     caplog.set_level(logging.INFO)
     async with a_world() as world:
         await fill(world, tmp_path)
+        generation = world.peers[PEERS[0]].index.generation
         execute(tmp_path, statement)
         async with alone(world, tmp_path) as peer:
             assert peer.state() == PinState(PINS)
+            assert peer.index.generation != generation
     assert "It is only a cache, and is deleted" in caplog.text
     assert f"built the database of the pinset: {len(PINS)} pins" in caplog.text
 

@@ -130,6 +130,16 @@ async def test_cursor_outlives_its_pin_but_fits_no_other_search_or_peer(
     assert (other_search.status_code, other_peer.status_code) == (400, 421)
 
 
+async def test_cursor_is_refused_after_a_rebuild(client: httpx.AsyncClient, monkeypatch) -> None:
+    _, cursor = await _page(client, {"limit": 2})
+    monkeypatch.setattr("node.pinset.scanning.ScanningIndex.generation", "another file")
+
+    refused = await client.get("/raft/search", params={"cursor": cursor})
+
+    assert refused.status_code == 400
+    assert "rebuilt its database" in refused.text
+
+
 async def test_linearizable_search_needs_a_leader(
     client: httpx.AsyncClient, consensus: FakeConsensus
 ) -> None:
