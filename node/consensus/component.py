@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import (
+    AbstractAsyncContextManager,
     AsyncExitStack,
     ExitStack,
     aclosing,
@@ -18,7 +19,6 @@ from contextlib import (
 )
 from dataclasses import replace
 from functools import partial
-from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -33,11 +33,11 @@ from node.consensus.interface import pinset_of
 from node.consensus.member_addresses import keep_learning_addresses
 from node.consensus.membership import ClusterMembership
 from node.consensus.readiness import Readiness
+from node.consensus.rollback import roll_back
 from node.consensus.unstored_pins import UnstoredPins
 from node.consensus.voters import Voters
 from node.consensus.write_groups import WriteGroups
 from node.consensus_config import ConsensusConfig
-from node.pinset.limits import DATABASE_SIZE_RATIO
 from node.pinset.machine import DatabaseFSM
 from node.pinset.scanning import ScanningIndex
 from node.pinset.search import PinIndex
@@ -53,7 +53,6 @@ from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import (
     ForwardingUnsupported,
-    NotLeader,
     ProposalRefused,
     RaftError,
 )
@@ -79,8 +78,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-ROLLBACK_BATCH_OPS: Final = 512
-"""Pins that a rollback compares and proposes together, far below the limit of waiting operations."""
 SHUTDOWN_STEP_S: Final = 3.0
 """For the transfer of leadership, and for the last snapshot, when this peer stops."""
 MAX_SHUTDOWN_SNAPSHOT_PINS: Final = 100_000
@@ -280,33 +277,21 @@ class Consensus:
             self._at_stop.close()
             self._stopped.set()
 
-    @asynccontextmanager
-    async def _open_oplog(
+    def _open_oplog(
         self, folder: DataFolder, transport: Transport, state: PinState, *, sync_inline: bool
-    ) -> AsyncIterator[OpLog[PinState, LogOp]]:
-        codec, config, fsm = OpCodec(), self._config.raft, self._database
-        if fsm is None:
-            async with OpLog.open(
-                folder=folder, transport=transport, state=state, codec=codec, config=config,
-                sync_inline=sync_inline, check=codec.check, applied=self._membership.apply,
-            ) as oplog:  # fmt: skip
-                yield oplog
-            return
-        folder.snapshots.state_size_ratio = DATABASE_SIZE_RATIO
-        try:
-            await fsm.open(folder, self.history().log_id)
-            async with (
-                OpLog.open_persistent(
-                    folder=folder, transport=transport, fsm=fsm, codec=codec, config=config,
-                    sync_inline=sync_inline, check=codec.check,
-                ) as oplog,
-                trio.open_nursery() as nursery,
-            ):  # fmt: skip
-                nursery.start_soon(fsm.run)
-                yield oplog
-                nursery.cancel_scope.cancel()
-        finally:
-            await fsm.stop_writing()  # The folder is locked until now.
+    ) -> AbstractAsyncContextManager[OpLog[PinState, LogOp]]:
+        if self._database is not None:
+            return self._database.serve(folder, self.history().log_id, transport, self._config.raft)
+        return OpLog.open(
+            folder=folder,
+            transport=transport,
+            state=state,
+            codec=OpCodec(),
+            config=self._config.raft,
+            sync_inline=sync_inline,
+            applied=self._membership.apply,
+            check=OpCodec().check,
+        )
 
     def _serve_rpc(self, streams: SwarmStreams, host: PlainHost, addresses: SwarmAddresses) -> None:
         """Be a member without content, until this peer shuts down."""
@@ -503,14 +488,7 @@ class Consensus:
         deadline = trio.current_time() + (
             self._forwarder.default_timeout_s if timeout_s is None else timeout_s
         )
-        if not oplog.raft.is_leader:
-            raise NotLeader(oplog.raft.leader())
-        await oplog.raft.read_index(timeout_s=deadline - trio.current_time())
-        for ops in _difference(oplog.local_state, state):
-            await trio.lowlevel.checkpoint()
-            if ops:
-                await oplog.commit_ops(ops, timeout_s=deadline - trio.current_time())
-        await oplog.rollback(b"", timeout_s=deadline - trio.current_time())
+        await roll_back(oplog, state, deadline)
 
     # -- members
 
@@ -720,16 +698,6 @@ class Consensus:
             timeout_s=deadline - trio.current_time(),
             forwarded_by=forwarded_by,
         )
-
-
-def _difference(current: PinState, wanted: PinState) -> Iterator[list[LogOp]]:
-    """Yield the operations that turn ``current`` into ``wanted``. A batch may be empty."""
-    pins = current.unordered()
-    while batch := list(islice(pins, ROLLBACK_BATCH_OPS)):
-        yield [LogOp.unpin(pin) for pin in batch if pin.cid not in wanted]
-    pins = wanted.unordered()
-    while batch := list(islice(pins, ROLLBACK_BATCH_OPS)):
-        yield [LogOp.pin(pin) for pin in batch if current.get(pin.cid) != pin]
 
 
 def is_in_sync(core: CoreStatus, last_index: Index) -> bool:

@@ -18,8 +18,8 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, closing, suppress
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from functools import partial
 from itertools import chain
 from pathlib import Path
@@ -43,12 +43,14 @@ from node.pinset.writer import Writer
 from pinstate.log_op import LogOp, OpCodec
 from pinstate.snapshot import read_records
 from pinstate.state import PinState
+from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.errors import DiskFull, StorageError
-from raft_over_libp2p.oplog import PersistentOpFSM
+from raft_over_libp2p.oplog import OpLog, PersistentOpFSM
 from raft_over_libp2p.raft.snapshots import decode_snapshot
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.interface import LogStore
 from raft_over_libp2p.storage.recovery import load_initial_state
+from raft_over_libp2p.transport.interface import Transport
 from raft_over_libp2p.types import Index, Term
 from raft_over_libp2p.wire.configuration import GoConfigurationCodec
 
@@ -58,7 +60,7 @@ _T = TypeVar("_T")
 
 
 class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
-    """Call :meth:`open`, :meth:`run`, :meth:`stop_writing` and :meth:`close`, in this order."""
+    """Its states can be read from the start of :meth:`serve` until :meth:`close`."""
 
     def __init__(
         self,
@@ -84,10 +86,36 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
 
     # -- starting and stopping
 
-    async def open(self, stores: DataFolder, log_id: str) -> None:
-        """Use the database that fits ``stores``, or build one. Raises ``StorageError``."""
+    @asynccontextmanager
+    async def serve(
+        self, stores: DataFolder, log_id: str, transport: Transport, config: RaftConfig
+    ) -> AsyncIterator[OpLog[PinState, LogOp]]:
+        """Run a server with the database that fits ``stores``, or with a new one.
+
+        Raises:
+            StorageError: also ``DatabaseDamaged``, which cancels the block.
+
+        """
         self._log_id = log_id
-        await self._in_thread(partial(self._open, stores))
+        try:
+            await self._in_thread(partial(self._open, stores))
+            async with (
+                OpLog.open_persistent(
+                    folder=stores,
+                    transport=transport,
+                    fsm=self,
+                    codec=OpCodec(),
+                    config=config,
+                    sync_inline=self._is_inline,
+                    check=OpCodec().check,
+                ) as oplog,
+                trio.open_nursery() as nursery,
+            ):
+                nursery.start_soon(self._keep_writing)
+                yield oplog
+                nursery.cancel_scope.cancel()
+        finally:
+            await self._stop_writing()
 
     def _open(self, stores: DataFolder) -> None:
         snapshot = load_initial_state(stores, GoConfigurationCodec()).snapshot
@@ -136,7 +164,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
             raise storage_error(self._folder, error) from error
         return found
 
-    async def run(self) -> None:
+    async def _keep_writing(self) -> None:
         """Write the changes until cancelled. Raises ``DatabaseDamaged``."""
         while not self._writer.database.damage:
             with trio.move_on_after(limits.WRITE_INTERVAL_S):
@@ -164,8 +192,8 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
                     await self._in_thread(partial(_discard, writer))
                     self._writers.remove(writer)
 
-    async def stop_writing(self) -> None:
-        """Write what is left, and delete a damaged database. States can be read until :meth:`close`."""
+    async def _stop_writing(self) -> None:
+        """Write what is left, and delete a damaged database."""
 
         def stop() -> None:
             for writer in self._writers:
