@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 from keys.peer_id import PeerID
 from node.content.holders import Inquiry
 from node.content.pin_survey import Survey, is_holder
-from node.content.scratch_table import ScratchFailed
+from node.pinset.scratch_tables import ScratchFailed
 from pinstate.pin import Pin
 
 if TYPE_CHECKING:

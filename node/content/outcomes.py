@@ -12,8 +12,8 @@ from node.content.cluster_status import ClusterStatus
 from node.content.member_trackers import FAILED
 from node.content.pin_survey import GlobalPinInfo, Survey
 from node.content.replacing import MARK_KEY, successor_of
-from node.content.scratch_table import ScratchTables
 from node.content.surveyor import mark_hits
+from node.pinset.scratch_tables import ScratchTables
 from node.pinset.search import Hit, PinSearch
 from node.tracker.interface import TrackerStatus
 from pinstate.limits import PAGE_PINS

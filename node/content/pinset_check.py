@@ -19,7 +19,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import pinset_of
 from node.content.member_trackers import SILENCE_PER_PIN_S
-from node.content.scratch_table import ScratchTables
+from node.pinset.scratch_tables import ScratchTables
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import PIN_TRACKER_STATUS_ALL, PINSET
 from node.rpc.wire import ErrorType, ServiceID

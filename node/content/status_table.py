@@ -8,7 +8,7 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
-from node.content.scratch_table import ScratchTables
+from node.pinset.scratch_tables import ScratchTables
 from node.rpc.unusual import Report
 from pinstate.limits import PAGE_PINS
 

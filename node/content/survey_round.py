@@ -40,9 +40,9 @@ from node.content.member_trackers import (
     with_failure_shown,
 )
 from node.content.pin_survey import CALL_FAILED, Surveyed, reason_of, status_without_asking
-from node.content.scratch_table import ScratchFailed
 from node.content.status_table import StatusTable
 from node.content.unusual import ListsUnusual, answer, report_of
+from node.pinset.scratch_tables import ScratchFailed
 from node.rpc.client import RemoteError
 from node.rpc.methods import PIN_TRACKER_UNUSUAL
 from node.rpc.unusual import (

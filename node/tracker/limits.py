@@ -12,10 +12,6 @@ SORTED_RUN_PINS: Final = 16_384
 """Pins of the IPFS daemon that are sorted in memory at once, in about 10 ms."""
 SORTED_BLOCK_PINS: Final = 64
 """The part of each run that is in memory during the merge: 30 MB in all for 100 million pins."""
-SCRATCH_CACHE_KIB: Final = 2048
-"""Memory of each scratch database. A smaller database never writes to the disk."""
-LARGE_SCRATCH_PINS: Final = 100_000
-"""A scratch database with more rows is closed in a thread, because freeing its file takes long."""
 STATUS_PAUSE_S: Final = 0.5
 """The longest pause between two batches of statuses while the IPFS daemon lists its pins."""
 BATCH_PINS: Final = 64

@@ -26,8 +26,8 @@ _SCHEMA: Final = "CREATE TABLE blocks (number INTEGER PRIMARY KEY, entries BLOB)
 class ListedPins:
     """First add all pins, and then take them in the order of their CIDs."""
 
-    def __init__(self, path: Path, on_loss: Callable[[StorageError], None]) -> None:
-        self._scratch = Scratch(path, _SCHEMA, on_loss)
+    def __init__(self, folder: Path, on_loss: Callable[[StorageError], None]) -> None:
+        self._scratch = Scratch(folder, _SCHEMA, on_loss)
         self._unsorted: list[bytes] = []
         """An entry is a CID and a byte for its mode. No CID is the start of another one."""
         self._runs: list[range] = []
@@ -74,4 +74,4 @@ class ListedPins:
 
     async def aclose(self) -> None:
         """Drop all pins, also if the caller is cancelled."""
-        await self._scratch.aclose(rows=len(self._runs) * limits.SORTED_RUN_PINS)
+        await self._scratch.aclose()

@@ -1,81 +1,61 @@
-"""Temporary tables for what the tracker cannot keep in memory.
-
-A scratch database is a file without a name in the peer's folder, so it does not outlive the process. It
-has no journal and is never synced. After any error its rows are gone, and its owner is told.
-"""
+"""Temporary tables for what the tracker cannot keep in memory, and can find again if they are lost."""
 
 # ruff: noqa: S608 - only constants and question marks are put into statements
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-import trio
-
+from node.pinset.scratch_tables import ScratchFailed, ScratchTables
 from node.tracker import limits
-from node.tracker.record import marks, storage_error
+from node.tracker.record import marks
 from raft_over_libp2p.errors import StorageError
 
 _CID_TABLE: Final = "CREATE TABLE cids (cid BLOB PRIMARY KEY) WITHOUT ROWID;"
 
 
 class Scratch:
-    """A database that is created at its first use."""
+    """Tables that are created at their first use. After an error their rows are gone."""
 
-    def __init__(self, path: Path, schema: str, on_loss: Callable[[StorageError], None]) -> None:
-        """The file has the name ``path`` only for a moment, so several databases can share it."""
-        self._path = path
+    def __init__(self, folder: Path, schema: str, on_loss: Callable[[StorageError], None]) -> None:
+        self._folder = folder
         self._schema = schema
         self._on_loss = on_loss
-        self._database: sqlite3.Connection | None = None
+        self._tables: ScratchTables | None = None
 
     def run(self, statement: str, parameters: Sequence[object] = ()) -> list[Any]:
         """Return the rows of ``statement``. After an error, call ``on_loss`` and return none."""
+        tables = self._tables = self._tables or ScratchTables(self._schema, self._folder)
         try:
-            return (self._database or self._open()).execute(statement, parameters).fetchall()
-        except (OSError, sqlite3.Error) as error:
+            if statement.startswith("INSERT"):  # Only then can the tables outgrow the memory.
+                tables.write(statement, [parameters])
+                return []
+            return tables.read(statement, *parameters)
+        except ScratchFailed as error:
             self.close()
-            self._on_loss(storage_error(f"cannot use {self._path}", error))
+            self._on_loss(error)
             return []
-
-    def _open(self) -> sqlite3.Connection:
-        self._path.touch(mode=0o600)
-        try:
-            self._database = sqlite3.connect(
-                self._path, isolation_level=None, check_same_thread=False, cached_statements=16
-            )
-            # The transaction never ends, so SQLite writes only the pages that leave its cache.
-            self._database.executescript(
-                "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA temp_store = MEMORY;"
-                f"PRAGMA cache_size = -{limits.SCRATCH_CACHE_KIB}; BEGIN; {self._schema}"
-            )
-        finally:
-            self._path.unlink()
-        return self._database
 
     def close(self) -> None:
         """Drop all rows."""
-        database, self._database = self._database, None
-        if database is not None:
-            database.close()
+        tables, self._tables = self._tables, None
+        if tables is not None:
+            tables.close()
 
-    async def aclose(self, *, rows: int) -> None:
-        """As :meth:`close`, in a thread if there are many ``rows``. A cancellation does not stop it."""
-        if rows < limits.LARGE_SCRATCH_PINS:
-            self.close()
-            return
-        with trio.CancelScope(shield=True):
-            await trio.to_thread.run_sync(self.close)
+    async def aclose(self) -> None:
+        """As :meth:`close`, but free a file in a thread. A cancellation does not stop this."""
+        tables, self._tables = self._tables, None
+        if tables is not None:
+            await tables.aclose()
 
 
 class CidTable:
     """A set of CIDs."""
 
-    def __init__(self, path: Path, on_loss: Callable[[StorageError], None]) -> None:
-        self._scratch = Scratch(path, _CID_TABLE, on_loss)
+    def __init__(self, folder: Path, on_loss: Callable[[StorageError], None]) -> None:
+        self._scratch = Scratch(folder, _CID_TABLE, on_loss)
         self._added = 0
 
     def add(self, cids: Sequence[bytes]) -> None:
@@ -102,5 +82,5 @@ class CidTable:
 
     async def aclose(self) -> None:
         """Drop all rows, also if the caller is cancelled."""
-        added, self._added = self._added, 0
-        await self._scratch.aclose(rows=added)
+        self._added = 0
+        await self._scratch.aclose()

@@ -61,7 +61,7 @@ class IPFSTracker:
         self._is_inline = inline
         self._changes: Changes[PinState, LogOp] | None = None
         self._share = Share(consensus.peer_id, ipfs, self._catch_up)
-        scratch = record.with_name(f"{record.name}.scratch")
+        scratch = record.parent
         self._operations = Operations(scratch, self._report_loss)
         self._workers = Workers(
             self.custody,

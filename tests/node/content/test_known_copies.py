@@ -9,8 +9,8 @@ import pytest
 from keys.peer_id import PeerID
 from node.content.known_copies import KnownCopies
 from node.content.pin_survey import Survey, Surveyed
-from node.content.scratch_table import ScratchFailed
 from node.content.status_table import StatusTable
+from node.pinset.scratch_tables import ScratchFailed
 from node.tracker.interface import TrackerStatus
 from pinstate.state import PinState
 from tests.node.cluster_fakes import OTHER, OWN, THIRD

@@ -154,7 +154,7 @@ async def test_memory_does_not_grow_with_the_differences(tmp_path: Path) -> None
 
 
 async def test_comparison_fails_if_its_table_cannot_be_written(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("node.content.scratch_table.MAX_MEMORY_BYTES", 0)
+    monkeypatch.setattr("node.pinset.scratch_tables.MAX_MEMORY_BYTES", 0)
     client = FakeClient(member_streams(FakeConsensus(PinState([PIN]))))
 
     with pytest.raises(StorageError, match="temporary table"):

@@ -15,9 +15,9 @@ from node.consensus.lineage import is_one_history
 from node.content.member_trackers import FAILED
 from node.content.pin_status import pin_status_of, pin_statuses
 from node.content.pin_survey import PinSurvey
-from node.content.scratch_table import ScratchFailed
 from node.http.json_objects import json_line
 from node.http.rest.status_json import pin_info_to_json, status_lines
+from node.pinset.scratch_tables import ScratchFailed
 from node.rpc.methods import PIN_TRACKER_UNUSUAL
 from node.rpc.server import RpcServer
 from node.rpc.unusual import Batch, Closing, Lineage, Opening, encode_message
@@ -276,7 +276,7 @@ async def test_members_stop_when_the_survey_is_cancelled(tmp_path: Path, autojum
 async def test_many_reports_go_to_a_file_without_a_name_and_its_failure_blames_no_member(
     tmp_path: Path, autojump_clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.content.scratch_table.MAX_MEMORY_BYTES", 16 * 1024)
+    monkeypatch.setattr("node.pinset.scratch_tables.MAX_MEMORY_BYTES", 16 * 1024)
     async with surveying(tmp_path) as cluster:
         await cluster.add(*map(pin_of, range(300)))
         cluster.trackers[1].special = {pin_of(number).cid: QUEUED for number in range(300)}

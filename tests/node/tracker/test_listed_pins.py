@@ -22,7 +22,7 @@ async def test_each_range_has_all_pins_of_both_lists(tmp_path, monkeypatch, pinn
     cids = [raw_sha256_cid(b"%d" % n) for n in range(600)]
     cids += [identity_multiaddr_cid(b"\xff" * n) for n in range(20)]
     state = PinState(map(Pin.of, rng.sample(cids, pinned)))
-    listed, expected = ListedPins(tmp_path / "scratch", pytest.fail), {}
+    listed, expected = ListedPins(tmp_path, pytest.fail), {}
     for mode in PinMode:
         chosen = rng.sample(cids, held)
         expected = dict.fromkeys(chosen, mode) | expected

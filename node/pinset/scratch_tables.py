@@ -50,6 +50,10 @@ class ScratchTables:
                 await trio.to_thread.run_sync(self._close)
         self._close()
 
+    def close(self) -> None:
+        """Drop all rows."""
+        self._close()
+
     def write(self, statement: str, rows: Sequence[Sequence[object]]) -> None:
         """Run ``statement`` for each of ``rows``."""
         with self._errors():
@@ -89,9 +93,9 @@ class ScratchTables:
 
 def _connect(path: str) -> sqlite3.Connection:
     # The garbage collector may close the database in any thread.
-    database = sqlite3.connect(path, check_same_thread=False)
+    database = sqlite3.connect(path, check_same_thread=False, cached_statements=16)
     database.executescript(
         f"""PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA locking_mode = EXCLUSIVE;
-        PRAGMA page_size = {_PAGE_BYTES}; PRAGMA cache_size = -{_CACHE_KIB};"""
+        PRAGMA temp_store = MEMORY; PRAGMA page_size = {_PAGE_BYTES}; PRAGMA cache_size = -{_CACHE_KIB};"""
     )
     return database
