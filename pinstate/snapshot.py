@@ -125,11 +125,7 @@ class _Reader:
 def _pin_of(record: object, end: int) -> tuple[bytes, bytes] | None:
     """Return the CID and the canonical value of a record, or None if its key is not a CID."""
     try:
-        match record:
-            case list([(b"k", bytes() as key), (b"v", bytes() as value)]):  # the usual form
-                pass
-            case _:
-                key, value = _key_and_value(record)
+        key, value = _key_and_value(record)
         cid = cid_of_datastore_key(key)
     except InvalidCid:
         return None
@@ -142,6 +138,10 @@ def _pin_of(record: object, end: int) -> tuple[bytes, bytes] | None:
 
 
 def _key_and_value(record: object) -> tuple[bytes, bytes]:
+    if type(record) is list and len(record) == len(_FIELDS):  # The usual form; a match is slower.
+        (first, key), (second, value) = record
+        if (first, second) == _FIELDS and type(key) is bytes and type(value) is bytes:
+            return key, value
     # Go decodes these records without ErrorIfNoField.
     pairs = go_msgpack.read_struct(record, _FIELDS, skip_unknown=True)
     known = {name: go_msgpack.read_bytes(item) for name, item in pairs if name in _FIELDS}
