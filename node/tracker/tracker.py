@@ -225,6 +225,7 @@ class IPFSTracker:
         self._share.state = change.state
         if change.ops is None:
             self._comparisons.doubt()
+            self._workers.plan_running()
             return
         newest = {op.subject.cid: op for op in change.ops if op.type in _PIN_TYPES}
         for cid, op in newest.items():

@@ -111,7 +111,8 @@ class Workers:
                 if pin is None or _task(old.pin) != _task(pin):
                     old.interrupt()  # The worker calls this method again.
                 return
-            if old.status == TrackerStatus.PIN_QUEUED and pin is not None and not old.must_repeat:
+            is_reusable = not (old.must_repeat or old.is_held)  # The mode may have changed.
+            if old.status == TrackerStatus.PIN_QUEUED and pin is not None and is_reusable:
                 return
             self._forget(old)
         if pin is None:
@@ -129,6 +130,14 @@ class Workers:
                 new.error, new.blocks, new.progress_time = old.error, old.blocks, old.progress_time
         self._operations.add(new)
         self._enqueue(new, pin)
+
+    def plan_running(self) -> None:
+        """Plan anew for the running operations, after a snapshot replaced the pinset.
+
+        A comparison cannot do that: it ignores a CID whose operation ends while it runs.
+        """
+        for operation in list(self.running):
+            self.plan(operation.cid, self._share.wanted(operation.cid))
 
     def plan_missing(self, pins: Sequence[tuple[bytes, int]]) -> None:
         """Queue a page of pins that have no operation. Each item has a CID and the pin's timestamp."""

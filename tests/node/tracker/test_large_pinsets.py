@@ -255,3 +255,40 @@ async def test_list_of_the_daemon_may_mix_all_forms_of_cids(autojump_clock) -> N
         fake.pinned = dict.fromkeys(cids, PinMode.RECURSIVE)
 
         assert cids == [c async for page in ipfs.pin_pages(PinMode.RECURSIVE) for c, _ in page]
+
+
+# -- pins that change while their operation is under way
+
+
+async def test_pin_that_a_snapshot_brings_back_during_its_unpin_is_made_again(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_pinned("a")
+        await peer.until_idle()
+        peer.ipfs.unpin_s, peer.ipfs.list_s = 8, 10
+        peer.consensus.unpin(pin("a"))
+        await peer.until(lambda: peer.ipfs.commands[-1].startswith("pin/rm"))
+
+        peer.consensus.pins = PinState([pin("a")])
+        peer.consensus.apply(None)
+        await trio.sleep(60)
+
+        assert ({}, {cid("a")}) == (await peer.unusual(), peer.ipfs.pinned.keys())
+
+
+async def test_queued_pin_that_becomes_recursive_is_not_held_by_its_direct_pin(
+    tmp_path, autojump_clock
+) -> None:
+    direct = pin("a", mode=PinMode.DIRECT, max_depth=0)
+    async with running(tmp_path, direct) as peer:
+        await peer.until_pinned("a")
+        await peer.until_idle()
+        peer.tracker._workers.resume = lambda **_: None
+        peer.tracker._workers.pause()
+        peer.consensus.pin(direct)
+        assert {} == await peer.unusual(is_fresh=True)
+
+        peer.consensus.pin(pin("a"))
+
+        assert {cid("a"): TrackerStatus.PIN_QUEUED} == await peer.unusual()
