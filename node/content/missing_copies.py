@@ -35,7 +35,6 @@ from node.pinset.search import PinSearch
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
 from pinstate.state import PinState
-from raft_over_libp2p.raft.single_error import single_error
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -116,10 +115,7 @@ class MissingCopies:
             filter=_LACKING & ~TrackerStatus.UNPIN_ERROR,  # A Go member would have to list twice.
             is_fresh=len(self._state) <= ALWAYS_FRESH_PINS,
         )
-        with single_error():
-            await SurveyRound(
-                self._consensus, self._trackers, plan, self._listing, self._table
-            ).run()
+        await SurveyRound(self._consensus, self._trackers, plan, self._listing, self._table).run()
         await self._review()
         self.cost_s = trio.current_time() - started
         for member in self._listing:

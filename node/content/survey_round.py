@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, contextmanager
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
@@ -61,7 +61,6 @@ from pinstate.log_op import LogOp, LogOpType
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Change, Changes
 from raft_over_libp2p.errors import MalformedMessage
-from raft_over_libp2p.raft.single_error import single_error
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -122,6 +121,10 @@ class SurveyRound:
 
     async def run(self) -> PinState:
         """Ask the members, and return the pinset that their answers describe."""
+        with _first_failure():
+            return await self._run()
+
+    async def _run(self) -> PinState:
         if not self._plan.lists_usual:
             await self._each(range(len(self._members)), self._ask)
             return pinset_of(self._consensus)
@@ -325,7 +328,25 @@ class SurveyRound:
 
         for page in pages:
             shared = iter(page)
-            with single_error():
+            with _first_failure():
                 async with trio.open_nursery() as nursery:
                     for _ in page[:_CONCURRENT_RECHECKS]:
                         nursery.start_soon(ask, shared)
+
+
+@contextmanager
+def _first_failure() -> Iterator[None]:
+    """Raise one error in place of a group of ``CALL_FAILED``.
+
+    A lost connection or a full disk makes several tasks fail at once.
+    """
+    try:
+        yield
+    except BaseExceptionGroup as group:
+        failures, others = group.split(CALL_FAILED)
+        if failures is None or (others and others.split(trio.Cancelled)[1]):
+            raise
+        error: BaseException = failures
+        while isinstance(error, BaseExceptionGroup):
+            error = error.exceptions[0]
+        raise error from error.__cause__

@@ -29,13 +29,15 @@ class ScratchTables:
     """Tables that begin in memory, so that small ones work on a full disk.
 
     Their file has no name, so it disappears with this object or with the process. Nothing is synced.
-    The methods block, so each call must handle few rows. They raise :class:`ScratchFailed`.
+    The methods block, so each call must handle few rows. They raise :class:`ScratchFailed`. After one
+    failure all calls fail, because SQLite cannot undo a write without a journal.
     """
 
     def __init__(self, schema: str, folder: Path | None) -> None:
         """Create the tables of ``schema``. The file will be in ``folder``, by default in TMPDIR."""
         self._folder = folder
         self._is_on_disk = False
+        self._failure = ""
         self._use(_connect(":memory:"))
         self._database.executescript(schema)
 
@@ -84,11 +86,14 @@ class ScratchTables:
 
     @contextmanager
     def _errors(self) -> Iterator[None]:
+        if self._failure:
+            raise ScratchFailed(self._failure)
         try:
             yield
         except (sqlite3.OperationalError, OSError) as error:
             where = self._folder or tempfile.gettempdir()
-            raise ScratchFailed(f"cannot keep a temporary table in {where}: {error}") from error
+            self._failure = f"cannot keep a temporary table in {where}: {error}"
+            raise ScratchFailed(self._failure) from error
 
 
 def _connect(path: str) -> sqlite3.Connection:

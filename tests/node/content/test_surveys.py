@@ -14,10 +14,11 @@ from keys.peer_id import PeerID
 from node.consensus.lineage import is_one_history
 from node.content.member_trackers import FAILED
 from node.content.pin_status import pin_status_of, pin_statuses
-from node.content.pin_survey import PinSurvey
+from node.content.pin_survey import PinSurvey, Survey
+from node.errors import IPFSError
 from node.http.json_objects import json_line
 from node.http.rest.status_json import pin_info_to_json, status_lines
-from node.pinset.scratch_tables import ScratchFailed
+from node.pinset.scratch_tables import ScratchFailed, ScratchTables
 from node.rpc.methods import PIN_TRACKER_UNUSUAL
 from node.rpc.server import RpcServer
 from node.rpc.unusual import Batch, Closing, Lineage, Opening, encode_message
@@ -322,3 +323,61 @@ async def test_pinned_is_never_false_while_pins_change_and_members_lag(
         nursery.cancel_scope.cancel()
 
     assert claims > 10
+
+
+async def test_member_that_fails_several_questions_at_once_is_one_failure(
+    tmp_path: Path, autojump_clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def refuse(_cid: bytes) -> None:
+        raise IPFSError("refused")
+
+    async with surveying(tmp_path) as cluster, trio.open_nursery() as nursery:
+        cluster.trackers[1].busy_s = 1
+        monkeypatch.setattr(cluster.trackers[0], "status", refuse)
+
+        async def add_later() -> None:
+            await trio.sleep(0.1)
+            await cluster.add(pin_of(1), pin_of(2))
+
+        nursery.start_soon(add_later)
+        found = await _table(cluster, cluster.pins[0].status_all())
+
+    assert ["cluster_error pinned pinned"] * 2 == list(found.values())
+
+
+async def test_table_that_fails_for_several_members_is_one_error(
+    tmp_path: Path, autojump_clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.pinset.scratch_tables.MAX_MEMORY_BYTES", 16 * 1024)
+    async with surveying(tmp_path / "missing", earlier=(1, 2)) as cluster:
+        await cluster.add(*map(pin_of, range(300)))
+
+        with pytest.raises(ScratchFailed):
+            await anext(cluster.pins[0].status_all())
+
+
+def test_table_is_not_used_after_a_full_disk() -> None:
+    tables = ScratchTables("CREATE TABLE rows (data); PRAGMA max_page_count = 3", None)
+    with pytest.raises(ScratchFailed, match="full"):
+        tables.write("INSERT INTO rows VALUES (?)", [(bytes(100_000),)])
+
+    with pytest.raises(ScratchFailed, match="full"):
+        tables.read("SELECT * FROM rows")
+
+
+async def test_list_of_statuses_that_breaks_off_ends_with_a_line_that_is_no_json(
+    tmp_path: Path, autojump_clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def first_page(survey: Survey, whole=Survey.pages):
+        yield next(whole(survey))
+        raise ScratchFailed("the disk\nfailed")
+
+    monkeypatch.setattr(Survey, "pages", first_page)
+    async with surveying(tmp_path) as cluster:
+        await cluster.add(pin_of(1))
+        lines = status_lines(cluster.pins[0].status_all())
+
+        assert "pin 1" == json.loads(await anext(lines))["name"]
+        assert b"error: the disk failed\n" == await anext(lines)
+        with pytest.raises(ScratchFailed):
+            await anext(lines)
