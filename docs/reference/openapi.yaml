@@ -1313,7 +1313,7 @@ components:
         application/json:
           schema: {$ref: "#/components/schemas/PinStatus"}
     PinStatuses:
-      description: The status of each CID.
+      description: The status of each CID. If a Python daemon cannot finish the list, the last line is `error:` and the reason.
       headers:
         Trailer: {$ref: "#/components/headers/Trailer"}
         X-Raft-In-Sync: {$ref: "#/components/headers/X-Raft-In-Sync"}

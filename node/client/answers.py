@@ -66,6 +66,7 @@ class Answer:
             async with aclosing(self.lines(max_line_bytes)) as lines:
                 async for line in lines:
                     if line:
+                        _check_unbroken(line)
                         yield parse(json.loads(line))
         except (*CONNECTION_ERRORS, ValueError, RecursionError) as error:
             raise self._incomplete(error) from error
@@ -151,10 +152,13 @@ def _values_in(lines: bytes) -> list[Any]:
     try:
         return _DECODER.decode_lines(lines)
     except msgspec.DecodeError as error:
-        last = lines.rpartition(b"\n")[2]
-        if last.startswith(BROKEN_LIST):
-            raise ValueError(last.removeprefix(BROKEN_LIST).decode(errors="replace")) from error
+        _check_unbroken(lines.rpartition(b"\n")[2])
         raise ValueError(str(error)) from error
+
+
+def _check_unbroken(line: bytes) -> None:
+    if line.startswith(BROKEN_LIST):
+        raise ValueError(line.removeprefix(BROKEN_LIST).decode(errors="replace"))
 
 
 def _too_long(max_line_bytes: int) -> ValueError:

@@ -12,6 +12,7 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from node import limits
+from node.api.errors import BROKEN_LIST
 from node.http.errors import EXPECTED_ERRORS
 
 JSONObject: TypeAlias = dict[str, object]
@@ -94,6 +95,23 @@ async def _send_lines(first: Lines, others: AsyncGenerator[Lines], send: Send) -
     except EXPECTED_ERRORS as error:
         return str(error)
     return ""
+
+
+async def marked_if_broken(pieces: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
+    """Yield ``pieces`` of a list, and the line ``BROKEN_LIST`` if an error follows the first one.
+
+    Most clients drop the trailer. None can overlook a line that is no JSON.
+    """
+    has_begun = False
+    try:
+        async with aclosing(pieces):
+            async for piece in pieces:
+                has_begun = True
+                yield piece
+    except EXPECTED_ERRORS as error:
+        if has_begun:
+            yield BROKEN_LIST + " ".join(str(error).split()).encode(errors="replace") + b"\n"
+        raise
 
 
 class ArrayResponse:

@@ -22,11 +22,10 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from node.api.errors import BROKEN_LIST
 from node.consensus.interface import pinset_of
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
-from node.http.json_objects import StreamResponse, json_response
+from node.http.json_objects import StreamResponse, json_response, marked_if_broken
 from node.http.pin_options import cid_of, pin_options, timeout_of, wanted_types
 from pinstate.pin import Pin
 from pinstate.pin_json import pin_to_json
@@ -116,7 +115,7 @@ class PinHandlers:
     async def _list(self, request: Request) -> StreamResponse:
         types = wanted_types(request.query_params.get("filter") or "all")
         state, headers = await self.read_pinset(request.query_params)
-        return StreamResponse(_in_json(state, types), headers)
+        return StreamResponse(marked_if_broken(_in_json(state, types)), headers)
 
     async def _get(self, request: Request) -> Response:
         cid = cid_of(request.path_params["cid"])
@@ -152,14 +151,7 @@ def freshness_headers(core: CoreStatus) -> dict[str, str]:
 
 
 async def _in_json(state: PinState, types: frozenset[int]) -> AsyncGenerator[bytes]:
-    has_begun = False
-    try:
-        for page in state.pages():
-            if lines := json_lines(page, types):
-                has_begun = True
-                yield lines
-            await trio.lowlevel.checkpoint()
-    except EXPECTED_ERRORS as error:
-        if has_begun:  # Most clients drop the trailer. None can overlook a line that is no JSON.
-            yield BROKEN_LIST + " ".join(str(error).split()).encode(errors="replace") + b"\n"
-        raise
+    for page in state.pages():
+        if lines := json_lines(page, types):
+            yield lines
+        await trio.lowlevel.checkpoint()

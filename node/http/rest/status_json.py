@@ -17,7 +17,7 @@ from msgspec import Raw
 from keys.peer_id import PeerID
 from node.content.pin_status import PIN_TIME, Templates, status_text
 from node.content.pin_survey import GlobalPinInfo, PinSurvey, Survey
-from node.http.json_objects import JSONObject, in_batches, json_line
+from node.http.json_objects import JSONObject, in_batches, json_line, marked_if_broken
 from node.tracker.interface import PinInfo
 from pinstate import pin_pb2
 from pinstate.cid import cid_text, cid_texts
@@ -80,8 +80,12 @@ def _peer_to_json(info: PinInfo) -> JSONObject:
     }
 
 
-async def status_lines(found: PinSurvey) -> AsyncGenerator[bytes]:
+def status_lines(found: PinSurvey) -> AsyncGenerator[bytes]:
     """Yield the lines of all results, in pieces that are not empty."""
+    return marked_if_broken(_lines(found))
+
+
+async def _lines(found: PinSurvey) -> AsyncGenerator[bytes]:
     templates = None
     async with aclosing(found.pages()) as pages:
         async for survey, page in pages:
