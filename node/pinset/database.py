@@ -17,7 +17,7 @@ import errno
 import sqlite3
 import weakref
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from itertools import chain
 from pathlib import Path
 from typing import Any, Final
@@ -53,6 +53,8 @@ _PAGE: Final = f"""
     SELECT cid, born, died, crc, value FROM replaced WHERE (cid, born) > (?1, ?2)
     ORDER BY cid, born LIMIT {PAGE_PINS}
 """  # noqa: S608 - a constant
+_READERS: Final = 3
+"""Connections that are opened at once: for the event loop, a snapshot and a digest."""
 _MAX_STATEMENT_ROWS: Final = 128
 """SQLite before 3.32 accepts 999 parameters."""
 
@@ -95,6 +97,9 @@ class Database:
         self._versions: list[weakref.ref[Version]] = []
         try:
             self.head = self._read_head()
+            with ExitStack() as reads:  # Later the process may have no file descriptor left.
+                for _ in range(_READERS):
+                    reads.enter_context(self.rows("SELECT 1 FROM head"))
         except StorageError:
             self.close()
             raise
@@ -145,7 +150,9 @@ class Database:
 
     def damaged(self, reason: str) -> DatabaseDamaged:
         """Record damage, and return the error to raise."""
-        self.damage = f"{self.path} cannot be used: {reason}"
+        self.damage = (
+            f"the database {self.path.parent.name}/{self.path.name} cannot be used: {reason}"
+        )
         return DatabaseDamaged(self.damage)
 
     def error_of(self, error: sqlite3.Error) -> StorageError:

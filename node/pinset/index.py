@@ -6,6 +6,7 @@ conditions. It reads a page at a time, and continues by key.
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from typing import Final, TypeAlias
 
@@ -14,6 +15,7 @@ import trio
 from node.pinset import limits, terms
 from node.pinset.database import Database, Version
 from node.pinset.search import Hit, PinSearch, Place, name_key
+from node.pinset.writer import Unwritten
 from pinstate.limits import PAGE_PINS
 from pinstate.pin import NANOSECONDS_PER_S, PinType
 from pinstate.pin_protobuf import decode_pin
@@ -31,28 +33,45 @@ _ABOVE: Final = b"\xff"
 class DatabaseIndex:
     """A ``PinIndex`` for a database."""
 
-    def __init__(self, written: Callable[[], Awaitable[Version]]) -> None:
-        """``written`` waits until the applied changes are written. Its version keeps the file open."""
+    def __init__(self, written: Callable[[], Awaitable[tuple[Version, Unwritten]]]) -> None:
+        """``written`` writes the applied changes, and returns those for which the disk has no space.
+
+        It also returns a version, which keeps the file open.
+        """
         self._written = written
         self.generation = ""
 
     async def find(
         self, search: PinSearch, after: Place | None = None
     ) -> AsyncGenerator[list[Hit]]:
-        version = await self._written()
+        version, unwritten = await self._written()
+
+        def rank(place: Place) -> tuple[bytes, int]:
+            return place if search.name_prefix else (b"", -place.created_ms)
+
+        # These are merged into the pages of the database. The first one is at the end.
+        extra = [(rank(hit.place), hit) for hit in filter(search.admits, unwritten.new)]
+        extra = sorted([item for item in extra if not after or item[0] > rank(after)], reverse=True)
         for candidates in _candidates(version.database, search, after):
             for page in _hits(version.database, candidates):
-                if hits := list(filter(search.admits, page)):
+                hits = [h for h in filter(search.admits, page) if h.pin.cid not in unwritten.cids]
+                while extra and hits and extra[-1][0] < rank(hits[-1].place):
+                    insort(hits, extra.pop()[1], key=lambda hit: rank(hit.place))
+                if hits:
                     yield hits
                 await trio.lowlevel.checkpoint()
+        while extra:
+            yield [extra.pop()[1] for _ in range(min(PAGE_PINS, len(extra)))]
+            await trio.lowlevel.checkpoint()
 
     async def count(self, search: PinSearch) -> int:
-        version = await self._written()
         if (exact := _exact_terms(search)) is None:
             return sum([len(hits) async for hits in self.find(search)])
+        version, unwritten = await self._written()
+        count = sum(map(search.admits, unwritten.new)) - sum(map(search.admits, unwritten.old))
         if search == PinSearch():
-            return version.database.head.count
-        count, (after_ms, before_ms) = 0, _bounds(search)
+            return count + version.database.head.count
+        after_ms, before_ms = _bounds(search)
         for term in exact:
             start_ms: int | None = after_ms
             while start_ms is not None:
@@ -67,15 +86,19 @@ class DatabaseIndex:
         return next(iter(await self.get_all([cid])), None)
 
     async def get_all(self, cids: Sequence[bytes]) -> list[Hit]:
-        version = await self._written()
-        database, query = (
-            version.database,
-            "SELECT cid, created, crc, value FROM pins WHERE cid = ?",
-        )
-        return [_hit(database, *row) for cid in cids for row in database.read(query, cid)]
+        version, unwritten = await self._written()
+        database, new, hits = version.database, {hit.pin.cid: hit for hit in unwritten.new}, []
+        for cid in cids:
+            if cid in new:
+                hits.append(new[cid])
+            elif cid not in unwritten.cids:
+                rows = database.read("SELECT cid, created, crc, value FROM pins WHERE cid = ?", cid)
+                hits += [_hit(database, *row) for row in rows]
+        return hits
 
     async def allocated_peers(self) -> set[bytes]:
-        version, peers = await self._written(), set[bytes]()
+        version, unwritten = await self._written()
+        peers = {peer for hit in unwritten.new for peer in hit.pin.allocations or ()}
         query = """
             SELECT term, cid, terms.created, crc, value
             FROM terms CROSS JOIN times USING (created) CROSS JOIN pins USING (cid)

@@ -39,7 +39,7 @@ from node.pinset.database import (
 from node.pinset.index import DatabaseIndex
 from node.pinset.loading import SUFFIX, load
 from node.pinset.stored_state import StoredPinState
-from node.pinset.writer import Writer
+from node.pinset.writer import Unwritten, Writer
 from pinstate.log_op import LogOp, OpCodec
 from pinstate.snapshot import read_records
 from pinstate.state import PinState
@@ -72,7 +72,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
     ) -> None:
         """With ``is_inline``, no thread is used."""
         super().__init__(initial, OpCodec(), applied)
-        self.index = DatabaseIndex(self._written)
+        self.index = DatabaseIndex(self._for_search)
         self.applied_index = Index(0)
         self._folder = folder
         self._is_inline = is_inline
@@ -171,7 +171,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
                 await self._is_due.wait()
             self._is_due = trio.Event()
             try:
-                await self._written()
+                await self._write(self._writer)
             except DatabaseDamaged:
                 continue
             except StorageError as error:
@@ -242,12 +242,19 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
             raise DiskFull(str(self._write_error))
         return False
 
-    async def _written(self) -> Version:
-        """Write all changes that are applied now. The result keeps their database open."""
-        writer, version = self._writer, _stored(self.state).version
+    async def _write(self, writer: Writer) -> None:
         if writer.written_steps < writer.added_steps:
             await self._in_thread(partial(writer.write, writer.added_steps))
-        return version
+
+    async def _for_search(self) -> tuple[Version, Unwritten]:
+        writer, version = self._writer, _stored(self.state).version
+        try:
+            await self._write(writer)
+        except DatabaseDamaged:
+            raise
+        except StorageError:
+            return version, await self._in_thread(writer.unwritten)
+        return version, Unwritten()
 
     # -- snapshots
 

@@ -14,7 +14,7 @@ import sqlite3
 import threading
 import time
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 from zlib import crc32
@@ -23,8 +23,10 @@ from msgspec import structs
 
 from node.pinset import limits
 from node.pinset.database import Database, Head, Position, Version, execute_rows, write_head
+from node.pinset.search import Hit
 from node.pinset.terms import terms_of
 from pinstate import pin_pb2
+from pinstate.pin_protobuf import decode_pin
 from raft_over_libp2p.errors import StorageError
 
 _SETUP: Final = f"""
@@ -48,6 +50,16 @@ class Change(NamedTuple):
     """The protobuf form, or None to remove the pin."""
     timestamp_ms: int = 0
     """The protobuf form has only the second."""
+
+
+class Unwritten(NamedTuple):
+    """How the pinset differs from its database. The default is no difference."""
+
+    cids: Container[bytes] = ()
+    old: Sequence[Hit] = ()
+    """The pins of ``cids`` in the database."""
+    new: Sequence[Hit] = ()
+    """The pins of ``cids`` in the pinset."""
 
 
 class _Step(NamedTuple):
@@ -106,6 +118,27 @@ class Writer:
             except sqlite3.Error as error:
                 raise self.database.error_of(error) from error
 
+    def unwritten(self) -> Unwritten:
+        """Return what the queue would change, without writing it. Raises ``StorageError``."""
+        database = self.database
+        with self._is_writing:
+            changes = [change for step in self._steps.copy() for change in step.changes]
+            old, cids = dict[bytes, _Row](), {change.cid for change in changes}
+            for cid in cids:
+                old |= self._rows_of(database.read("SELECT * FROM pins WHERE cid = ?", cid))
+            new, _ = _rows_after(old, changes, database.head.last_created_ms)
+        before, after = (
+            [Hit(decode_pin(row.value, cid), row.created_ms) for cid, row in rows.items()]
+            for rows in (old, new)
+        )
+        return Unwritten(cids, before, after)
+
+    def _rows_of(self, found: Sequence[tuple[bytes, int, int, int, bytes]]) -> dict[bytes, _Row]:
+        return {
+            cid: _Row(created_ms, value, _parse(self.database.checked(cid, crc, value)))
+            for cid, _, created_ms, crc, value in found
+        }
+
     def close(self) -> None:
         """Refuse further writes. Steps that are not written are lost."""
         with self._is_writing:
@@ -158,10 +191,7 @@ class Writer:
     ) -> Head:
         cids = [(cid,) for cid in {change.cid for change in changes}]
         found = execute_rows(connection, "SELECT * FROM pins WHERE cid IN ({})", cids)
-        old = {
-            cid: _Row(created_ms, value, _parse(self.database.checked(cid, crc, value)))
-            for cid, _, created_ms, crc, value in found
-        }
+        old = self._rows_of(found)
         new, last_created_ms = _rows_after(old, changes, head.last_created_ms)
         replaced = [(cid, born, head.version, crc, value) for cid, born, _, crc, value in found]
         pins = [

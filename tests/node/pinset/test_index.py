@@ -29,6 +29,8 @@ START = START_S * NANOSECONDS_PER_S
 class Pinset:
     """A database with its writer and its index."""
 
+    is_disk_full = False
+
     def __init__(self, folder, pins=()) -> None:
         self.database = load(folder, [(pin.cid, encode_pin(pin)) for pin in pins])
         self.writer = Writer(self.database)
@@ -39,8 +41,9 @@ class Pinset:
         self.state = self.state.apply(ops).handed_to(self.writer, Position())
 
     async def written(self):
-        self.writer.write(self.writer.added_steps)
-        return self.state.version
+        if not self.is_disk_full:
+            self.writer.write(self.writer.added_steps)
+        return self.state.version, self.writer.unwritten()
 
     async def find(self, search=None, after=None):
         return [hit async for page in self.index.find(search or PinSearch(), after) for hit in page]
@@ -62,12 +65,15 @@ async def test_a_search_finds_what_a_scan_finds(seed, tmp_path, monkeypatch) -> 
     monkeypatch.setattr(limits, "PAGE_BYTES", [200, 10**6][seed % 2])
     first = PinState().apply([random_op(rng) for _ in range(60)])
     with closing(Pinset(tmp_path, first.list())) as pinset:
-        for _ in range(5):
+        for step in range(6):
+            pinset.is_disk_full = step in {2, 3}
             pinset.apply(*[random_op(rng) for _ in range(20)])
             everything = await pinset.find()
             assert PinState(hit.pin for hit in everything) == pinset.state
             allocated = {peer for hit in everything for peer in hit.pin.allocations}
             assert await pinset.index.allocated_peers() == allocated
+            by_cid = {hit.pin.cid: hit for hit in everything}
+            assert await pinset.index.get(CIDS[step]) == by_cid.get(CIDS[step])
             for search in [random_search(rng) for _ in range(40)]:
                 expected = list(filter(search.admits, everything))
                 hits = await pinset.find(search)
@@ -141,7 +147,7 @@ async def test_no_step_of_a_search_or_a_write_grows_with_the_pinset(tmp_path) ->
             )
             for n in range(size)
         ]
-        ticks, connect = [], None
+        ticks = []
         with closing(Pinset(tmp_path, pins)) as pinset:
             connect = pinset.database.connect
 
@@ -150,7 +156,8 @@ async def test_no_step_of_a_search_or_a_write_grows_with_the_pinset(tmp_path) ->
                 connection.set_progress_handler(lambda: ticks.append(1), 10)
                 return connection
 
-            pinset.database._idle.pop().close()
+            while pinset.database._idle:
+                pinset.database._idle.pop().close()
             pinset.database.connect = counting
             pinset.apply(*map(LogOp.unpin, pins[:3]), LogOp.pin(pins[4].replace(name="new")))
             middle = (await pinset.index.get(sorted(pin.cid for pin in pins[5:])[size // 2])).place

@@ -109,7 +109,7 @@ class Run:
                 self.nursery.start_soon(self._write, self.world.peers[peer], random_op(self.rng))
         elif choice < 0.7:
             self.full ^= {folder}
-        elif choice < 0.85 and folder not in self.full:
+        elif choice < 0.85:
             await self._check_index(peer)
         else:
             await self._crash(peer)
