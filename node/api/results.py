@@ -4,16 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 from msgspec import Struct, field
 
 from node.api.search_query import PageInJSON
 from node.escaping import escape_controls
-
-if TYPE_CHECKING:
-    from pinstate.pin import Pin
+from pinstate.pin import Pin
 
 _ResultT = TypeVar("_ResultT", bound=Struct)
 

@@ -363,7 +363,7 @@ A_LIST_OF_PEERS: Final = Difference(
 DIFFERENCES: Final = (
     A_LIST_OF_PEERS,
     Difference(
-        "Entry data or extensions over 1 MiB, any other field over 4 KiB, a snapshot over 1 GiB",
+        "Entry data or extensions over 1 MiB, any other field over 4 KiB, a snapshot over 256 GiB",
         _is_too_large,
         ("TimeoutNow request", b"\x81\xa4Addr\xda\x10\x01" + b"a" * 4097),
     ),
