@@ -162,7 +162,9 @@ class IPFSTracker:
 
     async def status(self, cid: bytes) -> PinInfo:
         info = await self._statuses.status(cid)
-        if not info.status & USUAL:  # The caller may be waiting for this pin.
+        if info.status & (
+            TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING
+        ):  # The caller may be waiting for this pin.
             self._workers.batches.hurry()
         return info
 

@@ -36,6 +36,7 @@ async def test_pins_that_arrive_one_by_one_are_gathered(tmp_path, autojump_clock
     async with running(tmp_path) as peer:
         await peer.until_idle()
 
+        await peer.status("not pinned")  # Members read each other's clocks in this way.
         for each in PINS:
             peer.consensus.pin(each)
             await trio.sleep(0.003)
