@@ -125,8 +125,8 @@ async def test_no_pin_waits_for_others_while_somebody_polls_a_status(
         await peer.until_idle()
 
         for each in PINS:
-            await peer.tracker.status(each.cid)
             peer.consensus.pin(each)
+            await peer.tracker.status(each.cid)
             await trio.sleep(0.003)
             assert TrackerStatus.PINNED is (await peer.tracker.status(each.cid)).status
 
