@@ -44,6 +44,10 @@ PAUSE_FACTOR: Final = 20
 """The pause after a count is this many times its cost."""
 IDLE_PAUSE_S: Final = 5.0
 """The least pause while no pin is new and the pinset does not change."""
+BURST_ENTRIES: Final = 100
+BURST_PAUSE_S: Final = 8.0
+"""The least age of counts while more entries than that arrive each second. A count slows the writes.
+Counts of this age are not stale yet."""
 _POLL_S: Final = 1.0
 _CALL_S: Final = 3.0
 """For a member to send its counts, and for this peer to sync."""
@@ -103,10 +107,14 @@ class Census:
             nursery.cancel_scope.cancel()
 
     async def _keep_counting(self) -> None:
+        index = 0
         while True:
             self._placements.forget_outdated()
             try:
-                if not await self._copy() and self._is_due():
+                before, index = index, self._consensus.raft.applied_index
+                counts = self.counts
+                waits = counts and counts.age_s < BURST_PAUSE_S and index - before > BURST_ENTRIES
+                if not await self._copy() and self._is_due() and not waits:
                     await self.count()
                 self._obstacle = ""
             except RaftError as error:

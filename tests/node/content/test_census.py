@@ -225,6 +225,21 @@ async def test_pause_between_counts_grows_with_their_cost(autojump_clock) -> Non
         assert not any(each.counts.is_stale for each in cluster.censuses)
 
 
+async def test_counts_are_rare_but_not_stale_during_many_writes(
+    autojump_clock, monkeypatch
+) -> None:
+    monkeypatch.setattr("node.content.census.BURST_ENTRIES", 1)
+    async with counting() as cluster:
+        await trio.sleep(3)
+        before = cluster.trackers[1].listings
+        for number in range(64):
+            await cluster.pin("", -1, str(number))
+            await trio.sleep(0.25)
+            assert not any(each.counts.is_stale for each in cluster.censuses)
+
+        assert 2 == cluster.trackers[1].listings - before
+
+
 async def test_another_member_counts_when_the_counting_one_is_cut_off(autojump_clock) -> None:
     async with counting() as cluster:
         await cluster.pin("", -1)
