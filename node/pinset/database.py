@@ -47,6 +47,11 @@ _GET: Final = """
     SELECT crc, value FROM pins WHERE cid = ?1 AND born <= ?2 UNION ALL
     SELECT crc, value FROM replaced WHERE cid = ?1 AND born <= ?2 AND died > ?2
 """
+_PRESENT_CIDS: Final = 16
+_PRESENT: Final = """
+    SELECT cid FROM pins WHERE born <= ?1 AND cid IN ({0}) UNION ALL
+    SELECT cid FROM replaced WHERE born <= ?1 AND +died > ?1 AND cid IN ({0})
+""".format(",".join(f"?{2 + n}" for n in range(_PRESENT_CIDS)))  # noqa: S608 - a constant
 # The caller skips the rows of other versions. In SQL, that could take any time for one page.
 _PAGE: Final = f"""
     SELECT cid, born, NULL, crc, value FROM pins WHERE (cid, born) > (?1, ?2) UNION ALL
@@ -114,33 +119,47 @@ class Database:
 
     def connect(self) -> sqlite3.Connection:
         """Return a new connection. Raises ``sqlite3.Error``."""
-        uri = f"{self.path.absolute().as_uri()}?mode=rw"
+        # With unix-excl only this process can open the file, and a read needs no system call to lock it.
+        uri = f"{self.path.absolute().as_uri()}?mode=rw&vfs=unix-excl"
         return sqlite3.connect(uri, uri=True, check_same_thread=False, isolation_level=None)
 
     @contextmanager
     def rows(self, query: str, *parameters: object) -> Iterator[sqlite3.Cursor]:
         """Run ``query``. Its read transaction ends with the block. Raises ``StorageError``."""
-        if self._is_closed:
-            raise StorageError("this pinset cannot be read, because its peer has stopped")
+        connection = self._borrow()
         try:
-            try:
-                connection = self._idle.pop()
-            except IndexError:
-                connection = self.connect()
-            try:
-                with closing(connection.execute(query, parameters)) as cursor:
-                    yield cursor
-            finally:
-                self._idle.append(connection)
-                if self._is_closed:
-                    self.close()
+            with closing(connection.execute(query, parameters)) as cursor:
+                yield cursor
         except sqlite3.Error as error:
             raise self.error_of(error) from error
+        finally:
+            self._give_back(connection)
 
     def read(self, query: str, *parameters: object) -> list[Any]:
         """Return all rows of ``query``. Raises ``StorageError``."""
-        with self.rows(query, *parameters) as rows:
-            return rows.fetchall()
+        connection = self._borrow()
+        try:
+            return connection.execute(query, parameters).fetchall()
+        except sqlite3.Error as error:
+            raise self.error_of(error) from error
+        finally:
+            self._give_back(connection)
+
+    def _borrow(self) -> sqlite3.Connection:
+        if self._is_closed:
+            raise StorageError("this pinset cannot be read, because its peer has stopped")
+        try:
+            return self._idle.pop()
+        except IndexError:
+            try:
+                return self.connect()
+            except sqlite3.Error as error:
+                raise self.error_of(error) from error
+
+    def _give_back(self, connection: sqlite3.Connection) -> None:
+        self._idle.append(connection)
+        if self._is_closed:
+            self.close()
 
     def checked(self, cid: object, crc: object, value: object) -> bytes:
         """Return the ``value`` of a row. Raises ``DatabaseDamaged``."""
@@ -197,6 +216,19 @@ class Version:
         elif len(value or b"") <= limits.MAX_CACHED_PIN_BYTES:
             lookups[cid] = value
         return value
+
+    def present(self, cids: Sequence[bytes]) -> set[bytes]:
+        """Return those of ``cids`` that have a pin. One query costs much less than one for each."""
+        lookups = self._lookups
+        found = {cid for cid in cids if lookups.get(cid) is not None}
+        unknown = [cid for cid in cids if cid not in lookups]
+        if len(unknown) == 1:
+            return found if self.get(unknown[0]) is None else found | {unknown[0]}
+        for start in range(0, len(unknown), _PRESENT_CIDS):
+            part = unknown[start : start + _PRESENT_CIDS]
+            part += part[:1] * (_PRESENT_CIDS - len(part))
+            found.update(cid for (cid,) in self.database.read(_PRESENT, self.head.version, *part))
+        return found
 
     def pages(self) -> Iterator[list[tuple[bytes, bytes]]]:
         """Yield the CID and the protobuf form of all pins, in the order of the CIDs."""
@@ -261,9 +293,10 @@ def is_passing(error: sqlite3.Error) -> bool:
 
 def storage_error(path: Path, error: sqlite3.Error | OSError) -> StorageError:
     """Return the error to raise if ``path`` cannot be read or written."""
-    is_full = getattr(error, "errno", None) == errno.ENOSPC or getattr(
-        error, "sqlite_errorcode", None
-    ) in {sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_SHMSIZE}
+    is_full = (
+        getattr(error, "errno", None) == errno.ENOSPC
+        or getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_FULL
+    )
     return (DiskFull if is_full else StorageError)(f"cannot use {path}: {error}")
 
 

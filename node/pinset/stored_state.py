@@ -52,10 +52,11 @@ class StoredPinState(PinState):
 
     def _changed(self, changes: Sequence[Change]) -> StoredPinState:
         recent, count = self._recent, self._count
+        stored = self.version.present([c.cid for c in changes if c.cid not in recent])
         for change in changes:
             earlier = recent.get(change.cid)
-            old = self.version.get(change.cid) if earlier is None else earlier.value
-            count += (change.value is not None) - (old is not None)
+            was_there = change.cid in stored if earlier is None else earlier.value is not None
+            count += (change.value is not None) - was_there
             recent = recent.insert(change.cid, change)
         return self._with(self.version, recent, count, (self._journal, changes))
 
