@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-QUEUE_MEMORY_PINS: Final = 2048
+QUEUE_MEMORY_PINS: Final = 8192
 """Operations that each queue keeps in memory. The others wait on disk."""
+PARKED_AT_ONCE: Final = 128
+"""Operations that a full queue moves to the disk together."""
 PAGE_PINS: Final = 256
 """CIDs that are read from a scratch database at once."""
 SORTED_RUN_PINS: Final = 16_384

@@ -81,8 +81,9 @@ class Operations:
 
     def among(self, cids: Sequence[bytes]) -> dict[bytes, Operation]:
         """Return the operations on a page of CIDs."""
-        found = {cid: self._in_memory[cid] for cid in self._in_memory.keys() & cids}
-        parked = self._select(f"WHERE cid IN ({marks(len(cids))})", *cids)
+        found = {cid: self._in_memory[cid] for cid in cids if cid in self._in_memory}
+        size = 1 << max(len(cids) - 1, 0).bit_length()  # Few statements are compiled.
+        parked = self._select(f"WHERE cid IN ({marks(size)})", *cids, *[None] * (size - len(cids)))
         return found | {operation.cid: operation for operation in parked}
 
     def after(self, cid: bytes, *, with_queued: bool) -> list[bytes]:
@@ -127,12 +128,17 @@ class Operations:
     def save(self, operation: Operation) -> None:
         """Store the changes of ``operation`` if it is parked. It keeps its place."""
         if (lane := operation.lane) and (turn := self._delete(operation)) is not None:
-            self._insert(operation, lane, turn)
+            self._insert([(operation, turn)], lane)
 
     def park(self, operation: Operation, lane: str) -> None:
         """Move ``operation`` from memory to the end of ``lane``."""
-        del self._in_memory[operation.cid]
-        self._insert(operation, lane, next(self._turns))
+        self.park_all([operation], lane)
+
+    def park_all(self, operations: Sequence[Operation], lane: str) -> None:
+        """As :meth:`park`, for up to ``PARKED_AT_ONCE`` operations in one statement."""
+        for operation in operations:
+            del self._in_memory[operation.cid]
+        self._insert(list(zip(operations, self._turns, strict=False)), lane)
 
     def park_new(self, cids: Sequence[bytes], lane: str) -> None:
         """Add a queued pin to the end of ``lane`` for each of a page of CIDs that have no operation."""
@@ -154,12 +160,15 @@ class Operations:
             self.add(operation)
         return operations
 
-    def _insert(self, operation: Operation, lane: str, turn: int) -> None:
-        operation.lane = lane
-        self._parked[lane] += 1
-        self._parked_errors += operation.is_error
-        row = (operation.cid, lane, turn, operation.is_error, operation.since, _details(operation))
-        self._scratch.run("INSERT INTO parked VALUES (?, ?, ?, ?, ?, ?)", row)
+    def _insert(self, turns: Sequence[tuple[Operation, int]], lane: str) -> None:
+        values: list[object] = []
+        for operation, turn in turns:
+            operation.lane, is_error = lane, int(operation.is_error)
+            self._parked_errors += is_error
+            values += operation.cid, lane, turn, is_error, operation.since, _details(operation)
+        self._parked[lane] += len(turns)
+        rows = marks(len(turns), "(?, ?, ?, ?, ?, ?)")
+        self._scratch.run(f"INSERT INTO parked VALUES {rows}", values)
 
     def _delete(self, operation: Operation) -> int | None:
         """Delete the row of ``operation``, and return its turn."""
@@ -240,7 +249,8 @@ class OperationQueue:
         newest = self._lanes[lane]
         newest[operation.cid] = operation
         if len(newest) > limits.QUEUE_MEMORY_PINS:
-            self._operations.park(newest.popitem(last=False)[1], lane)
+            count = min(limits.PARKED_AT_ONCE, len(newest) - 1)
+            self._operations.park_all([newest.popitem(last=False)[1] for _ in range(count)], lane)
         self.wake()
 
     def park_new(self, cids: Sequence[bytes], *, is_priority: bool) -> None:

@@ -229,11 +229,12 @@ class IPFSTracker:
             self._comparisons.doubt()
             self._workers.plan_running()
             return
-        newest = {op.subject.cid: op for op in change.ops if op.type in _PIN_TYPES}
-        for cid, op in newest.items():
-            is_wanted = op.type == LogOpType.PIN and self._share.contains(op.subject)
-            self._workers.restart(cid)
-            self._workers.plan(cid, op.subject if is_wanted else None)
+        wanted: dict[bytes, Pin | None] = {}
+        for op in change.ops:
+            if op.type in _PIN_TYPES:
+                is_wanted = op.type == LogOpType.PIN and self._share.contains(op.subject)
+                wanted[op.subject.cid] = op.subject if is_wanted else None
+        self._workers.plan_changed(wanted)
 
     def _review(self, cid: bytes) -> None:
         self._catch_up()

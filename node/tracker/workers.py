@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -17,6 +17,7 @@ from node.tracker.batches import Batches
 from node.tracker.custody import Custody
 from node.tracker.histories import mode_of
 from node.tracker.interface import TrackerStatus
+from node.tracker.limits import PAGE_PINS
 from node.tracker.operations import Operation
 from node.tracker.queues import OperationQueue, Operations
 from node.tracker.releases import Releases
@@ -104,8 +105,21 @@ class Workers:
 
     def plan(self, cid: bytes, pin: Pin | None) -> None:
         """Queue an operation that makes ``pin``, or with None one that removes the cluster's pin."""
+        self._plan(cid, pin, self._operations.get(cid))
+
+    def plan_changed(self, pins: Mapping[bytes, Pin | None]) -> None:
+        """Call :meth:`restart` and :meth:`plan` for pins that have changed. Most have no operation."""
+        cids = list(pins)
+        for start in range(0, len(cids), PAGE_PINS):
+            page = cids[start : start + PAGE_PINS]
+            known = self._operations.among(page)
+            for cid in page:
+                if cid in known:
+                    self.restart(cid)
+                self._plan(cid, pins[cid], self._operations.get(cid) if cid in known else None)
+
+    def _plan(self, cid: bytes, pin: Pin | None, old: Operation | None) -> None:
         self._touch(cid)
-        old = self._operations.get(cid)
         if old is not None:
             if old.is_running:
                 if pin is None or _task(old.pin) != _task(pin):
