@@ -27,8 +27,8 @@ CACHE_KIB: Final = 16 * KIB
 """SQLite's memory for a transaction, and for a sort. The operating system caches the file."""
 WAL_PAGES: Final = 4096
 """The size of SQLite's write-ahead log at which it is copied into the database: 16 MiB."""
-DATABASE_SIZE_RATIO: Final = 2.5
-"""The size of a database for each byte of its snapshot. A smaller disk is refused early."""
+DATABASE_SIZE_RATIO: Final = 4.0
+"""The disk space for building a database, relative to its snapshot. The finished file takes half of it."""
 MAX_VERIFIED_BYTES: Final = 8 * MIB
 """A start reads all of a database up to this size. Damage in a larger one is found when it is read."""
 PROGRESS_INTERVAL_S: Final = 10.0
