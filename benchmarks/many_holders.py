@@ -28,6 +28,10 @@ from benchmarks.usage import peak_bytes, processor_s
 from benchmarks.validity import InvalidRun
 from tests.system.daemons import Daemon, made_peers
 
+_TIMEOUTS: Final = dict.fromkeys(
+    ("heartbeat_timeout", "election_timeout", "leader_lease_timeout"), "3s"
+)
+"""With the defaults, 24 daemons on two cores keep the leader waiting until it loses its lease."""
 _VOTERS: Final = 3
 _COPIES: Final = 3
 _SETTLE_S: Final = 20.0
@@ -46,6 +50,9 @@ class _Run:
 
     def run(self, idle_s: float) -> None:
         cluster = self._cluster
+        for daemon in (*self._voters, *self._holders):
+            with daemon.settings() as service:
+                service["consensus"].setdefault("raft", {}).update(_TIMEOUTS)
         cluster.start()
         with self._step(f"{len(self._holders)} non-voters start at once, and join"):
             for number, holder in enumerate(self._holders):
