@@ -1,4 +1,4 @@
-"""Reads what a daemon uses: memory, processor time and disk. Linux only."""
+"""Measures the memory, processor time and disk space of a daemon. Linux only."""
 
 from __future__ import annotations
 

@@ -78,7 +78,7 @@ class Surveyor:
         )
 
     async def recover(self, *, is_local: bool = False) -> Survey:
-        """Have the members retry their failed operations, and report the new statuses."""
+        """Ask the members to retry their failed pins and unpins, and report the new statuses."""
         wanted = TrackerStatus.CLUSTER_ERROR
         return await self._survey(
             Plan(wanted=wanted, filter=None, is_local=is_local, is_recovery=True)

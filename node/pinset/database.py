@@ -61,7 +61,7 @@ _PAGE: Final = f"""
 _READERS: Final = 3
 """Connections that are opened at once: for the event loop, a snapshot and a digest."""
 _MAX_STATEMENT_ROWS: Final = 128
-"""SQLite before 3.32 accepts 999 parameters."""
+"""Rows in one statement. SQLite before 3.32 allows only 999 parameters in a statement."""
 
 
 class DatabaseDamaged(StorageError):

@@ -90,7 +90,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
     async def serve(
         self, stores: DataFolder, log_id: str, transport: Transport, config: RaftConfig
     ) -> AsyncIterator[OpLog[PinState, LogOp]]:
-        """Run a server with the database that fits ``stores``, or with a new one.
+        """Run a Raft server. First rebuild the database if it does not match the log in ``stores``.
 
         Raises:
             StorageError: also ``DatabaseDamaged``, which cancels the block.

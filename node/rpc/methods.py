@@ -31,7 +31,7 @@ RM_PEER: Final = ServiceID("Consensus", "RmPeer")
 LOG_ADD_PEER: Final = ServiceID("Consensus", "LogAddPeer")
 """Add the peer with the given multiaddr, or log the new address of a member."""
 ADD_NON_VOTER: Final = ServiceID("Consensus", "AddNonVoter")
-"""As ``LogAddPeer``, but a new member gets no vote."""
+"""Adds a peer to the cluster as a non-voter."""
 PROMOTE_PEER: Final = ServiceID("Consensus", "PromotePeer")
 DEMOTE_PEER: Final = ServiceID("Consensus", "DemotePeer")
 NON_VOTERS: Final = ServiceID("Consensus", "NonVoters")

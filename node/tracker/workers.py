@@ -154,7 +154,7 @@ class Workers:
             self.plan(operation.cid, self._share.wanted(operation.cid))
 
     def plan_missing(self, pins: Sequence[tuple[bytes, int]]) -> None:
-        """Queue a page of pins that have no operation. Each item has a CID and the pin's timestamp."""
+        """Queue pins that the IPFS daemon lacks and that are not queued yet, as (CID, timestamp)."""
         if self._config.max_pin_queue_size and (
             self.queue_length + len(pins) > self._config.max_pin_queue_size
         ):
