@@ -28,11 +28,12 @@ from node.content.pin_status import pin_status_of, pin_statuses
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, Failure
 from node.http.pin_options import pin_options, wanted_types
-from node.http.rest.add import AddHandlers
 from node.http.rest.peers import PeerHandlers
 from node.http.rest.pin_status import wanted_statuses
 from node.http.rest.pins import PinHandlers
 from node.http.rest.search import SearchHandlers
+from node.http.upload.request import upload_request
+from node.http.upload.uploader import Uploader
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin
 from pinstate.pin_protobuf import decode_pin
@@ -53,7 +54,7 @@ class LocalCluster(Cluster):
     def __init__(self, backend: Backend, *, has_allocator: bool = False) -> None:
         self._backend = backend
         self._has_allocator = has_allocator
-        self._uploads = AddHandlers(backend)
+        self._uploads = Uploader(backend)
         self._members = PeerHandlers(backend)
         self._paths = PinHandlers(backend)
         self._searches = SearchHandlers(backend)
@@ -80,9 +81,8 @@ class LocalCluster(Cluster):
     async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
         with _limited(timeout_s, is_change=True):
             await self._wait_for_metrics(self._options(query), timeout_s / 2)
-            results = self._uploads.store(
-                QueryParams(query), body.content_type, body, is_streamed=False
-            )
+            request = upload_request(QueryParams(query), self._backend.config)
+            results = self._uploads.store(request, body.content_type, body)
             async with aclosing(results):
                 last_cids = [batch[-1]["cid"] async for batch in results]
             return str(last_cids[-1])

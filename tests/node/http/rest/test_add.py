@@ -11,8 +11,8 @@ import pytest
 import trio
 
 from node.errors import IPFSError, IPFSUnavailable
-from node.http.rest import held_lines
 from node.http.rest.app import build_app
+from node.http.upload import held_lines
 from node.ipfs import importer
 from pinstate.cid import parse_cid
 from pinstate.pin import PinMode

@@ -1,0 +1,87 @@
+"""Reads the options of an upload from the query of a request."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+from typing import Final
+
+from starlette.datastructures import QueryParams
+
+from node.config.settings import APIConfig
+from node.http.errors import APIError
+from node.http.pin_options import pin_options, timeout_of
+from node.ipfs.importer import ImportOptions
+from pinstate.pin import Pin
+
+_FLAGS: Final = {
+    **dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True),
+    **dict.fromkeys(("0", "f", "F", "false", "FALSE", "False"), False),
+}
+"""Go's ``strconv.ParseBool``."""
+_IGNORED: Final = frozenset({"mode", "pin-update"})
+"""Options of a pin that IPFS Cluster ignores in an upload."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UploadRequest:
+    """What a client asks of an upload."""
+
+    pin: Pin
+    """The options of the pins, without a CID."""
+    importing: ImportOptions
+    is_local: bool
+    is_pinned: bool
+    is_streamed: bool
+    """Whether progress is reported at once, and not only after the success."""
+    timeout_s: float
+    """For each commit."""
+
+
+def upload_request(query: QueryParams, config: APIConfig) -> UploadRequest:
+    """Read the options of IPFS Cluster's ``POST /add``, or raise ``APIError``."""
+    query = QueryParams([p for p in query.multi_items() if p[0] not in _IGNORED])
+    return UploadRequest(
+        pin=pin_options(query, defaults=config.replication, now_ns=time.time_ns()),
+        importing=_import_options(query),
+        is_local=flag(query, "local"),
+        is_pinned=not flag(query, "no-pin"),
+        is_streamed=flag(query, "stream-channels", default=True),
+        timeout_s=timeout_of(query, config.operation_timeout_s),
+    )
+
+
+def _import_options(query: QueryParams) -> ImportOptions:
+    if flag(query, "shard"):
+        raise APIError(400, "shard=true is not supported: the content is stored as a whole")
+    if _choice(query, "format", "unixfs", "car") == "car":
+        raise APIError(400, "format=car is not supported: use `ipfs dag import`, then pin")
+    usual = ImportOptions()
+    cid_version = int(_choice(query, "cid-version", "0", "1"))
+    return ImportOptions(
+        chunker=query.get("chunker") or usual.chunker,
+        cid_version=cid_version,
+        hash=query.get("hash") or usual.hash,
+        has_raw_leaves=flag(query, "raw-leaves", default=cid_version > 0),
+        is_trickle=_choice(query, "layout", "balanced", "trickle") == "trickle",
+        is_wrapped=flag(query, "wrap-with-directory"),
+        is_nocopy=flag(query, "nocopy"),
+        reports_progress=flag(query, "progress"),
+    )
+
+
+def _choice(query: QueryParams, name: str, default: str, other: str) -> str:
+    text = query.get(name) or default
+    if text not in {default, other}:
+        raise APIError(400, f"{name} parameter is invalid: it is {default} or {other}")
+    return text
+
+
+def flag(query: QueryParams, name: str, *, default: bool = False) -> bool:
+    """Return the boolean parameter ``name``, or raise ``APIError``."""
+    text = query.get(name)
+    if not text:
+        return default
+    if text not in _FLAGS:
+        raise APIError(400, f"parameter {name} invalid: it is true or false, not {text[:40]!r}")
+    return _FLAGS[text]

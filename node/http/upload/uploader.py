@@ -1,0 +1,134 @@
+"""Runs an upload, and yields the lines of its response in the form of IPFS Cluster's ``POST /add``.
+
+Many clients cannot read trailers, and take the last CID of a response for the stored root. So a
+response contains no CID at all until the whole upload has succeeded. Only progress is sent earlier.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncGenerator, AsyncIterable
+from contextlib import aclosing
+from typing import Final
+
+import trio
+
+from node.content.uploads import Uploads
+from node.errors import IPFSError
+from node.http.backend import Backend
+from node.http.errors import EXPECTED_ERRORS, APIError, Failure
+from node.http.json_objects import JSONObject
+from node.http.upload.held_lines import HeldLines
+from node.http.upload.request import UploadRequest
+from node.ipfs.daemon import short_question
+from node.ipfs.importer import Imported, Progress, import_files
+from pinstate.cid import cid_text
+from raft_over_libp2p.raft.single_error import single_error
+
+_BAD_OPTIONS: Final = ("unrecognized chunker option", "unrecognized hash function")
+"""Errors of Kubo that the client caused."""
+_CHECK_AFTER_S: Final = 0.1
+"""The IPFS daemon adds a small file in less time, and then needs no other check."""
+_CID: Final = re.compile(r"\b(Qm\w{44}|baf[a-z2-7]{30,})\b")
+
+
+class Uploader:
+    """Stores uploads for any of the APIs."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._uploads = Uploads(
+            backend.consensus,
+            backend.pins,
+            backend.custody,
+            backend.ipfs,
+            backend.rpc,
+            backend.directory,
+        )
+        self._ipfs = backend.ipfs
+
+    async def store(
+        self, request: UploadRequest, content_type: str, body: AsyncIterable[bytes]
+    ) -> AsyncGenerator[list[JSONObject]]:
+        """Store the multipart ``body``, then yield a line for each file and folder.
+
+        A line has ``name``, ``cid``, ``size`` and ``allocations``. A line of progress has ``name``,
+        ``bytes`` and a null ``cid``. A number that is zero is omitted.
+        """
+        items = import_files(self._ipfs, body, content_type, request.importing)
+        roots: list[bytes] = []
+        async with aclosing(HeldLines()) as held, aclosing(items):
+            item = await self._first_of(items)
+            while item is not None:
+                if isinstance(item, Progress) and request.is_streamed:
+                    yield [_to_json(item)]
+                else:
+                    await held.add(len(roots), _to_json(item))
+                if isinstance(item, Imported) and item.is_root:
+                    roots.append(item.cid)
+                item = await anext(items, None)
+            holders = await self._uploads.store(
+                roots,
+                request.pin,
+                is_local=request.is_local,
+                is_pinned=request.is_pinned,
+                timeout_s=request.timeout_s,
+            )
+            while batch := await held.take():
+                for root, line in batch:
+                    if line["cid"]:
+                        line["allocations"] = list(map(str, holders[root]))
+                yield [line for _, line in batch]
+
+    async def _first_of(
+        self, items: AsyncGenerator[Imported | Progress]
+    ) -> Imported | Progress | None:
+        """Return the first item. If it is late, check the daemon: one that hangs would take minutes."""
+        item, failure = None, None
+
+        async def check_daemon() -> None:
+            nonlocal failure
+            await trio.sleep(_CHECK_AFTER_S)
+            try:
+                with short_question():
+                    await self._ipfs.identity()
+            except IPFSError as error:  # If the upload fails too, only its error is raised.
+                failure = error
+                nursery.cancel_scope.cancel()
+
+        with single_error():
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(check_daemon)
+                item = await anext(items, None)
+                nursery.cancel_scope.cancel()
+        if failure is not None:
+            raise failure
+        return item
+
+
+async def with_failure(
+    batches: AsyncGenerator[list[JSONObject]],
+) -> AsyncGenerator[list[JSONObject]]:
+    """Yield ``batches``, and raise their error without CIDs. After progress, it is a line, too."""
+    has_begun = False
+    try:
+        async with aclosing(batches):
+            async for batch in batches:
+                has_begun = True
+                yield batch
+    except EXPECTED_ERRORS as cause:
+        failure = Failure.of(cause)
+        message = _CID.sub(lambda cid: f"...{cid[0][-6:]}", failure.message)
+        status = 400 if message.startswith(_BAD_OPTIONS) else failure.status
+        error = APIError(status, message, headers=failure.headers, outcome=failure.outcome)
+        if has_begun:
+            yield [{"name": "", "cid": None, **Failure.of(error).to_json()}]
+        raise error from cause
+
+
+def _to_json(item: Imported | Progress) -> JSONObject:
+    """Return ``api.AddedOutput`` of IPFS Cluster, which omits a number that is zero."""
+    if isinstance(item, Progress):
+        line: JSONObject = {"name": item.name, "cid": None, "bytes": item.read_bytes}
+    else:
+        line = {"name": item.name, "cid": cid_text(item.cid), "size": item.size_bytes}
+    return {key: value for key, value in line.items() if value != 0}
