@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+import logging
+import os
 import sys
+from typing import TYPE_CHECKING
 
 import click
 
-from node.cli.options import Options, folder_option
+from node.cli.options import Options, daemon_options
 
-_LEVELS = ("debug", "info", "warning", "error")
+if TYPE_CHECKING:
+    from node.monitoring.log_levels import LogLevels
+
+logger = logging.getLogger("node.daemon")
+
+_GO_ONLY = "No effect, as in ipfs-cluster-service under Raft."
 
 
 @click.command("daemon")
@@ -21,18 +29,22 @@ _LEVELS = ("debug", "info", "warning", "error")
     metavar="MULTIADDR",
     help="Address of the HTTP API [service.json].",
 )
-@click.option("--loglevel", type=click.Choice(_LEVELS), help="Log level [service.json, else info].")
 @click.option(
     "--log-format", type=click.Choice(["text", "json"]), default="text", help="Log format [text]."
 )
-@folder_option
+@click.option("--stats", is_flag=True, help="Serve the metrics port, as with enable_stats.")
+@click.option("--tracing", is_flag=True, help="No effect but a warning: this peer sends no traces.")
+@click.option("--upgrade", "-u", is_flag=True, expose_value=False, help=_GO_ONLY)
+@click.option("--no-trust", is_flag=True, expose_value=False, help=_GO_ONLY)
+@daemon_options
 def daemon_command(
     options: Options,
     *,
     listen: tuple[str, ...],
     api_listen: tuple[str, ...],
-    loglevel: str | None,
     log_format: str,
+    stats: bool,
+    tracing: bool,
 ) -> None:
     """Run the peer of a folder until SIGTERM or Ctrl-C.
 
@@ -43,19 +55,25 @@ def daemon_command(
     member added this peer; 2 if the configuration or the folder cannot be used; 74 if a write to the
     disk failed.
     """
-    from node.daemon.run import run_daemon
+    from node.daemon.run import Daemon, run_daemon
     from node.errors import NodeError
     from node.monitoring.log_output import LogOutput
 
+    flags = {"CLUSTER_METRICS_ENABLESTATS": stats}
     is_json = log_format == "json"
     log = LogOutput(open(2, "wb", buffering=0, closefd=False), is_json=is_json)  # noqa: SIM115 - stderr
     try:
+        if tracing:
+            logger.warning("--tracing has no effect: this peer sends no traces")
         run_daemon(
-            options.folder(),
-            log,
-            listen_multiaddrs=listen,
-            api_listen_multiaddrs=api_listen,
-            log_level=loglevel,
+            Daemon(
+                folder=options.folder(),
+                log=log,
+                environ={**os.environ, **{name: "true" for name in flags if flags[name]}},
+                listen_multiaddrs=listen,
+                api_listen_multiaddrs=api_listen,
+                log_levels=_log_levels(options),
+            )
         )
     except NodeError as error:
         if not is_json:
@@ -64,3 +82,33 @@ def daemon_command(
         sys.exit(error.exit_code)
     finally:
         log.close()
+
+
+def _log_levels(options: Options) -> LogLevels:
+    """Return the levels of --debug, else --loglevel, else -l, else IPFS_CLUSTER_LOG_LEVEL."""
+    from node.monitoring.log_levels import LogLevels
+
+    for source, text in (
+        ("--debug", "debug" if options.debug else None),
+        ("--loglevel", options.loglevel),
+        ("-l", options.host),
+        ("IPFS_CLUSTER_LOG_LEVEL", os.environ.get("IPFS_CLUSTER_LOG_LEVEL")),
+    ):
+        if not text:
+            continue
+        try:
+            levels = LogLevels.parse(text)
+        except ValueError as error:
+            if source == "--loglevel":
+                raise click.BadParameter(str(error), param_hint=source) from error
+            # Go starts with any level, and -l may be an address that an alias gives every command.
+            logger.warning(
+                "%s has no effect: %s", source, "it is no log level" if "@" in text else error
+            )
+            continue
+        if levels.unknown_components:
+            logger.warning(
+                "%s: this peer has no log of %s", source, ", ".join(levels.unknown_components)
+            )
+        return levels
+    return LogLevels()

@@ -13,7 +13,7 @@ from typing import Final, NoReturn
 
 import click
 
-from node.cli.options import Options, api_options
+from node.cli.options import Options, global_options
 
 _COMMANDS: Final = {
     "init": ("node.cli.init", "Create a folder for a new peer."),
@@ -62,8 +62,10 @@ class LazyGroup(click.Group):
     epilog="Exit codes: 0 done, 1 not done, 2 wrong arguments or configuration, 3 outcome unknown, "
     "4 no leader or no quorum, 5 daemon unreachable.",
 )
-@click.version_option(package_name="raft-over-libp2p", prog_name="raft-node")
-@api_options
+@click.version_option(
+    None, "--version", "-v", package_name="raft-over-libp2p", prog_name="raft-node"
+)
+@global_options
 def cli(_options: Options) -> None:
     """Run and manage Python peers of an IPFS Cluster with Raft consensus.
 

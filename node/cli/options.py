@@ -35,6 +35,10 @@ class Options:
     timeout: str | None = None
     enc: str | None = None
     json: bool = False
+    force: bool = False
+    """Whether ``--force`` stands before the command's name. Only ``init`` and ``state`` heed it."""
+    debug: bool = False
+    loglevel: str | None = None
 
     @property
     def is_json(self) -> bool:
@@ -137,7 +141,8 @@ def _seconds(text: str) -> float:
         raise click.BadParameter(str(error)) from error
 
 
-_NAMES = {field.name for field in fields(Options)}
+_NAMES = {field.name for field in fields(Options)} - {"force"}
+"""A command's own ``--force`` stays an argument of that command."""
 _FOLDER = click.option(
     "-c",
     "--config",
@@ -155,13 +160,45 @@ _API = (
         "-l",
         metavar="ADDR",
         help="HTTP API of the peer to ask: a multiaddr or URL, or several with commas, which are "
-        "tried in turn [from the peer's folder].",
+        "tried in turn [from the peer's folder]. Before `daemon`, -l means --loglevel.",
     ),
     click.option("--basic-auth", metavar="USER:PASS", help="User and password of the HTTP API."),
     click.option(
         "--timeout", "-t", metavar="TIME", help='Give up after this time, such as "5s" [30s].'
     ),
 )
+
+_LOG = (
+    click.option(
+        "--loglevel",
+        metavar="LEVELS",
+        help="Log level of the daemon: debug, info, warning or error, also for single components, as "
+        "in error,raft:debug [IPFS_CLUSTER_LOG_LEVEL, else service.json].",
+    ),
+    click.option("--debug", "-d", is_flag=True, help="Same as --loglevel debug."),
+)
+
+
+def global_options(command: _Command) -> _Command:
+    """Add the options that may stand before the name of any command."""
+
+    def keep_force(context: click.Context, _option: click.Parameter, value: object) -> None:
+        context.meta.setdefault(_KEY, {})["force"] = value
+
+    force = click.option(
+        "--force",
+        "-f",
+        is_flag=True,
+        expose_value=False,
+        callback=keep_force,
+        help="Before `init` or `state`: same as --force after it.",
+    )
+    return _with(command, _FOLDER, *_API, *_OUTPUT, *_LOG, force)
+
+
+def daemon_options(command: _Command) -> _Command:
+    """Add ``-c`` and the log levels."""
+    return _with(command, _FOLDER, *_LOG)
 
 
 def api_options(command: _Command) -> _Command:

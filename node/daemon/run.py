@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import closing
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
@@ -26,6 +26,7 @@ from node.errors import ExitCode, FolderError, NodeError
 from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
 from node.http.server.server import APIServer
+from node.monitoring.log_levels import LogLevels
 from node.monitoring.log_output import LogOutput
 from node.monitoring.start_report import report_start
 from node.pinset.database import DatabaseDamaged
@@ -46,44 +47,49 @@ _USUAL_START_S: Final = 1.0
 """After a signal, a start gets this long to end, so that the peer then stops in the usual order."""
 
 
-def run_daemon(
-    folder: Folder,
-    log: LogOutput,
-    *,
-    environ: Mapping[str, str] = os.environ,
-    listen_multiaddrs: tuple[str, ...] = (),
-    api_listen_multiaddrs: tuple[str, ...] = (),
-    log_level: str | None = None,
-) -> None:
-    """Run the peer in ``folder`` until SIGTERM or SIGINT, and return when it has stopped.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Daemon:
+    """What a daemon is started with."""
+
+    folder: Folder
+    log: LogOutput
+    environ: Mapping[str, str]
+    """The process's variables, and those that flags such as ``--stats`` stand for."""
+    listen_multiaddrs: tuple[str, ...] = ()
+    api_listen_multiaddrs: tuple[str, ...] = ()
+    log_levels: LogLevels = field(default_factory=LogLevels)
+    """The overall level overrides service.json until the log level is changed there."""
+
+    def read_config(self) -> NodeConfig:
+        """Read service.json, and apply the environment and the flags."""
+        return load_config(
+            self.folder,
+            self.environ,
+            listen_multiaddrs=self.listen_multiaddrs,
+            api_listen_multiaddrs=self.api_listen_multiaddrs,
+        )
+
+
+def run_daemon(daemon: Daemon) -> None:
+    """Run the peer until SIGTERM or SIGINT, and return when it has stopped.
 
     Call it from the main thread. A second signal ends the process at once. Otherwise the process ends
-    at most ``SHUTDOWN_S`` after the first signal. SIGHUP reloads the configuration. ``log_level``
-    overrides service.json until its log level is changed there.
+    at most ``SHUTDOWN_S`` after the first signal. SIGHUP reloads the configuration.
 
     Raises:
         NodeError: the daemon cannot start, or the disk failed (exit code 74). On a full disk the
             exit code is 1 at the start; a running daemon waits for free space.
 
     """
-    folder.check_initialised()
-    read_config = partial(
-        load_config,
-        folder,
-        environ,
-        listen_multiaddrs=listen_multiaddrs,
-        api_listen_multiaddrs=api_listen_multiaddrs,
-    )
-    config = read_config()
-    log.set_level(log_level or config.log_level)
+    daemon.folder.check_initialised()
+    config = daemon.read_config()
+    daemon.log.set_levels(daemon.log_levels, config.log_level)
     peer = StoredPeer.read(config)
     connections = allow_connections()
-    sort_in(folder.path, environ)
+    sort_in(daemon.folder.path, daemon.environ)
     try:
         with single_error():
-            trio.run(
-                _run, peer, connections, log, read_config, environ, strict_exception_groups=True
-            )
+            trio.run(_run, daemon, peer, connections, strict_exception_groups=True)
     except ListenFailed as error:
         raise NodeError(
             f"{error}. Stop the program that uses the port, or choose another address with --listen "
@@ -98,22 +104,16 @@ def run_daemon(
         raise FolderError(str(error)) from error
 
 
-async def _run(
-    peer: StoredPeer,
-    connections: ConnectionLimits,
-    log: LogOutput,
-    read_config: Callable[[], NodeConfig],
-    environ: Mapping[str, str],
-) -> None:
+async def _run(daemon: Daemon, peer: StoredPeer, connections: ConnectionLimits) -> None:
     """Run the peer. Start it once more if its database turns out to be damaged, which rebuilds that."""
     async with receive_signals() as signals:
         try:
-            await _run_once(peer, connections, log, read_config, environ, signals)
+            await _run_once(daemon, peer, connections, signals)
         except* DatabaseDamaged as errors:
             logger.warning("%s. The peer starts again, and rebuilds it", _first_of(errors))
         if not signals.stop.is_set():
-            peer = StoredPeer.read(read_config())
-            await _run_once(peer, connections, log, read_config, environ, signals)
+            peer = StoredPeer.read(daemon.read_config())
+            await _run_once(daemon, peer, connections, signals)
 
 
 def _first_of(errors: Exception) -> Exception:
@@ -121,12 +121,7 @@ def _first_of(errors: Exception) -> Exception:
 
 
 async def _run_once(
-    peer: StoredPeer,
-    connections: ConnectionLimits,
-    log: LogOutput,
-    read_config: Callable[[], NodeConfig],
-    environ: Mapping[str, str],
-    signals: Signals,
+    daemon: Daemon, peer: StoredPeer, connections: ConnectionLimits, signals: Signals
 ) -> None:
     config, bind = peer.config, partial(APIServer.bind, max_connections=connections.api)
     with closing(bind(config.api)) as api, closing(bind(config.pinning_service)) as pinning:
@@ -142,13 +137,13 @@ async def _run_once(
                     running.backend.consensus,
                     running.addresses,
                     config,
-                    log.report,
+                    daemon.log.report,
                     running.events,
                     urls=api.urls,
                     pinning_urls=pinning.urls,
-                    secret_location=_secret_location(config, environ),
+                    secret_location=_secret_location(config, daemon.environ),
                 )
-                nursery.start_soon(_reloader(running, read_config, log).run, signals.reload)
+                nursery.start_soon(_reloader(daemon, running).run, signals.reload)
                 async with notifying_systemd(os.environ):
                     await signals.stop.wait()
                 running.events.add("info", "daemon", "stopping: waiting for running requests")
@@ -179,7 +174,7 @@ def _secret_location(config: NodeConfig, environ: Mapping[str, str]) -> str | No
     return f'"secret" in {config.folder.service_json}'
 
 
-def _reloader(running: RunningPeer, read: Callable[[], NodeConfig], log: LogOutput) -> Reloader:
+def _reloader(daemon: Daemon, running: RunningPeer) -> Reloader:
     """Return the ``Reloader`` that applies changes of service.json to the running peer."""
     backend = running.backend
 
@@ -190,7 +185,7 @@ def _reloader(running: RunningPeer, read: Callable[[], NodeConfig], log: LogOutp
 
     return Reloader(
         running.stored.config,
-        read,
+        daemon.read_config,
         running.events,
         apis=(
             ReloadableAPI(running.api, lambda latest: latest.api, build_api),
@@ -200,5 +195,5 @@ def _reloader(running: RunningPeer, read: Callable[[], NodeConfig], log: LogOutp
                 partial(build_pinning_service, backend.pins),
             ),
         ),
-        set_log_level=log.set_level,
+        set_log_level=daemon.log.set_level,
     )

@@ -9,9 +9,10 @@ from io import BytesIO, RawIOBase
 from typing import Final
 
 from node.escaping import escape_controls
+from node.monitoring.log_levels import LogLevels
 from node.monitoring.log_writer import LineWriter
 
-_OWN: Final = ("keys", "node", "pinstate", "raft_over_libp2p")
+_OWN: Final = frozenset({"keys", "node", "pinstate", "raft_over_libp2p"})
 _FACT: Final = "fact"
 """The attribute of a log record with the name of a fact."""
 _COLOURS: Final = {"warning": "\x1b[33m", "error": "\x1b[31m", "critical": "\x1b[31m"}
@@ -34,12 +35,20 @@ class LogOutput:
         root.addHandler(self._writer)
         root.setLevel(logging.WARNING)
         logging.getLogger("libp2p").setLevel(logging.CRITICAL)
+        self._fixed: frozenset[str] = frozenset()
         self.set_level("info")
 
     def set_level(self, level: str) -> None:
         """Log messages of ``level`` and above: ``debug``, ``info``, ``warning`` or ``error``."""
-        for name in _OWN:
+        for name in _OWN - self._fixed:
             logging.getLogger(name).setLevel(level.upper())
+
+    def set_levels(self, levels: LogLevels, default: str) -> None:
+        """Use the levels of a command line. Those of single components outlast :meth:`set_level`."""
+        self.set_level(levels.overall or default)
+        for name, level in levels.by_logger.items():
+            logging.getLogger(name).setLevel(level.upper())
+        self._fixed = frozenset(levels.by_logger)
 
     def close(self) -> None:
         """Write the last lines, and log nothing more."""
