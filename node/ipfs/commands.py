@@ -7,15 +7,15 @@ from collections.abc import (
     Iterator,
 )
 from contextlib import contextmanager
-from functools import partial
 from typing import Any, Final, NoReturn, TypeVar
 
 import trio
-from multiaddr import Multiaddr
 
 from node import limits
+from node.config.endpoint import parse_endpoint
 from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.dialer import Dialer
 from node.ipfs.http_client import HTTPClient, Query
 
 T = TypeVar("T")
@@ -76,29 +76,15 @@ def short_question() -> Iterator[None]:
 
 
 def http_client(address: str) -> HTTPClient:
-    """Return a client for the API at the multiaddr ``address``."""
-    match [(protocol.name, value) for protocol, value in Multiaddr(address or "/").items()]:
-        case [("ip4" | "ip6" | "dns" | "dns4" | "dns6", host), ("tcp", port)]:
-            return HTTPClient(partial(_connect, host, int(port)), host)
-
-    async def refuse() -> NoReturn:
-        if address:
-            raise IPFSUnavailable(
-                f"{_SETTING} in service.json must be an address such as /ip4/127.0.0.1/tcp/5001, and "
-                f"not {address}"
-            )
-        raise IPFSUnavailable("this peer has no IPFS daemon (node_multiaddress is empty)")
-
-    return HTTPClient(refuse, "")
+    """Return a client for the API at the multiaddr ``address``, which is empty if there is none."""
+    if not address:
+        return HTTPClient(_refuse, "")
+    endpoint = parse_endpoint(address)
+    return HTTPClient(Dialer(endpoint, _SETTING).connect, endpoint.authority)
 
 
-async def _connect(host: str, port: int) -> trio.SocketStream:
-    try:
-        return await trio.open_tcp_stream(host, port)
-    except OSError as error:
-        raise IPFSUnavailable(
-            f"no IPFS daemon answers at {host} port {port}; start it, or correct {_SETTING}"
-        ) from error
+async def _refuse() -> NoReturn:
+    raise IPFSUnavailable("this peer has no IPFS daemon (node_multiaddress is empty)")
 
 
 def ignore(_answer: object) -> None:

@@ -27,6 +27,7 @@ from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
 
 from node import limits
 from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.dialer import DaemonStream, socket_of
 from raft_over_libp2p.host import sockets
 
 Query: TypeAlias = Mapping[str, object]
@@ -40,16 +41,16 @@ _JSON_OBJECTS: Final = msgspec.json.Decoder(dict[str, Any])
 class HTTPClient:
     """Sends commands to one IPFS daemon, and keeps connections for the next ones."""
 
-    def __init__(self, connect: Callable[[], Awaitable[trio.SocketStream]], host: str) -> None:
+    def __init__(self, connect: Callable[[], Awaitable[DaemonStream]], host: str) -> None:
         """``connect`` opens a connection to ``host``, or raises OSError or IPFSUnavailable."""
         self._connect = connect
         self._host = host
-        self._idle: list[trio.SocketStream] = []
+        self._idle: list[DaemonStream] = []
 
     def close(self) -> None:
         """Close the connections that no request uses."""
         while self._idle:
-            self._idle.pop().socket.close()
+            socket_of(self._idle.pop()).close()
 
     @asynccontextmanager
     async def post(
@@ -131,7 +132,7 @@ class HTTPClient:
             if exchange.is_reusable and len(self._idle) < limits.MAX_IDLE_IPFS_CONNECTIONS:
                 self._idle.append(stream)
             else:
-                stream.socket.close()
+                socket_of(stream).close()
 
     def _head(self, command: str, query: Query, headers: Mapping[str, str]) -> bytes:
         lines = [
@@ -141,19 +142,19 @@ class HTTPClient:
         ]
         return ("\r\n".join(lines) + "\r\n\r\n").encode("ascii")
 
-    def _idle_connection(self) -> trio.SocketStream | None:
+    def _idle_connection(self) -> DaemonStream | None:
         while self._idle:
             stream = self._idle.pop()
-            if not stream.socket.is_readable():
+            if not socket_of(stream).is_readable():
                 return stream
-            stream.socket.close()  # The daemon has closed it.
+            socket_of(stream).close()  # The daemon has closed it.
         return None
 
 
 class Exchange:
     """A request on a connection, and an async iterator over the JSON objects of its response."""
 
-    def __init__(self, stream: trio.SocketStream, timeout_s: float, requests: int = 1) -> None:
+    def __init__(self, stream: DaemonStream, timeout_s: float, requests: int = 1) -> None:
         self._requests = requests
         self._errors: list[str] = []
         """For each complete response, its error or an empty text."""
@@ -178,7 +179,7 @@ class Exchange:
         Returns False if the daemon has closed the connection. Its response may say why.
         """
         await trio.lowlevel.checkpoint()
-        if not self._stream.socket.is_readable():
+        if isinstance(self._stream, trio.SocketStream) and not self._stream.socket.is_readable():
             data = sockets.send_nowait(self._stream, data)
             if not data:
                 return True

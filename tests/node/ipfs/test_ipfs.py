@@ -324,9 +324,8 @@ async def test_daemon_that_is_not_running_is_named() -> None:
             await ipfs.identity()
 
 
-@pytest.mark.parametrize("address", ["", "/ip4/127.0.0.1/udp/5001", "/unix/run/ipfs"])
-async def test_peer_without_an_ipfs_daemon_names_the_setting(address: str) -> None:
-    async with IPFSDaemon.open(replace(CONFIG, node_multiaddr=address)) as ipfs:
+async def test_peer_without_an_ipfs_daemon_names_the_setting() -> None:
+    async with IPFSDaemon.open(replace(CONFIG, node_multiaddr="")) as ipfs:
         with pytest.raises(IPFSUnavailable, match="node_multiaddress"):
             await ipfs.unpin(CID)
 

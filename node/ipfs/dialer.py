@@ -1,0 +1,83 @@
+"""Opens connections to the HTTP API of an IPFS daemon: by TCP, by TLS or by a Unix socket."""
+
+from __future__ import annotations
+
+import os
+import ssl
+from functools import cached_property
+from typing import TypeAlias
+
+import trio
+
+from node.config.endpoint import Endpoint, UnixEndpoint
+from node.errors import IPFSUnavailable
+
+DaemonStream: TypeAlias = "trio.SocketStream | trio.SSLStream[trio.SocketStream]"
+
+
+class Dialer:
+    """Connects to one IPFS daemon."""
+
+    def __init__(self, endpoint: Endpoint, setting: str) -> None:
+        """``setting`` is the name of the address in service.json, for error messages."""
+        self._endpoint = endpoint
+        self._setting = setting
+
+    async def connect(self) -> DaemonStream:
+        """Open a connection. The caller limits the time.
+
+        Raises:
+            IPFSUnavailable: nothing listens there, or the certificate is not valid.
+
+        """
+        endpoint = self._endpoint
+        try:
+            if isinstance(endpoint, UnixEndpoint):
+                return await trio.open_unix_socket(endpoint.path)
+            stream = await trio.open_tcp_stream(endpoint.host, endpoint.port)
+        except PermissionError as error:
+            raise IPFSUnavailable(
+                f"the user of this peer (ID {os.getuid()}) may not connect to the IPFS daemon at "
+                f"{endpoint}; give that user access, or correct {self._setting}"
+            ) from error
+        except OSError as error:
+            raise IPFSUnavailable(
+                f"no IPFS daemon answers at {endpoint}; start it, or correct {self._setting}"
+            ) from error
+        return await self._secure(stream, endpoint.tls_name) if endpoint.tls_name else stream
+
+    @cached_property
+    def _trust(self) -> ssl.SSLContext:
+        """The system's certificate authorities, or those in the file ``$SSL_CERT_FILE``."""
+        return ssl.create_default_context()
+
+    async def _secure(self, stream: trio.SocketStream, name: str) -> DaemonStream:
+        try:
+            secured = trio.SSLStream(
+                stream, self._trust, server_hostname=name, https_compatible=True
+            )
+            await secured.do_handshake()
+        except trio.BrokenResourceError as error:
+            stream.socket.close()
+            raise IPFSUnavailable(self._why_no_tls(error.__cause__)) from error
+        except BaseException:
+            stream.socket.close()
+            raise
+        return secured
+
+    def _why_no_tls(self, cause: BaseException | None) -> str:
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            return (
+                f"the certificate of the IPFS daemon at {self._endpoint} is refused "
+                f"({cause.verify_message}); correct {self._setting}, or set SSL_CERT_FILE to a file "
+                "with the certificate's authority"
+            )
+        return (
+            f"the IPFS daemon at {self._endpoint} does not answer with TLS; if it speaks plain HTTP, "
+            f"as Kubo itself does, remove /https or /tls from {self._setting}"
+        )
+
+
+def socket_of(stream: DaemonStream) -> trio.socket.SocketType:
+    """Return the socket below ``stream``."""
+    return (stream.transport_stream if isinstance(stream, trio.SSLStream) else stream).socket
