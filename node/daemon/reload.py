@@ -23,7 +23,7 @@ class ReloadableAPI:
     server: APIServer
     config_in: Callable[[NodeConfig], APIConfig]
     """Returns its settings."""
-    build: Callable[[APIConfig], ASGIApp]
+    build: Callable[[NodeConfig], ASGIApp]
     """Returns its application."""
 
 
@@ -57,7 +57,7 @@ class Reloader:
             config = await trio.to_thread.run_sync(self._read)
             self._check_same_apis(config)
             prepared = [
-                (api.server.prepare(api.config_in(config)), api.build(api.config_in(config)))
+                (api.server.prepare(api.config_in(config)), api.build(config))
                 for api in self._apis
                 if self._is_changed(api, config)
             ]

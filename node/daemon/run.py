@@ -5,8 +5,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Mapping
-from contextlib import closing
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -14,7 +13,6 @@ import trio
 from starlette.types import ASGIApp
 
 from node.config import Folder, NodeConfig, load_config
-from node.config.settings import APIConfig
 from node.daemon.interpreter import sort_in, tune_interpreter
 from node.daemon.open_files import ConnectionLimits, allow_connections
 from node.daemon.reload import ReloadableAPI, Reloader
@@ -23,9 +21,7 @@ from node.daemon.systemd import ask_systemd_for_time, notifying_systemd
 from node.embedding.running_peer import RunningPeer, run_peer
 from node.embedding.stored_peer import StoredPeer
 from node.errors import ExitCode, FolderError, NodeError
-from node.http.pinning_service import build_pinning_service
-from node.http.rest.app import build_app
-from node.http.server.server import APIServer
+from node.http.services import REST_API, Service, bind_servers
 from node.monitoring.log_levels import LogLevels
 from node.monitoring.log_output import LogOutput
 from node.monitoring.start_report import report_start
@@ -123,12 +119,12 @@ def _first_of(errors: Exception) -> Exception:
 async def _run_once(
     daemon: Daemon, peer: StoredPeer, connections: ConnectionLimits, signals: Signals
 ) -> None:
-    config, bind = peer.config, partial(APIServer.bind, max_connections=connections.api)
-    with closing(bind(config.api)) as api, closing(bind(config.pinning_service)) as pinning:
+    config = peer.config
+    with bind_servers(config, max_connections=connections.api) as servers:
         async with trio.open_nursery() as outer:
             waiting = await outer.start(_watch_start, signals, outer.cancel_scope)
             async with (
-                run_peer(peer, api, pinning, max_connections=connections.swarm) as running,
+                run_peer(peer, servers, max_connections=connections.swarm) as running,
                 trio.open_nursery() as nursery,
             ):
                 waiting.cancel()
@@ -139,8 +135,7 @@ async def _run_once(
                     config,
                     daemon.log.report,
                     running.events,
-                    urls=api.urls,
-                    pinning_urls=pinning.urls,
+                    urls={service.label: server.urls for service, server in servers.items()},
                     secret_location=_secret_location(config, daemon.environ),
                 )
                 nursery.start_soon(_reloader(daemon, running).run, signals.reload)
@@ -178,22 +173,18 @@ def _reloader(daemon: Daemon, running: RunningPeer) -> Reloader:
     """Return the ``Reloader`` that applies changes of service.json to the running peer."""
     backend = running.backend
 
-    def build_api(config: APIConfig) -> ASGIApp:
-        if config.basic_auth != running.api.config.basic_auth:
+    def build(service: Service, config: NodeConfig) -> ASGIApp:
+        if config.api.basic_auth != running.servers[REST_API].config.basic_auth:
             backend.watches.close_all()  # Their passwords were checked only at their start.
-        return build_app(replace(backend, config=config))
+        return service.build(backend, config)
 
     return Reloader(
         running.stored.config,
         daemon.read_config,
         running.events,
-        apis=(
-            ReloadableAPI(running.api, lambda latest: latest.api, build_api),
-            ReloadableAPI(
-                running.pinning,
-                lambda latest: latest.pinning_service,
-                partial(build_pinning_service, backend.pins),
-            ),
-        ),
+        apis=[
+            ReloadableAPI(server, service.config_in, partial(build, service))
+            for service, server in running.servers.items()
+        ],
         set_log_level=daemon.log.set_level,
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,7 +23,7 @@ from node.embedding.local_cluster import LocalCluster
 from node.embedding.peer_folder import PeerArguments, open_folder
 from node.embedding.running_peer import RunningPeer, run_peer
 from node.errors import FolderError
-from node.http.server.server import APIServer
+from node.http.services import REST_API, bind_servers
 from raft_over_libp2p.errors import RaftError
 from raft_over_libp2p.host.host import libp2p_off_stderr
 from raft_over_libp2p.types import Suffrage
@@ -102,12 +102,8 @@ class ClusterPeer(LocalCluster):
             has_store=store is not None,
         )
         stored = await trio.to_thread.run_sync(open_folder, Folder.find(Path(folder)), arguments)
-        with (
-            libp2p_off_stderr(),
-            closing(APIServer.bind(stored.config.api)) as rest,
-            closing(APIServer.bind(stored.config.pinning_service)) as pinning,
-        ):
-            async with run_peer(stored, rest, pinning, store=store, allocator=allocator) as running:
+        with libp2p_off_stderr(), bind_servers(stored.config) as servers:
+            async with run_peer(stored, servers, store=store, allocator=allocator) as running:
                 if join:
                     _check_same_cluster(running)
                 await _wait_until_joined(running, join_timeout_s)
@@ -120,7 +116,7 @@ class ClusterPeer(LocalCluster):
         """The multiaddrs at which another peer can ``join``, the best first."""
         self.secret: ClusterSecret | None = running.stored.secret
         """The secret that another peer needs to join. None if the cluster has none."""
-        self.api_url: str | None = next(iter(running.api.urls), None)
+        self.api_url: str | None = next(iter(running.servers[REST_API].urls), None)
         """The URL of the HTTP API, if ``api`` was given."""
 
     @property

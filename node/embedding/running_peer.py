@@ -21,9 +21,7 @@ from node.consensus import Consensus
 from node.embedding.stored_peer import StoredPeer
 from node.errors import ConfigError
 from node.http.backend import Backend
-from node.http.pinning_service import build_pinning_service
-from node.http.rest.app import build_app
-from node.http.server.server import APIServer
+from node.http.services import REST_API, Servers
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.store import StoreConnector
 from node.maintenance.lost_state import member_file_of
@@ -45,15 +43,13 @@ class RunningPeer:
     backend: Backend
     addresses: SwarmAddresses
     events: Events
-    api: APIServer
-    pinning: APIServer
+    servers: Servers
 
 
 @asynccontextmanager
 async def run_peer(
     peer: StoredPeer,
-    api: APIServer,
-    pinning: APIServer,
+    servers: Servers,
     *,
     max_connections: int = MAX_CONNECTIONS,
     store: ContentStore | AsyncContentStore | None = None,
@@ -97,7 +93,7 @@ async def run_peer(
                     swarm, addresses, consensus, ipfs, config, peer.identity, events,
                     allocator=allocator,
                 )  # fmt: skip
-                running = RunningPeer(peer, member.backend, addresses, events, api, pinning)
+                running = RunningPeer(peer, member.backend, addresses, events, servers)
                 async with _serve(running, member, swarm):
                     yield running
 
@@ -121,7 +117,7 @@ def _warnings(peer: StoredPeer, *, has_store: bool) -> Iterator[str]:
 async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> AsyncIterator[None]:
     config, backend = running.stored.config, running.backend
     if config.api.is_enabled:
-        member.serve_http(running.api)
+        member.serve_http(running.servers[REST_API])
     # Listen only now that every protocol is served: Go peers ask for the protocols once.
     await swarm.listen([Multiaddr(address) for address in config.cluster.listen_multiaddrs])
     running.addresses.own = own_addresses(
@@ -131,9 +127,8 @@ async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> Asyn
     async with trio.open_nursery() as background:
         async with trio.open_nursery() as serving:
             api_stop = trio.Event()
-            await serving.start(running.api.run, build_app(backend), api_stop)
-            service = build_pinning_service(backend.pins, config.pinning_service)
-            await serving.start(running.pinning.run, service, api_stop)
+            for service, server in running.servers.items():
+                await serving.start(server.run, service.build(backend, config), api_stop)
             background.start_soon(member.run)
             if not backend.consensus.peers():
                 background.start_soon(_join, running, swarm)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TypeAlias
 
 from node.config import NodeConfig
@@ -21,12 +21,12 @@ def report_start(
     report: Report,
     events: Events,
     *,
-    urls: Sequence[str],
-    pinning_urls: Sequence[str],
+    urls: Mapping[str, Sequence[str]],
     secret_location: str | None,
 ) -> None:
     """Report this peer's addresses, its members, and settings without effect.
 
+    ``urls`` has the addresses of each HTTP server by its label.
     ``secret_location`` says where the cluster secret is; None if the cluster has none.
     """
     own = consensus.peer_id
@@ -34,10 +34,11 @@ def report_start(
     report("folder", str(config.folder.path))
     for line in addresses.own_lines():
         report("listening", line)
-    for url in urls if config.api.is_enabled else ["off: service.json has no api.restapi"]:
-        report("API", url)
-    for url in pinning_urls:
-        report("pin API", url)
+    if not config.api.is_enabled:
+        report("API", "off: service.json has no api.restapi")
+    for label, listening in urls.items():
+        for url in listening:
+            report(label, url)
     report("content", config.ipfs.summary)
     known = addresses.lines()
     members = consensus.peers()

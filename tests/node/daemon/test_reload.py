@@ -62,7 +62,7 @@ async def a_peer(folder: Path) -> AsyncIterator[Peer]:
             ReloadableAPI(
                 server,
                 lambda latest: latest.api,
-                lambda api: build_app(fake_backend(consensus, api)),
+                lambda latest: build_app(fake_backend(consensus, latest.api)),
             )
         ],
         set_log_level=levels.append,

@@ -55,8 +55,7 @@ def _told(peer: Peer, config: NodeConfig, secret_is_in: str | None = PLACE) -> l
         config,
         lambda name, value: told.append(f"{name}: {value}"),
         events,
-        urls=["http://127.0.0.1:9094"],
-        pinning_urls=[],
+        urls={"API": ["http://127.0.0.1:9094"], "pin API": []},
         secret_location=secret_is_in,
     )
     return [*(f"{event.level}: {event.text}" for event in events.latest()), *told]

@@ -1,0 +1,61 @@
+"""The HTTP servers of a peer. A row of ``SERVICES`` makes one bind, run, reload and appear in the log."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass, replace
+from typing import Final, TypeAlias
+
+from starlette.types import ASGIApp
+
+from node import limits
+from node.config.settings import APIConfig, NodeConfig
+from node.http.backend import Backend
+from node.http.pinning_service import build_pinning_service
+from node.http.rest.app import build_app
+from node.http.server.server import APIServer
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """What one server answers."""
+
+    label: str
+    """The name before its addresses in the report of the start."""
+    config_in: Callable[[NodeConfig], APIConfig]
+    """Returns the settings of its server. A service that is off has no addresses."""
+    build: Callable[[Backend, NodeConfig], ASGIApp]
+    """Returns its application."""
+    max_connections: int = limits.MAX_API_CONNECTIONS
+
+
+REST_API: Final = Service(
+    "API",
+    lambda config: config.api,
+    lambda backend, config: build_app(replace(backend, config=config.api)),
+)
+SERVICES: Final = (
+    REST_API,
+    Service(
+        "pin API",
+        lambda config: config.pinning_service,
+        lambda backend, config: build_pinning_service(backend.pins, config.pinning_service),
+    ),
+)
+
+Servers: TypeAlias = Mapping[Service, APIServer]
+
+
+@contextmanager
+def bind_servers(
+    config: NodeConfig, *, max_connections: int = limits.MAX_API_CONNECTIONS
+) -> Iterator[Servers]:
+    """Listen for each service until the block ends. Raises the errors of :meth:`APIServer.bind`."""
+    with ExitStack() as stack:
+        servers = {}
+        for service in SERVICES:
+            most = min(max_connections, service.max_connections)
+            server = APIServer.bind(service.config_in(config), max_connections=most)
+            servers[service] = stack.enter_context(closing(server))
+        yield servers
