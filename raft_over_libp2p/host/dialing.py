@@ -9,11 +9,11 @@ counts as open for a while (16).
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Final
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Final, cast
 
 import trio
-from libp2p.abc import IRawConnection
+from libp2p.abc import ITransport
 from libp2p.exceptions import BaseLibp2pError
 from libp2p.network.swarm import Swarm
 from libp2p.peer.id import ID
@@ -21,14 +21,11 @@ from libp2p.peer.peerstore import PeerStoreError
 from libp2p.security.noise.exceptions import PeerIDMismatchesPubkey
 from multiaddr import Multiaddr
 
-from raft_over_libp2p.host import limits
+from raft_over_libp2p.host import dnsaddr, limits
+from raft_over_libp2p.host.endpoint import dnsaddr_name, why_cannot_dial, without_peer_id
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.host.private_network import NotInThisNetwork
 from raft_over_libp2p.host.tcp import CannotConnect
-
-if TYPE_CHECKING:
-    from raft_over_libp2p.host.tcp import TCPTransport
-
 
 _ACTUAL_PEER: Final = re.compile(r"(?:remote_peer_id_from_pubkey=|got )(\w+)")
 """py-libp2p gives the peer ID that answered only in the messages of its Noise and TLS errors."""
@@ -38,6 +35,8 @@ class AddressBook:
     """The addresses of peers, as configured or learnt from the cluster. They do not expire."""
 
     def __init__(self) -> None:
+        self.names: tuple[Multiaddr, ...] = ()
+        """Addresses of the form ``/dnsaddr/NAME`` whose records may name any peer."""
         self._addresses: dict[ID, tuple[Multiaddr, ...]] = {}
 
     def set(self, peer: ID, addresses: Iterable[Multiaddr]) -> None:
@@ -69,13 +68,14 @@ class Dialler:
 
     def __init__(self, swarm: Swarm, book: AddressBook) -> None:
         """Dial from ``swarm`` to the addresses in ``book``, and then to those in its peerstore."""
+        self.look_up_txt: dnsaddr.LookUp = dnsaddr.look_up_txt
         self._swarm = swarm
         self._book = book
         self._dialling: dict[ID, trio.Event] = {}
 
     def is_connected(self, peer: ID) -> bool:
         """Tell whether an open connection to ``peer`` exists."""
-        return _is_connected(self._swarm, peer)
+        return any(not connection.is_closed for connection in self._swarm.get_connections(peer))
 
     async def connect(
         self, peer: ID, addresses: Sequence[Multiaddr] = (), *, timeout_s: float
@@ -95,10 +95,12 @@ class Dialler:
                 return
             done = self._dialling[peer] = trio.Event()
             try:
-                candidates = self.addresses(peer, addresses)
-                if not candidates:
+                known = self.addresses(peer, addresses)
+                candidates = dict.fromkeys((*known, *self._book.names))
+                # The reason for an unsupported address is of interest only if there is no other.
+                if not (wanted := list(candidates or (*addresses, *self._book.addresses(peer)))):
                     raise DialFailed(f"no addresses known for {peer}")
-                await self._dial_all(peer, candidates, failures)
+                await self._try_all(peer, wanted, self._dial, failures)
             finally:
                 del self._dialling[peer]
                 done.set()
@@ -106,7 +108,34 @@ class Dialler:
             return
         if not failures:
             raise DialFailed(f"timed out after {timeout_s:.2g} s")
-        raise DialFailed("; ".join(f"{address}: {why}" for address, why in failures.items()))
+        raise _dial_failed(failures)
+
+    async def check_address(self, peer: ID, address: Multiaddr, *, timeout_s: float) -> None:
+        """Check that ``peer`` answers at ``address`` and has the private key of its ID.
+
+        If ``peer`` is not connected yet, the new connection is kept. An existing connection proves
+        nothing about ``address``, so then a second connection is made, and closed after the handshake.
+
+        Raises:
+            DialFailed: no peer, or another one, answers at ``address``.
+
+        """
+        attempt = self._shake_hands if self.is_connected(peer) else self._dial
+        failures: dict[str, str] = {}
+        with trio.move_on_after(timeout_s):
+            if await self._try_all(peer, [address], attempt, failures):
+                return
+            raise _dial_failed(failures)
+        raise DialFailed(f"{address}: no answer within {timeout_s:g} s")
+
+    async def resolve(self, name: str, peer: ID | None = None) -> list[str]:
+        """Return the addresses behind ``/dnsaddr/<name>`` of ``peer`` or of all peers, with their IDs.
+
+        Raises:
+            DialFailed: no address was found.
+
+        """
+        return await dnsaddr.resolve(name, None if peer is None else str(peer), self.look_up_txt)
 
     def addresses(self, peer: ID, given: Sequence[Multiaddr] = ()) -> list[Multiaddr]:
         """Return the addresses at which ``peer`` is dialled: those ``given``, then the known ones."""
@@ -121,71 +150,78 @@ class Dialler:
             learnt = [address for address in learnt if not _is_loopback(address)]
         wanted = (*given, *self._book.addresses(peer), *learnt)
         unique = dict.fromkeys(_without_peer_id(address) for address in wanted)
-        usable = [a for a in unique if self._swarm.transport_manager.transport_for_dialing(a)]
+        usable = [a for a in unique if why_cannot_dial(str(a)) is None]
         return usable[: limits.MAX_ADDRESSES_PER_PEER]
 
-    async def _dial_all(
-        self, peer: ID, addresses: Sequence[Multiaddr], failures: dict[str, str]
-    ) -> None:
-        """Dial ``addresses``, one ``DIAL_STAGGER_S`` after another, until one connects."""
-        self._swarm.unblock_peer(peer)
+    async def _try_all(
+        self,
+        peer: ID,
+        addresses: Sequence[Multiaddr],
+        attempt: Callable[[ID, Multiaddr], Awaitable[None]],
+        failures: dict[str, str],
+    ) -> bool:
+        """Try ``addresses``, one ``DIAL_STAGGER_S`` after another; tell whether one succeeded."""
+        succeeded = trio.Event()
         async with trio.open_nursery() as nursery:
 
-            async def dial(address: Multiaddr, failed: trio.Event) -> None:
-                failures[str(address)] = "no answer in time"
-                try:
-                    await self._swarm.dial_addr(address, peer)
-                except BaseLibp2pError as error:
-                    failures[str(address)] = _root_cause(error)
-                    failed.set()
-                else:
+            async def try_one(address: Multiaddr, failed: trio.Event) -> None:
+                if await self._try(peer, address, attempt, failures):
+                    succeeded.set()
                     failures.clear()
                     nursery.cancel_scope.cancel()
+                failed.set()
 
             for address in addresses:
                 failed = trio.Event()
-                nursery.start_soon(dial, address, failed)
+                nursery.start_soon(try_one, address, failed)
                 with trio.move_on_after(limits.DIAL_STAGGER_S):
                     await failed.wait()
+        return succeeded.is_set()
 
-
-async def check_address(
-    swarm: Swarm, transport: TCPTransport, peer: ID, address: Multiaddr, *, timeout_s: float
-) -> None:
-    """Check that ``peer`` answers at ``address`` and has the private key of its ID.
-
-    If ``peer`` is not connected yet, the new connection is kept. An existing connection proves
-    nothing about ``address``, so then a second connection is made, and closed after the handshake.
-
-    Raises:
-        DialFailed: no peer, or another one, answers at ``address``.
-
-    """
-    if not transport.can_dial(address):
-        raise DialFailed(f"{address} is not /ip4|ip6|dns*/.../tcp/...")
-    with trio.move_on_after(timeout_s):
+    async def _try(
+        self,
+        peer: ID,
+        address: Multiaddr,
+        attempt: Callable[[ID, Multiaddr], Awaitable[None]],
+        failures: dict[str, str],
+    ) -> bool:
+        """Try ``address``, or those behind a ``/dnsaddr``; note in ``failures`` why one failed."""
+        text = str(address)
+        if unsupported := why_cannot_dial(text):
+            failures[text] = unsupported
+            return False
+        failures[text] = "no answer in time"
         try:
-            if _is_connected(swarm, peer):
-                await _shake_hands(swarm, await transport.dial(address), peer)
-            else:
-                swarm.unblock_peer(peer)
-                await swarm.dial_addr(address, peer)
+            if (name := dnsaddr_name(text)) is None:
+                await attempt(peer, address)
+                return True
+            found = (await self.resolve(name, peer))[: limits.MAX_ADDRESSES_PER_PEER]
+        except DialFailed as error:
+            failures[text] = str(error)
+            return False
         except (BaseLibp2pError, ValueError) as error:  # TLS reports another peer by ValueError
-            raise DialFailed(f"{address}: {_root_cause(error)}") from error
-        return
-    raise DialFailed(f"{address}: no answer within {timeout_s:g} s")
+            failures[text] = _root_cause(error)
+            return False
+        failures.pop(text, None)
+        resolved = [Multiaddr(without_peer_id(line)) for line in found]
+        return await self._try_all(peer, resolved, attempt, failures)
+
+    async def _dial(self, peer: ID, address: Multiaddr) -> None:
+        self._swarm.unblock_peer(peer)
+        await self._swarm.dial_addr(address, peer)
+
+    async def _shake_hands(self, peer: ID, address: Multiaddr) -> None:
+        transport = cast("ITransport", self._swarm.transport_manager.transport_for_dialing(address))
+        raw = await transport.dial(address)
+        try:
+            await self._swarm.upgrader.upgrade_security(raw, is_initiator=True, peer_id=peer)
+        finally:
+            with trio.CancelScope(shield=True):
+                await raw.close()
 
 
-async def _shake_hands(swarm: Swarm, raw: IRawConnection, peer: ID) -> None:
-    try:
-        await swarm.upgrader.upgrade_security(raw, is_initiator=True, peer_id=peer)
-    finally:
-        with trio.CancelScope(shield=True):
-            await raw.close()
-
-
-def _is_connected(swarm: Swarm, peer: ID) -> bool:
-    return any(not connection.is_closed for connection in swarm.get_connections(peer))
+def _dial_failed(failures: dict[str, str]) -> DialFailed:
+    return DialFailed("; ".join(f"{address}: {why}" for address, why in failures.items()))
 
 
 def _root_cause(error: BaseException) -> str:
@@ -208,4 +244,4 @@ def _is_loopback(address: Multiaddr) -> bool:
 
 def _without_peer_id(address: Multiaddr) -> Multiaddr:
     text = str(address)
-    return Multiaddr(text.rpartition("/p2p/")[0]) if "/p2p/" in text else address
+    return Multiaddr(without_peer_id(text)) if "/p2p/" in text else address

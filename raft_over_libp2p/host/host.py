@@ -30,7 +30,8 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.host import limits
-from raft_over_libp2p.host.dialing import AddressBook, Dialler, check_address
+from raft_over_libp2p.host.dialing import AddressBook, Dialler
+from raft_over_libp2p.host.endpoint import why_cannot_listen
 from raft_over_libp2p.host.errors import DialFailed, ListenFailed
 from raft_over_libp2p.host.record_layer import NoiseSecurity, TLSSecurity
 from raft_over_libp2p.host.tcp import TCPTransport
@@ -201,7 +202,7 @@ class PeerSwarm:
 
         """
         peer_id = ID.from_base58(str(peer))
-        await check_address(self._swarm, self._transport, peer_id, address, timeout_s=timeout_s)
+        await self.dialler.check_address(peer_id, address, timeout_s=timeout_s)
 
     async def dial(self, peer: ServerID, timeout_s: float) -> None:
         """Connect for the Raft transport (``raft_over_libp2p.transport.streams.Dial``)."""
@@ -230,7 +231,7 @@ async def open_host(
 
     Args:
         identity: the private key, or its file. A missing file is created.
-        listen: TCP addresses, such as ``/ip4/0.0.0.0/tcp/9000``.
+        listen: TCP addresses, such as ``/ip4/0.0.0.0/tcp/9000``; for WebSocket add ``/ws``.
         secret: 64 hex digits. Only peers with the same secret can connect. Connections are encrypted
             and authenticated in any case.
 
@@ -370,8 +371,8 @@ def _guarded(handler: StreamHandlerFn) -> StreamHandlerFn:
 
 
 async def _listen(swarm: Swarm, transport: TCPTransport, address: Multiaddr) -> None:
-    if not transport.can_listen(address):
-        raise ListenFailed(f"cannot listen on {address}: it is not /ip4|ip6|dns*/.../tcp/...")
+    if unsupported := why_cannot_listen(str(address)):
+        raise ListenFailed(f"cannot listen on {address}: {unsupported}")
     if not await swarm.listen(address):
         # py-libp2p reports only that it failed (upstream fault 14); the transport keeps the reason.
         raise ListenFailed(f"cannot listen on {address}: {transport.listen_failure}")

@@ -1,4 +1,4 @@
-"""The TCP transport of the swarm, with the private network if the cluster has a secret.
+"""The transport of the swarm: TCP, WebSocket on TCP, and the private network of a secret.
 
 It replaces py-libp2p's transport. The differences:
 
@@ -17,7 +17,9 @@ import errno
 import logging
 import os
 import socket
+import ssl
 from collections.abc import Callable
+from functools import cached_property
 from typing import Final
 
 import trio
@@ -30,18 +32,19 @@ from libp2p.transport.exceptions import OpenConnectionError
 from multiaddr import Multiaddr
 
 from raft_over_libp2p.host import sockets
+from raft_over_libp2p.host.endpoint import Endpoint, endpoint_of, why_cannot_listen
 from raft_over_libp2p.host.private_network import PrivateConnection
+from raft_over_libp2p.host.websocket import WebSocketConnection
 
 _READ_BYTES: Final = 96 * 1024
 """Each read allocates this much. From 128 KiB on, that takes system calls of its own."""
 _BACKLOG: Final = 128
-_HOST_PROTOCOLS: Final = ("ip4", "ip6", "dns", "dns4", "dns6")
 
 _log = logging.getLogger(__name__)
 
 
 class CannotConnect(OpenConnectionError):
-    """No TCP connection could be made; the message is the operating system's reason."""
+    """No TCP, TLS or WebSocket connection could be made; the message gives the reason."""
 
 
 class TCPConnection(ReadWriteCloser):
@@ -49,14 +52,30 @@ class TCPConnection(ReadWriteCloser):
 
     def __init__(self, stream: trio.SocketStream, closed: Callable[[TCPConnection], None]) -> None:
         """Wrap a connected ``stream``; call ``closed`` when this side closes it."""
-        self._stream = stream
+        self._tcp = stream
+        self._stream: trio.abc.Stream = stream
         self._unsent = b""
         self._closed = closed
         self._remote_address = _address_of(stream)
 
+    async def start_tls(self, context: ssl.SSLContext, name: str) -> None:
+        """Encrypt all further bytes. The server must have a valid certificate for ``name``."""
+        tls = trio.SSLStream(self._tcp, context, server_hostname=name, https_compatible=True)
+        self._stream = tls
+        try:
+            await tls.do_handshake()
+        except trio.BrokenResourceError as error:
+            cause = error.__cause__
+            if isinstance(cause, ssl.SSLCertVerificationError):
+                why = cause.verify_message
+                raise CannotConnect(f"the certificate is not valid for {name}: {why}") from error
+            raise CannotConnect(f"no TLS connection: {cause or error}") from error
+
     def write_nowait(self, data: bytes) -> bool:
         """Send what the socket takes, and return whether that was all. ``write`` sends the rest."""
-        self._unsent = sockets.send_nowait(self._stream, self._unsent + data)
+        self._unsent += data
+        if self._stream is self._tcp:  # trio's TLS cannot send without a task switch.
+            self._unsent = sockets.send_nowait(self._tcp, self._unsent)
         return not self._unsent
 
     async def write(self, data: bytes) -> None:
@@ -70,7 +89,7 @@ class TCPConnection(ReadWriteCloser):
         if n == 0:
             return b""
         try:
-            return await self._stream.receive_some(min(n or _READ_BYTES, _READ_BYTES))
+            return bytes(await self._stream.receive_some(min(n or _READ_BYTES, _READ_BYTES)))
         except trio.ClosedResourceError:
             return b""
         except trio.BrokenResourceError as error:
@@ -81,7 +100,7 @@ class TCPConnection(ReadWriteCloser):
 
     def abort(self) -> None:
         """Close the socket at once."""
-        self._stream.socket.close()
+        self._tcp.socket.close()
         self._closed(self)
 
     def get_remote_address(self) -> tuple[str, int] | None:
@@ -89,7 +108,7 @@ class TCPConnection(ReadWriteCloser):
 
 
 class TCPTransport(ITransport):
-    """Dials and listens on ``/ip4|ip6|dns*/.../tcp/...`` multiaddrs."""
+    """Dials and listens on the multiaddrs that name an ``Endpoint``."""
 
     def __init__(self, secret: bytes | None = None, previous_secret: bytes | None = None) -> None:
         """Use the private network of ``secret`` (32 bytes), or none.
@@ -103,52 +122,62 @@ class TCPTransport(ITransport):
         """Why the last attempt to listen failed. py-libp2p does not pass this on."""
 
     async def dial(self, maddr: Multiaddr) -> IRawConnection:
-        if self._secret is None or self._previous_secret is None:
-            connection: ReadWriteCloser = await self._connect(maddr)
-            if self._secret is not None:
-                connection = PrivateConnection(connection, self._secret)
-        else:
-            try:
-                connection = await self._connect_with(self._secret, maddr)
-            except ConnectionClosedError:
-                connection = await self._connect_with(self._previous_secret, maddr)
+        endpoint = _endpoint(maddr)
+        try:
+            connection = await self._connect(endpoint, self._secret)
+        except ConnectionClosedError:
+            connection = await self._connect(endpoint, self._previous_secret)
         return RawConnection(connection, initiator=True)
 
-    async def _connect(self, maddr: Multiaddr) -> TCPConnection:
-        host, port = _host_and_port(maddr)
+    async def _connect(self, endpoint: Endpoint, secret: bytes | None) -> ReadWriteCloser:
+        """Connect to ``endpoint`` in the private network of ``secret``.
+
+        Raises:
+            CannotConnect: there is no connection on which to try the secret.
+            ConnectionClosedError: only if this peer has two secrets; the other one lacks ``secret``.
+
+        """
         try:
-            stream = await trio.open_tcp_stream(host, port)
+            stream = await trio.open_tcp_stream(endpoint.host, endpoint.port)
         except OSError as error:
             raise CannotConnect(_reason(error)) from error
-        connection = TCPConnection(stream, self._connections.discard)
-        self._connections.add(connection)
-        return connection
-
-    async def _connect_with(self, secret: bytes, maddr: Multiaddr) -> PrivateConnection:
-        """Connect to a peer that has ``secret``, or raise ConnectionClosedError."""
-        connection = await self._connect(maddr)
+        tcp = TCPConnection(stream, self._connections.discard)
+        self._connections.add(tcp)
         try:
+            connection = await self._upgrade(tcp, endpoint) if endpoint.is_websocket else tcp
+            if secret is None:
+                return connection
             private = PrivateConnection(connection, secret)
-            await private.greet()
+            if self._previous_secret is not None:
+                await private.greet()
         except BaseException:
-            connection.abort()
+            tcp.abort()
             raise
         return private
+
+    async def _upgrade(self, tcp: TCPConnection, endpoint: Endpoint) -> ReadWriteCloser:
+        if endpoint.tls_name is not None:
+            await tcp.start_tls(self._tls_context, endpoint.tls_name)
+        websocket = WebSocketConnection(tcp, is_dialled=True)
+        try:
+            await websocket.upgrade(endpoint)
+        except ConnectionClosedError as error:
+            raise CannotConnect(str(error)) from error
+        return websocket
+
+    @cached_property
+    def _tls_context(self) -> ssl.SSLContext:
+        """Trusts the authorities of the system, or those in ``SSL_CERT_FILE``, as Go does."""
+        return ssl.create_default_context()
 
     def create_listener(self, handler_function: THandler) -> IListener:
         return TCPListener(handler_function, self)
 
     def can_dial(self, maddr: Multiaddr) -> bool:
-        names = [protocol.name for protocol in maddr.protocols()]
-        return (
-            len(names) >= 2  # noqa: PLR2004 - a host and a port
-            and names[0] in _HOST_PROTOCOLS
-            and names[1] == "tcp"
-            and set(names[2:]) <= {"p2p"}
-        )
+        return endpoint_of(str(maddr)) is not None
 
     def can_listen(self, maddr: Multiaddr) -> bool:
-        return self.can_dial(maddr)
+        return why_cannot_listen(str(maddr)) is None
 
     def protocols(self) -> list[str]:
         return ["tcp"]
@@ -177,11 +206,15 @@ class TCPListener(IListener):
         self._transport = transport
         self._sockets: list[trio.SocketListener] = []
         self._scope = trio.CancelScope()
+        self._is_websocket = False
 
     async def listen(self, maddr: Multiaddr) -> None:
-        host, port = _host_and_port(maddr)
+        endpoint = _endpoint(maddr)
+        self._is_websocket = endpoint.is_websocket
         try:
-            sockets = await trio.open_tcp_listeners(port, host=host, backlog=_BACKLOG)
+            sockets = await trio.open_tcp_listeners(
+                endpoint.port, host=endpoint.host, backlog=_BACKLOG
+            )
         except OSError as error:
             self._transport.listen_failure = _reason(error)
             raise OpenConnectionError(f"{maddr}: {_reason(error)}") from error
@@ -189,7 +222,8 @@ class TCPListener(IListener):
         self.background_nursery.start_soon(self._accept_all)
 
     def get_addrs(self) -> tuple[Multiaddr, ...]:
-        return tuple(_multiaddr(listener.socket) for listener in self._sockets)
+        suffix = "/ws" if self._is_websocket else ""
+        return tuple(Multiaddr(_bound(listener.socket) + suffix) for listener in self._sockets)
 
     async def close(self) -> None:
         self._scope.cancel()
@@ -205,8 +239,11 @@ class TCPListener(IListener):
     async def _serve(self, stream: trio.SocketStream) -> None:
         with trio.CancelScope() as scope:
             connection = TCPConnection(stream, closed=lambda _: scope.cancel())
+            carrier: ReadWriteCloser = connection
+            if self._is_websocket:
+                carrier = WebSocketConnection(connection, is_dialled=False)
             try:
-                await self._handler(self._transport.accept(connection))
+                await self._handler(self._transport.accept(carrier))
             except Exception as error:  # noqa: BLE001 - one peer must not end the swarm
                 _log.debug("inbound connection failed: %s", error)
             finally:
@@ -218,16 +255,16 @@ def _connection_lost(error: Exception) -> ConnectionClosedError:
     return ConnectionClosedError(f"TCP connection lost: {reason}", transport="tcp")
 
 
-def _host_and_port(maddr: Multiaddr) -> tuple[str, int]:
-    match str(maddr).split("/"):
-        case ["", _, host, "tcp", port, *_]:
-            return host, int(port)
-    raise OpenConnectionError(f"{maddr} has no host and TCP port")
+def _endpoint(maddr: Multiaddr) -> Endpoint:
+    endpoint = endpoint_of(str(maddr))
+    if endpoint is None:
+        raise OpenConnectionError(f"{maddr} has no host and TCP port")
+    return endpoint
 
 
-def _multiaddr(bound: trio.socket.SocketType) -> Multiaddr:
-    host, port = bound.getsockname()[:2]
-    return Multiaddr(f"/{'ip6' if ':' in host else 'ip4'}/{host}/tcp/{port}")
+def _bound(listening: trio.socket.SocketType) -> str:
+    host, port = listening.getsockname()[:2]
+    return f"/{'ip6' if ':' in host else 'ip4'}/{host}/tcp/{port}"
 
 
 def _address_of(stream: trio.SocketStream) -> tuple[str, int] | None:

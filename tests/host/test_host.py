@@ -134,7 +134,7 @@ async def test_two_swarms_cannot_share_a_port() -> None:
 
 
 async def test_an_address_that_is_no_tcp_address_is_refused() -> None:
-    with pytest.raises(ListenFailed, match="udp/1/quic-v1: it is not"):
+    with pytest.raises(ListenFailed, match="udp/1/quic-v1: QUIC is not supported"):
         async with open_swarm(
             Identity.generate(), None, [Multiaddr("/ip4/127.0.0.1/udp/1/quic-v1")]
         ):
