@@ -34,11 +34,13 @@ from node.monitoring.events import Events
 from node.monitoring.ipfs_space import DISK_FULL, IPFSSpace
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
+from node.monitoring.reachability import silent_members
 from node.monitoring.watches import Watches
 from node.monitoring.write_history import WriteHistory
 from node.peers.address_sync import AddressSync
 from node.peers.directory import Directory
 from node.peers.discovery import MemberFinder
+from node.peers.leader_placement import LeaderPlacement
 from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
@@ -92,6 +94,13 @@ class Member:
             events,
             self._directory.name_of,
             heartbeat_timeout_s=config.consensus.raft.heartbeat_timeout_s,
+        )
+        self._placement = LeaderPlacement(
+            consensus,
+            self.client,
+            silent_members=lambda: silent_members(consensus.status()),
+            name_of=self._directory.name_of,
+            report=partial(events.add, "warning", "raft"),
         )
         self._finder = MemberFinder(consensus, addresses, DHT(swarm, streams, consensus.peers))
         self._floodsub = Floodsub(
@@ -232,6 +241,7 @@ class Member:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._directory.keep_up_to_date)
             nursery.start_soon(self._finder.run)
+            nursery.start_soon(self._placement.run)
             if self._config.cluster.mdns_interval_s:
                 listening = own_addresses((), map(str, self._swarm.listen_addrs))
                 nursery.start_soon(

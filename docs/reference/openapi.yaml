@@ -1702,6 +1702,10 @@ components:
           type: integer
           description: How many more voters may fail before writes stop, or -1 if there is no quorum now.
         members: {type: array, items: {$ref: "#/components/schemas/MemberOverview"}}
+        unconnected:
+          description: The peer IDs of each pair of running members that cannot connect to each other.
+          type: array
+          items: {type: array, items: {type: string}}
         pins:
           description: The pins of this peer.
           type: object

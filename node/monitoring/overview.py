@@ -31,6 +31,7 @@ from node.monitoring.peer_report import longest_round_trip_s, member_reports
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.recent_latency import RecentLatency
 from node.monitoring.timeout_advice import timeout_advice
+from node.monitoring.unconnected import link_report, unconnected_pairs, unconnected_problems
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_report import (
@@ -125,6 +126,7 @@ class Overview:
             is_disk_full=status.is_disk_full,
             leader=leader,
             content=content,
+            links=link_report(status),
         )
 
     async def gather(self) -> OverviewBody:
@@ -142,6 +144,11 @@ class Overview:
             for member in members
             if core.configuration.is_voter(ServerID(member["id"]))
         )
+        links = {
+            str(peer): each.links
+            for peer, each in answers.items()
+            if each and each.links is not None
+        }
         body = OverviewBody(
             id=core.server_id,
             peername=self._directory.name_of(self._consensus.peer_id),
@@ -151,6 +158,7 @@ class Overview:
             quorum=core.configuration.quorum(),
             may_fail=max(working - core.configuration.quorum(), -1),
             members=members,
+            unconnected=unconnected_pairs(core.configuration.ids, links),
             pins=pins,
             writes=WritesView(
                 committed=metrics.entries_applied,
@@ -349,6 +357,8 @@ def problems_of(body: OverviewBody, *, is_removed: bool, is_excluded: bool) -> l
     members = [each for each in body["members"] if each["problem"]]
     members.sort(key=lambda each: (each["is_reachable"], each["disk"] != "full"))
     problems = [f"{each['name']}: {each['problem']}" for each in members]
+    names = {each["id"]: each["name"] for each in body["members"]}
+    problems += unconnected_problems(body.get("unconnected", []), names)
     if body["leader"] is None:
         has_quorum = body["may_fail"] >= 0
         problems.append(

@@ -101,7 +101,8 @@ class OverviewBody(TypedDict):
     """The response. Daemons of earlier releases do not send the fields that are not required.
 
     ``may_fail`` is the number of voters that may still fail before writes stop. It is 0 if none may, and
-    -1 if there is no quorum now. ``problems`` begins with the most likely cause.
+    -1 if there is no quorum now. ``problems`` begins with the most likely cause. ``unconnected`` has the
+    IDs of each pair of running members that cannot connect to each other.
     """
 
     id: str
@@ -112,6 +113,7 @@ class OverviewBody(TypedDict):
     quorum: int
     may_fail: int
     members: list[MemberView]
+    unconnected: NotRequired[list[list[str]]]
     pins: PinsView
     copies: NotRequired[CopiesView]
     writes: WritesView

@@ -13,6 +13,14 @@ def is_reachable(peer: PeerStatus) -> bool:
     return peer.is_connected and (silent_s or 0) <= limits.SILENT_MEMBER_S
 
 
+def silent_members(status: RaftStatus) -> list[str]:
+    """Return the IDs of the members that this peer does not reach."""
+    members = status.core.configuration
+    return [
+        peer for peer, each in status.peers.items() if members.has(peer) and not is_reachable(each)
+    ]
+
+
 def reachable_voters(status: RaftStatus) -> int:
     """Return the number of voters that this peer reaches, itself included."""
     peers = status.peers

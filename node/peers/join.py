@@ -4,6 +4,9 @@ A Python member passes the new peer's address to the leader (``Consensus.LogAddP
 can connect to it. A Go member has only ``Cluster.PeerAdd``, and a Go leader finds a new peer only by an
 open connection. So the new peer connects to every member before it asks a Go member.
 
+No leader can connect to a peer behind NAT. So after such a refusal, the new peer connects to every
+member, and asks again without an address.
+
 A non-voter asks only with ``Consensus.AddNonVoter``. Go peers and earlier releases lack that method, so
 they cannot give it a vote by mistake.
 
@@ -45,7 +48,7 @@ from node.rpc.wire import (
     read_text,
 )
 from node.swarm.addresses import best_address
-from raft_over_libp2p.errors import MalformedMessage
+from raft_over_libp2p.errors import MalformedMessage, PeerNotAdded
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.types import Suffrage
@@ -66,6 +69,10 @@ _REPORT_EVERY_S: Final = 2.0
 
 class _AttemptFailed(Exception):
     """One member did not add this peer; the message says why."""
+
+
+class _NotAdded(_AttemptFailed):
+    """The leader cannot use this peer, usually because it cannot connect to the given address."""
 
 
 class Joiner:
@@ -191,20 +198,29 @@ class Joiner:
             await self._connect_to_all(description)  # A Go leader may not find this peer otherwise.
             return
         await self._confirm(description)
-        own = best_address(self._own, towards=address)
+        if own := best_address(self._own, towards=address):
+            try:
+                await self._ask_to_add(peer, description, own)
+            except _NotAdded as error:
+                self._report(f"{error}; trying over the connections that this peer opens")
+            else:
+                return
+        await self._connect_to_all(description)
+        await self._ask_to_add(peer, description, "")
+
+    async def _ask_to_add(self, peer: PeerID, description: PeerDescription, own: str) -> None:
+        """Ask ``peer`` to add this peer at the address ``own``, or over an open connection if it is ""."""
         self._report(f"asking {peer} to add {own}/p2p/{self._own_id}")
         if self._is_non_voter:
             await self._ask_as_non_voter(peer, description, own)
-        elif own is None or not await self._ask_python_member(peer, LOG_ADD_PEER, own):
+        elif not await self._ask_python_member(peer, LOG_ADD_PEER, own):
             await self._connect_to_all(description)
             await self._ask_go_member(peer)
 
     async def _ask_as_non_voter(
-        self, first: PeerID, description: PeerDescription, own: str | None
+        self, first: PeerID, description: PeerDescription, own: str
     ) -> None:
         """Ask ``first``, or else another member that knows non-voters."""
-        if own is None:
-            raise _AttemptFailed("this peer has no address at which the leader could connect to it")
         for peer in dict.fromkeys((first, *map(PeerID.parse, description.cluster_peers))):
             if await self._non_voters_of(peer) is not None and await self._ask_python_member(
                 peer, ADD_NON_VOTER, own
@@ -263,7 +279,9 @@ class Joiner:
         except RemoteError as error:
             if error.error_type is ErrorType.SERVER:
                 return False
-            raise _AttemptFailed(f"{peer} answered: {decode_error(str(error))}") from error
+            cause = decode_error(str(error))
+            failure = _NotAdded if isinstance(cause, PeerNotAdded) else _AttemptFailed
+            raise failure(f"{peer} answered: {cause}") from error
         except (CallNotSent, CallOutcomeUnknown) as error:
             raise _AttemptFailed(f"{peer}: {error}") from error
         return True

@@ -18,7 +18,7 @@ from multiaddr.exceptions import Error as MultiaddrError
 from keys.peer_id import PeerID
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.limits import DESCRIBE_S
-from node.rpc.methods import CLUSTER_ID
+from node.rpc.methods import CLUSTER_ID, CLUSTER_PEERS
 from node.rpc.wire import (
     EMPTY_STRUCT,
     decode_object,
@@ -140,6 +140,19 @@ async def ask_description(
         return decode_description(reply)
     except (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError) as error:
         return PeerDescription(id=str(peer), error=str(error))
+
+
+async def ask_peers(
+    client: RpcClient, member: PeerID, *, timeout_s: float
+) -> list[PeerDescription]:
+    """Have ``member`` describe all members. One that it does not reach has an ``error``.
+
+    Raises:
+        CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError: ``member`` gave no list.
+
+    """
+    async with client.stream(member, CLUSTER_PEERS, timeout_s=timeout_s) as replies:
+        return [decode_description(reply) async for reply in replies]
 
 
 async def describe_all(peers: Sequence[PeerID], describe: Describe) -> list[PeerDescription]:

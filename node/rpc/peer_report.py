@@ -61,6 +61,8 @@ class PeerReport:
     leader: LeaderReport | None
     content: ContentReport | None = None
     """None from a peer of an earlier release."""
+    links: Mapping[str, bool] | None = None
+    """By the ID of a member: whether it is connected. None from a peer of an earlier release."""
 
 
 def encode_report(report: PeerReport) -> bytes:

@@ -65,6 +65,8 @@ class MemorySwarm:
     def __init__(self, nursery: trio.Nursery) -> None:
         self.nursery = nursery
         self.down: set[PeerID] = set()
+        self.cut: set[frozenset[PeerID]] = set()
+        """The pairs that cannot connect."""
         self.handlers: dict[tuple[PeerID, str], StreamHandler] = {}
 
     def host(self, peer: PeerID) -> MemoryStreamHost:
@@ -79,7 +81,7 @@ class MemoryStreamHost:
     async def open_stream(self, peer: PeerID, protocol_id: str) -> MemoryStream:
         await trio.lowlevel.checkpoint()
         handler = self._swarm.handlers.get((peer, protocol_id))
-        if handler is None or peer in self._swarm.down:
+        if handler is None or peer in self._swarm.down or {peer, self._peer} in self._swarm.cut:
             raise PeerUnreachable("connection refused")
         near, far = pair()
         self._swarm.nursery.start_soon(handler, far, self._peer)

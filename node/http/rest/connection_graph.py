@@ -12,8 +12,8 @@ from node.http.backend import Backend
 from node.http.concurrent import call_each
 from node.http.json_objects import JSONObject
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
-from node.rpc.methods import CLUSTER_PEERS, SWARM_PEERS
-from node.rpc.peer_description import PeerDescription, decode_description
+from node.rpc.methods import SWARM_PEERS
+from node.rpc.peer_description import PeerDescription, ask_peers
 from node.rpc.wire import EMPTY_STRUCT
 from pinstate import go_msgpack
 from raft_over_libp2p.errors import RemoteProtocolError
@@ -76,9 +76,7 @@ class _Graph:
     async def _peers_of(self, member: PeerID) -> Sequence[PeerDescription]:
         if member == self._backend.consensus.peer_id:
             return await self._backend.directory.describe_peers()
-        call = self._backend.rpc.stream(member, CLUSTER_PEERS, timeout_s=limits.GRAPH_CALL_S)
-        async with call as replies:
-            return [decode_description(reply) async for reply in replies]
+        return await ask_peers(self._backend.rpc, member, timeout_s=limits.GRAPH_CALL_S)
 
     async def _ipfs_peers_of(self, member: PeerID) -> Sequence[PeerID]:
         if member == self._backend.consensus.peer_id:

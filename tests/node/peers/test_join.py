@@ -157,6 +157,29 @@ async def test_joining_peer_becomes_a_voter_and_its_address_is_logged(
         assert told[-1].startswith("votes after ")
 
 
+@pytest.mark.parametrize("is_non_voter", [False, True])
+async def test_peer_that_nobody_can_dial_joins_over_its_own_connections(
+    autojump_clock, is_non_voter
+) -> None:
+    told: list[str] = []
+    async with a_cluster_and_a_newcomer(told, is_non_voter=is_non_voter) as (world, joiner):
+        leader = world.leader
+
+        async def reach(peer, multiaddr, *, timeout_s):
+            if multiaddr is not None or leader.peer_id not in joiner._swarm.connected:
+                raise DialFailed("no route to host")
+
+        world.addresses[leader.peer_id].reach = reach
+        joiner._members = [line(B if leader.peer_id == A else A)]
+
+        await joiner.join()
+
+        assert leader.raft.configuration().is_voter(str(C)) != is_non_voter
+        assert C in leader.peers()
+        assert world.addresses[leader.peer_id].known(C) is None
+        assert "no route to host; trying over the connections that this peer opens" in told[1]
+
+
 async def test_non_voter_joins_through_the_member_that_knows_non_voters(autojump_clock) -> None:
     told: list[str] = []
     async with a_cluster_and_a_newcomer(told, is_non_voter=True) as (world, joiner):

@@ -1,0 +1,48 @@
+"""Finds the pairs of members that run, but cannot connect to each other."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from itertools import combinations
+from typing import Final
+
+from raft_over_libp2p.raft.status import RaftStatus
+
+_SHOWN_PAIRS: Final = 6
+
+
+def link_report(status: RaftStatus) -> dict[str, bool]:
+    """Return True for each connected member, and False for each one that this peer dialled in vain."""
+    return {
+        link.peer: link.is_connected
+        for link in status.links.values()
+        if link.is_connected or link.last_error
+    }
+
+
+def unconnected_pairs(
+    members: Collection[str], reports: Mapping[str, Mapping[str, bool]]
+) -> list[list[str]]:
+    """Return the sorted pairs of running ``members`` that cannot connect.
+
+    ``reports`` has the ``link_report`` of the members that gave one. A member runs if it gave a report,
+    or if one shows a connection to it. A pair counts if all reports of its two members agree, so a
+    member that has just started and has not dialled yet is in no pair.
+    """
+    running = {peer for links in reports.values() for peer in links if links[peer]} | set(reports)
+    return [
+        [one, other]
+        for one, other in combinations(sorted(running.intersection(members)), 2)
+        if {reports[a].get(b) for a, b in ((one, other), (other, one)) if a in reports} == {False}
+    ]
+
+
+def unconnected_problems(pairs: Sequence[Sequence[str]], names: Mapping[str, str]) -> list[str]:
+    """Return a sentence for each of the first pairs, and one that counts the others."""
+    problems = [
+        f"{names[one]} and {names[other]} cannot connect to each other"
+        for one, other in pairs[:_SHOWN_PAIRS]
+    ]
+    if len(pairs) > _SHOWN_PAIRS:
+        problems.append(f"{len(pairs)} pairs of members cannot connect; `status --json` lists all")
+    return problems
