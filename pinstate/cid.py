@@ -97,7 +97,7 @@ def raw_sha256_cid(content: bytes) -> bytes:
 
 def identity_multiaddr_cid(multiaddr: bytes) -> bytes:
     """Return a CID that contains ``multiaddr`` (CIDv1, raw, identity)."""
-    return _RAW_IDENTITY_PREFIX + _varint(len(multiaddr)) + multiaddr
+    return _RAW_IDENTITY_PREFIX + varint(len(multiaddr)) + multiaddr
 
 
 def multiaddr_of_identity_cid(cid: bytes) -> bytes:
@@ -177,7 +177,8 @@ def read_varint(data: bytes, position: int) -> tuple[int, int]:
     raise ValueError("it ends early")
 
 
-def _varint(value: int) -> bytes:
+def varint(value: int) -> bytes:
+    """Return the unsigned varint of ``value``."""
     out = bytearray()
     while value > 0x7F:  # noqa: PLR2004 - seven bits a byte
         out.append(value & 0x7F | 0x80)

@@ -6,9 +6,9 @@ from typing import Final
 
 MAX_RPC_MESSAGE_BYTES: Final = 256 * 1024
 """One request or answer with its header. A pin with all its metadata takes some KiB."""
-MAX_STREAM_MESSAGE_BYTES: Final = 2560 * 1024
-"""One argument or reply of a streaming call, with the data that arrived after it. An IPFS block has
-up to 2 MiB, and one read returns up to 256 KiB."""
+MAX_STREAM_MESSAGE_BYTES: Final = 4352 * 1024
+"""One argument or reply of a streaming call, with the data that arrived after it. A block from a CAR
+has up to 4 MiB, and one read returns up to 256 KiB."""
 MAX_RPC_NAME_BYTES: Final = 256
 """gorpc's ``MaxServiceIDLength``."""
 MAX_RPC_ERROR_BYTES: Final = 4096
