@@ -227,7 +227,9 @@ def _decode_text(text: str) -> bytes:
     if len(text) > MAX_CID_TEXT_CHARS:
         raise ValueError(f"it has {len(text)} characters, the limit is {MAX_CID_TEXT_CHARS}")
     prefix, digits = text[0], text[1:]
-    if len(text) == _V0_TEXT_CHARS and text.startswith("Qm"):
+    if text.startswith("Qm"):
+        if len(text) != _V0_TEXT_CHARS:
+            raise ValueError(f"it has {len(text)} characters, and a CIDv0 has {_V0_TEXT_CHARS}")
         prefix, digits = "z", text
     base = _MULTIBASES.get(prefix)
     if base is None:

@@ -1,0 +1,136 @@
+"""Recognises single lines of the text that Kubo, ``ipfs-cluster-ctl`` and ``raft-node`` print."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+from node.pinlist.records import Dialect, Form, PinListError, Record
+from node.pinlist.times import expiry_of
+
+_ADDED: Final = re.compile(r"(?:.*\x1b\[2K)?added (\w+)(?: (.*))?")
+"""With ``2>&1``, a progress bar and the code that erases it come first."""
+_PROGRESS: Final = re.compile(r"[\d.]+ (?:[KMGT]i)?B [/?].*")
+_PINNED: Final = re.compile(r"pinned (\w+) (recursive|direct)ly")
+_REMOTE: Final = re.compile(r"(\w+)\t(?:queued|pinning|pinned|failed)(?:\t([^\t]*))?")
+_ESCAPE: Final = re.compile(r'\\(?:[abfnrtv\\"]|x[0-7][0-9a-f]|u[0-9a-f]{4}|U000[0-9a-f]{5})')
+_CTL: Final = re.compile(
+    r"(?P<cid>\w+) \| (?P<name>.*?) ?\| (?P<type>[A-Z-]+?)(?P<direct>-DIRECT)? \| "
+    r"Repl\. Factor: (?P<min>-?\d{1,10})(?:--(?P<max>-?\d{1,10}))? \| Allocations: \[(?P<peers>[\w ]*)\] \| "
+    r"(?P<depth>Direct|Recursive(?:-\d+)?)"
+    r"(?: \| Metadata: (?P<metadata>yes|no)(?: \| Exp: (?P<expiry>[^|]+?)(?: \| Added: [^|]+)?)?)?"
+)
+_CTL_FIX: Final = "Use `ipfs-cluster-ctl --enc=json pin ls`"
+_STAMP: Final = r"\d{4,}-\d\d-\d\dT[\d:.+Z-]{8,}"
+_TABLE_CELLS: Final = {
+    "NAME": r"(?P<name>\S.*?)",
+    "MODE": r"(?P<mode>recursive|direct)",
+    "ALLOCATED": r"(?P<allocated>everywhere|\d+)",
+    "ADDED": _STAMP,
+    "EXPIRES": rf"(?P<expiry>never|{_STAMP})",
+    "CREATED": _STAMP + "(?:  .*)?",
+    "HOLDERS": "",
+}
+_ALL_COLUMNS: Final = ["NAME", "MODE", "ALLOCATED", "ADDED", "EXPIRES"]
+_TABLE_NOTE: Final = (
+    "the table does not show all options of a pin, such as its metadata; `pin ls --json` does"
+)
+
+
+def fields_of(cid: str, name: str | None) -> dict[str, Any]:
+    """Return a pin with ``name``, unless that is empty or only repeats the CID."""
+    return {"cid": cid, "name": name} if name and name != cid else {"cid": cid}
+
+
+def added(text: str) -> tuple[str, str] | None:
+    """Return the CID and the name in a line of ``ipfs add`` or ``ipfs-cluster-ctl add``."""
+    found = _ADDED.fullmatch(text) if "added " in text else None
+    return (found[1], _unescaped(found[2] or "")) if found else None
+
+
+def is_progress(text: str) -> bool:
+    """Return whether ``text`` is the progress bar of ``ipfs add``."""
+    return bool(_PROGRESS.fullmatch(text))
+
+
+def is_remote_pin(text: str) -> bool:
+    """Return whether ``text`` is a line of ``ipfs pin remote ls``."""
+    return bool(_REMOTE.fullmatch(text))
+
+
+def table_heading(text: str) -> list[str]:
+    """Return the columns after the CID if ``text`` is a heading of ``raft-node pin ls``."""
+    first, *columns = text.upper().split()
+    is_heading = first == "CID" and len(_TABLE_CELLS.keys() & columns) == len(columns)
+    return columns if is_heading else []
+
+
+def record_of(line: int, text: str, columns: list[str], dialect: Dialect) -> Record | None:
+    """Return the pin in a line of a listing, or None. ``columns`` are those of the last heading."""
+    if found := _REMOTE.fullmatch(text):
+        return Record(line, Form.KUBO_REMOTE, fields_of(found[1], _unescaped(found[2] or "")))
+    if found := _PINNED.fullmatch(text):
+        return Record(line, Form.KUBO_PIN_ADD, {"cid": found[1], "mode": found[2]})
+    if "| Repl. Factor: " in text:
+        return _ctl_record(line, text, dialect)
+    if columns or "  " in text:
+        return _table_record(line, text, columns, dialect)
+    return None
+
+
+def _unescaped(name: str) -> str:
+    """Kubo prints backslashes and control characters in a name as Go's escapes."""
+    if "\\" in _ESCAPE.sub("", name):
+        return name
+    return _ESCAPE.sub(lambda found: found[0].encode().decode("unicode_escape"), name)
+
+
+def _ctl_record(line: int, text: str, dialect: Dialect) -> Record:
+    found = _CTL.fullmatch(text)
+    if found is None:
+        raise PinListError(line, f"this line of `ipfs-cluster-ctl pin ls` is cut. {_CTL_FIX}")
+    fields = fields_of(found["cid"], found["name"]) | {
+        "mode": "direct" if found["direct"] or found["depth"] == "Direct" else "recursive",
+        "replication_factor_min": int(found["min"]),
+        "replication_factor_max": int(found["max"] or found["min"]),
+    }
+    if found["peers"] not in {"everywhere", ""}:
+        fields["allocations"] = found["peers"].split()
+    record = Record(line, Form.CTL_LS, fields)
+    if found["type"] != "PIN":
+        return record._replace(problem=f"the text does not show a sharded pin whole. {_CTL_FIX}")
+    if found["metadata"] == "yes":
+        problem = f"the pin has metadata, which this text does not show. {_CTL_FIX}"
+        return record._replace(problem=problem)
+    # A console with another code page turns the sign for infinity into other characters.
+    expiry = found["expiry"]
+    return _with_expiry(record, expiry if not expiry or expiry[0].isdigit() else "never", dialect)
+
+
+def _table_record(line: int, text: str, columns: list[str], dialect: Dialect) -> Record | None:
+    cells = [_TABLE_CELLS[name] for name in columns or _ALL_COLUMNS]
+    found = re.fullmatch(r"(?<! ) ++".join([r"(?P<cid>\w+)", *filter(None, cells)]), text)
+    if found is None:
+        if columns:
+            raise PinListError(line, "the row does not fit the heading. Use `pin ls --json`")
+        return None
+    row = found.groupdict()
+    fields = fields_of(row["cid"], "" if row.get("name") == "-" else row.get("name"))
+    if "mode" in row:
+        fields["mode"] = row["mode"]
+    if row.get("allocated") == "everywhere":
+        fields |= {"replication_factor_min": -1, "replication_factor_max": -1}
+    # The table cuts a time after 20 characters: before the fraction, or inside the zone.
+    expiry = row.get("expiry", "").rstrip("+-")
+    expiry = f"{expiry[:-1]}Z" if expiry.endswith(".") else expiry
+    return _with_expiry(Record(line, Form.OWN_TABLE, fields, notes=(_TABLE_NOTE,)), expiry, dialect)
+
+
+def _with_expiry(record: Record, text: str | None, dialect: Dialect) -> Record:
+    if not text:
+        return record
+    try:
+        expiry, notes = expiry_of(text, dialect)
+    except ValueError as error:
+        return record._replace(problem=str(error))
+    return record._replace(fields=record.fields | {"expire_at": expiry}, notes=record.notes + notes)

@@ -1,0 +1,77 @@
+"""What the parsers of all forms have in common: their options, their result and their error."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import tzinfo
+from enum import StrEnum
+from typing import Any, Literal, NamedTuple
+
+from node.errors import ExitCode, NodeError
+from node.escaping import escape_controls
+from node.pinlist.limits import MAX_SHOWN_CHARS
+
+
+class PinListError(NodeError):
+    """A list is malformed or ambiguous. The message names the line, the cause and the fix."""
+
+    exit_code = ExitCode.USAGE
+
+    def __init__(self, line: int, problem: object) -> None:
+        self.line = line
+        super().__init__(escape_controls(f"line {line}: {problem}. Nothing was changed."))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Dialect:
+    """What a list does not say about itself. With None, the reader finds out or refuses."""
+
+    form: Literal["plain", "ipfs-pin-ls", "csv"] | None = None
+    encoding: str | None = None
+    date_order: Literal["dmy", "mdy"] | None = None
+    time_zone: tzinfo | None = None
+    """The zone of times that name none. With None, they are read as UTC, with a note."""
+
+
+class Form(StrEnum):
+    """The forms of a list, as they are named to the user."""
+
+    PLAIN = "CIDs with optional names"
+    PATHS = "IPFS paths or URLs"
+    KUBO_LS = "output of `ipfs pin ls`"
+    KUBO_ADD = "output of `ipfs add`"
+    KUBO_PIN_ADD = "output of `ipfs pin add`"
+    KUBO_REMOTE = "output of `ipfs pin remote ls`"
+    CTL_LS = "output of `ipfs-cluster-ctl pin ls`"
+    OWN_TABLE = "table of `raft-node pin ls`"
+    JSON = "pins in JSON"
+    OLD_EXPORT = "export of an IPFS Cluster before 1.0"
+    CSV = "CSV"
+    TSV = "TSV"
+
+
+class Skip(StrEnum):
+    """Why an entry of a list is not a pin."""
+
+    INDIRECT = "indirect"
+    INSIDE = "inside a listed folder"
+    EXPIRED = "expired"
+
+
+class Record(NamedTuple):
+    """One entry of a list, before its values are checked."""
+
+    line: int
+    form: Form
+    fields: dict[str, Any]
+    """As in the JSON of IPFS Cluster 1.x, but ``cid`` may be a path or a URL."""
+    skip: Skip | None = None
+    problem: str = ""
+    """Why the options of the pin are not known. The CID is good enough to remove the pin."""
+    notes: tuple[str, ...] = ()
+    """What the user should know about the options."""
+
+
+def shown(text: str) -> str:
+    """Return the beginning of ``text`` in quotes, for a message."""
+    return repr(text[:MAX_SHOWN_CHARS]) + "..." * (len(text) > MAX_SHOWN_CHARS)

@@ -1,0 +1,184 @@
+"""Reads CSV and TSV as spreadsheets save them.
+
+The first row that contains something like a CID is the first pin. Rows above it are titles, and one
+of them may be the header. From the first pin on, a row that is not empty, a comment or the header again
+must be a pin.
+"""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import Iterator
+from itertools import chain, islice
+from typing import Final
+
+from node.pinlist import listings
+from node.pinlist.columns import fields_of_header, names_cid, record_of_row, word_of
+from node.pinlist.limits import MAX_HEAD_LINES, MAX_NOTES
+from node.pinlist.records import Dialect, Form, PinListError, Record, shown
+from node.pinlist.targets import resembles_target
+from node.pinlist.text import Text, check_length
+
+_SEPARATORS: Final = "\t;,|"
+_SEP_LINE: Final = re.compile(r'"?sep=(.)"?[,;\t]*', re.IGNORECASE)
+_JSON: Final = re.compile(r'\s*(?:\{|\[\s*(?:[{"\]]|$))')
+_WORD_AND_NAME: Final = re.compile(r"\s*(?:added )?([^\s,;|]+) +[^\s,;]")
+_AS_TEXT: Final = re.compile(r'="(.*)"')
+"""A formula that keeps a spreadsheet from converting a value."""
+_PAIR: Final = 2
+
+_Row = tuple[int, list[str]]
+
+
+def separator_of(text: Text, dialect: Dialect) -> str | None:
+    """Return the separator of cells, or None if the text is not a spreadsheet."""
+    if dialect.form not in {None, "csv"}:
+        return None
+    filled = (line for _, line in text.lines() if line.strip(_SEPARATORS + ' "'))
+    for line in islice(filled, MAX_HEAD_LINES):
+        if found := _SEP_LINE.fullmatch(line.strip(" ")):
+            return found[1] if found[1] != '"' else ","
+        if not dialect.form and _is_other_form(line):
+            return None
+        if line.startswith("#") and not line.startswith(tuple(f"#{s}" for s in _SEPARATORS)):
+            continue
+        if separator := _separator_in(line):
+            return separator
+    return "," if dialect.form else None
+
+
+def _separator_in(line: str) -> str | None:
+    """Return the separator that sets a CID, or the header of the CIDs, apart in ``line``."""
+    for separator in sorted(_SEPARATORS, key=line.count, reverse=True):
+        cells = [cell.strip().strip('="') for cell in line.split(separator)]
+        if (len(cells) > 1 or '"' in line) and any(
+            names_cid(cell) or (resembles_target(cell) and "\t" not in cell and ";" not in cell)
+            for cell in cells
+        ):
+            return separator
+    return "," if names_cid(line) and word_of(line) != "cid" else None
+
+
+def _is_other_form(line: str) -> bool:
+    if _JSON.match(line) or listings.is_remote_pin(line.strip()):
+        return True
+    named = _WORD_AND_NAME.match(line)
+    return bool(named and resembles_target(named[1]))
+
+
+def sheet_records(text: Text, separator: str, dialect: Dialect) -> Iterator[Record]:
+    """Yield the pins of a spreadsheet. Raises ``PinListError``."""
+    form = Form.TSV if separator == "\t" else Form.CSV
+    rows = _rows(text, separator)
+    (header_line, header), first = _header_and_first_pin(rows)
+    if first is None:
+        return
+    try:
+        fields = _fields(header, first[1])
+    except ValueError as error:
+        raise PinListError(header_line or first[0], error) from None
+    unread = [
+        shown(cell) for cell, field in zip(header, fields, strict=False) if cell and not field
+    ]
+    notes = (f"these columns were not read: {', '.join(unread[:MAX_NOTES])}",) if unread else ()
+    for line, row in chain([first], rows):
+        cells = {field: cell for field, cell in zip(fields, row, strict=False) if field}
+        cid = cells.get("cid", "")
+        if row == header or (row[0].startswith("#") and not resembles_target(cid)):
+            continue
+        if not header and _is_row_of_cids(row):
+            yield from (Record(line, form, {"cid": cell}) for cell in row if cell)
+            continue
+        _check_row(line, row, fields, header)
+        if not cid:
+            raise PinListError(line, "the row has no CID. Remove it, or begin it with #")
+        record = record_of_row(line, form, cells, dialect)
+        yield record._replace(notes=notes + record.notes)
+
+
+def _rows(text: Text, separator: str) -> Iterator[_Row]:
+    """Yield the first line and the cells of each row that is not empty, without empty last cells."""
+    start, chars = 0, 0
+
+    def lines() -> Iterator[str]:
+        nonlocal start, chars
+        for number, line in text.lines():
+            is_comment = line.startswith("#") and separator not in line
+            if chars or not (is_comment or _SEP_LINE.fullmatch(line.strip(" "))):
+                start, chars = start if chars else number, chars + len(line) + 1
+                check_length(start, chars - 1)
+                yield line + "\n"
+        if chars:
+            raise PinListError(start, 'a quote is not closed. Write a quote inside a cell as ""')
+
+    for row in csv.reader(lines(), delimiter=separator, skipinitialspace=separator != " "):
+        chars = 0
+        cells = [found[1] if (found := _AS_TEXT.fullmatch(c)) else c.strip() for c in row]
+        while cells and not cells[-1]:
+            cells.pop()
+        if cells:
+            yield start, cells
+
+
+def _header_and_first_pin(rows: Iterator[_Row]) -> tuple[_Row, _Row | None]:
+    """The header is the row that names the CID, or else a row as wide as the first pin above it."""
+    above: _Row = (0, [])
+    header: _Row | None = None
+    for line, row in rows:
+        if any(map(resembles_target, row)) and (header or not row[0].startswith("# ")):
+            is_header = len(above[1]) >= max(len(row), _PAIR) and not above[1][0].startswith("#")
+            return header or (above if is_header else (0, [])), (line, row)
+        if any(map(names_cid, row)) and (header is None or len(row) >= len(header[1])):
+            header = line, row
+        elif header and not row[0].startswith("#"):
+            return header, (line, row)
+        above = line, row
+    if header is None and above[0]:
+        raise PinListError(above[0], "no row contains a CID")
+    return header or above, None
+
+
+def _fields(header: list[str], first: list[str]) -> list[str]:
+    """Return the field of each column. Without a header for it, the first pin shows the CID's."""
+    fields = fields_of_header(header)
+    found = [index for index, cell in enumerate(first) if resembles_target(cell)]
+    if "cid" in fields:
+        index = fields.index("cid")
+        is_certain = index in found or len(found) != 1 or "cid" in word_of(header[index])
+        if is_certain:
+            return fields
+        fields[index] = ""  # Such as a column "hash" with checksums.
+    if header and len(found) > 1:
+        raise ValueError("several columns contain CIDs. Name the right one cid")
+    fields += [""] * (max(len(first), found[0] + _PAIR) - len(fields))
+    fields[found[0]] = "cid"
+    if not header:
+        filled = [index for index, cell in enumerate(first) if cell and index != found[0]]
+        fields[filled[0] if filled else found[0] - 1 if found[0] else 1] = "name"
+    return fields
+
+
+def _is_row_of_cids(row: list[str]) -> bool:
+    return len(row) > _PAIR and all(map(resembles_target, row))
+
+
+def _check_row(line: int, row: list[str], fields: list[str], header: list[str]) -> None:
+    """Refuse a row with a cell whose meaning is not known."""
+    if header:
+        if len(row) > max(len(header), fields.index("cid") + 1):
+            raise PinListError(
+                line,
+                f"the row has {len(row)} cells, and the header has {len(header)}. Name every "
+                "column, and put quotes around a cell that contains the separator",
+            )
+        return
+    others = [cell for index, cell in enumerate(row) if cell and index != fields.index("cid")]
+    name = "".join(row[fields.index("name") :][:1])
+    is_name = name not in {"recursive", "direct", "indirect"} and not resembles_target(name)
+    if others and not (others == [name] and (is_name or name == row[fields.index("cid")])):
+        raise PinListError(
+            line,
+            f"the meaning of {shown(others[-1])} is not known. Add a first row that names the "
+            "columns, such as cid,name,mode,expires",
+        )
