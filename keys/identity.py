@@ -1,8 +1,7 @@
 """A peer's private key, and IPFS Cluster's file for it (``identity.json``).
 
-The file has the key in go-libp2p's format: a protobuf ``PrivateKey`` whose data are the 32 bytes of
-the seed and the 32 bytes of the public key. py-libp2p cannot read this format. It writes only the
-seed, which Go rejects.
+The file has the key in go-libp2p's format, which ``key_types`` describes. New identities have an
+Ed25519 key. Those of Go peers may also have an RSA or a secp256k1 key.
 
 A traceback may show local variables. Functions that handle key material therefore return a
 description of an error, and a caller without key material raises it.
@@ -20,50 +19,58 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from keys.errors import InvalidIdentity, UnsafeFile
+from keys.key_types import (
+    SEED_BYTES,
+    KeyType,
+    ed25519_public_data,
+    key_message,
+    peer_id_of,
+    rsa_public_data,
+    secp256k1_public_data,
+    split_private_key,
+)
 from keys.peer_id import PeerID
 from keys.private_file import create_private_file, read_private_file
 
 MAX_IDENTITY_FILE_BYTES: Final = 64 * 1024
 """Maximum size of the file. An identity takes 200 bytes; one with a large RSA key, below 16 KiB."""
 
-_SEED_BYTES: Final = 32
-_PUBLIC_KEY_BYTES: Final = 32
-_DATA_BYTES: Final = _SEED_BYTES + _PUBLIC_KEY_BYTES
-_OLD_DATA_BYTES: Final = _DATA_BYTES + _PUBLIC_KEY_BYTES
+_DATA_BYTES: Final = 64
+"""The data of a private Ed25519 key: the seed and the public key."""
+_OLD_DATA_BYTES: Final = 96
 """Until 2019 Go wrote the public key twice. It still accepts that."""
-_KEY_TYPES: Final = {0: "RSA", 1: "Ed25519", 2: "Secp256k1", 3: "ECDSA"}
-_ED25519: Final = 1
-_TYPE_TAG: Final = 0x08
-_DATA_TAG: Final = 0x12
-_ONE_BYTE_VARINT: Final = 0x80
 
 
 class Identity:
-    """An Ed25519 private key and its peer ID.
+    """A private key and its peer ID. The constructor takes the seed of an Ed25519 key.
 
     Only :meth:`reveal_seed`, :meth:`private_key_protobuf`, :meth:`to_json` and :meth:`save` expose
     the key. No repr, pickle or traceback shows it.
     """
 
-    __slots__ = ("_public_key", "_seed", "peer_id")
-    _seed: bytes
+    __slots__ = ("_private_data", "_public_key", "key_type", "peer_id")
+    _private_data: bytes
     _public_key: bytes
+    key_type: KeyType
     peer_id: PeerID
 
     def __init__(self, seed: bytes) -> None:
         length = len(seed)
-        if length == _SEED_BYTES:
-            self._seed = bytes(seed)
-            self._public_key = _public_key_of(self._seed)
-            self.peer_id = PeerID.of_ed25519_public_key(self._public_key)
+        if length == SEED_BYTES:
+            public = ed25519_public_data(bytes(seed))
+            self._set(KeyType.ED25519, bytes(seed) + public, public)
         del seed
-        if length != _SEED_BYTES:
-            raise InvalidIdentity(f"an Ed25519 seed must have {_SEED_BYTES} bytes, not {length}")
+        if length != SEED_BYTES:
+            raise InvalidIdentity(f"an Ed25519 seed must have {SEED_BYTES} bytes, not {length}")
+
+    def _set(self, key_type: KeyType, private_data: bytes, public_data: bytes) -> None:
+        self.key_type, self._private_data, self._public_key = key_type, private_data, public_data
+        self.peer_id = peer_id_of(key_type, public_data)
 
     @staticmethod
     def generate() -> Identity:
         """Return a new random identity."""
-        return Identity(secrets.token_bytes(_SEED_BYTES))
+        return Identity(secrets.token_bytes(SEED_BYTES))
 
     @staticmethod
     def from_seed(seed: bytes) -> Identity:
@@ -80,7 +87,7 @@ class Identity:
         """Return the identity in the text of an ``identity.json``.
 
         Raises:
-            InvalidIdentity: the text is malformed, the key type is not Ed25519, or the id does not
+            InvalidIdentity: the text is malformed, the key type is not supported, or the id does not
                 match the key.
 
         """
@@ -96,7 +103,7 @@ class Identity:
 
         Raises:
             InvalidIdentity: other users can access the file, it is not a regular file, or it has
-                no valid Ed25519 identity. The message shows the path.
+                no valid identity. The message shows the path.
             OSError: the file cannot be opened.
 
         """
@@ -132,21 +139,24 @@ class Identity:
         return json.dumps(fields, indent=4)
 
     def private_key_protobuf(self) -> bytes:
-        """Return Go's ``PrivateKey`` message: ``08 01 12 40``, seed, public key (68 bytes)."""
-        header = bytes([_TYPE_TAG, _ED25519, _DATA_TAG, _DATA_BYTES])
-        return header + self._seed + self._public_key
+        """Return Go's ``PrivateKey`` message."""
+        return key_message(self.key_type, self._private_data)
 
     def reveal_seed(self) -> bytes:
-        """Return the 32 bytes of the private key."""
-        return self._seed
+        """Return the 32 bytes of an Ed25519 private key. Other types raise ``InvalidIdentity``."""
+        if self.key_type is not KeyType.ED25519:
+            raise InvalidIdentity(f"{self.peer_id} has no Ed25519 key, so it has no seed")
+        return self._private_data[:SEED_BYTES]
 
     @property
     def public_key(self) -> bytes:
-        """The 32 raw bytes of the Ed25519 public key."""
+        """The data of libp2p's ``PublicKey`` message: for Ed25519, the 32 raw bytes of the key."""
         return self._public_key
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Identity) and hmac.compare_digest(self._seed, other._seed)
+        return isinstance(other, Identity) and hmac.compare_digest(
+            self.private_key_protobuf(), other.private_key_protobuf()
+        )
 
     def __hash__(self) -> int:
         return hash(self.peer_id)
@@ -160,13 +170,6 @@ class Identity:
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("an Identity cannot be pickled or copied")
-
-
-def _public_key_of(seed: bytes) -> bytes:
-    # Importing cryptography takes 25 ms, and most commands need no key.
-    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-
-    return Ed25519PrivateKey.from_private_bytes(seed).public_key().public_bytes_raw()
 
 
 def _identity_of_file(path: Path) -> Identity | str:
@@ -204,18 +207,24 @@ def _identity_of_json(text: str) -> Identity | str:
 
 def _identity_of_protobuf(message: bytes) -> Identity | str:
     """Return the identity in a libp2p ``PrivateKey`` message, or a description of the error."""
-    header, data = message[:4], message[4:]
-    if len(header) < 4 or header[0] != _TYPE_TAG:  # noqa: PLR2004 - tag, type, tag, length
-        return "private_key is not a libp2p private key"
-    if header[1] != _ED25519:
-        name = _KEY_TYPES.get(header[1], f"unknown ({header[1]})")
-        return f"private_key is of type {name}; only Ed25519 keys are supported"
-    if header[2] != _DATA_TAG or header[3] >= _ONE_BYTE_VARINT or header[3] != len(data):
-        return "private_key is a truncated or too long libp2p private key"
+    parts = split_private_key(message)
+    if isinstance(parts, str):
+        return f"private_key {parts}"
+    key_type, data = parts
+    if key_type is KeyType.ED25519:
+        return _identity_of_ed25519(data)
+    public = rsa_public_data(data) if key_type is KeyType.RSA else secp256k1_public_data(data)
+    if isinstance(public, str):
+        return f"private_key {public}"
+    identity = Identity.__new__(Identity)
+    identity._set(key_type, data, public)  # noqa: SLF001 - the constructor is for Ed25519
+    return identity
+
+
+def _identity_of_ed25519(data: bytes) -> Identity | str:
     if len(data) not in {_DATA_BYTES, _OLD_DATA_BYTES}:
         return f"private_key has {len(data)} bytes of key data, expected {_DATA_BYTES} for Ed25519"
-    identity = Identity(data[:_SEED_BYTES])
-    copies = (len(data) - _SEED_BYTES) // _PUBLIC_KEY_BYTES
-    if data[_SEED_BYTES:] != identity.public_key * copies:
+    identity = Identity(data[:SEED_BYTES])
+    if data[SEED_BYTES:] not in {identity.public_key, identity.public_key * 2}:
         return "private_key has a public key that does not match its seed"
     return identity

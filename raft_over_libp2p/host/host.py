@@ -13,7 +13,6 @@ import libp2p.network.connection.swarm_connection as swarm_connection_module
 import trio
 from libp2p import new_swarm
 from libp2p.abc import IHost, INetStream
-from libp2p.crypto.ed25519 import create_new_key_pair
 from libp2p.crypto.x25519 import create_new_key_pair as create_new_x25519_key_pair
 from libp2p.custom_types import StreamHandlerFn, TProtocol
 from libp2p.host.basic_host import BasicHost
@@ -33,6 +32,7 @@ from raft_over_libp2p.host import limits
 from raft_over_libp2p.host.dialing import AddressBook, Dialler
 from raft_over_libp2p.host.endpoint import why_cannot_listen
 from raft_over_libp2p.host.errors import DialFailed, ListenFailed
+from raft_over_libp2p.host.key_pair import key_pair_of
 from raft_over_libp2p.host.record_layer import NoiseSecurity, TLSSecurity
 from raft_over_libp2p.host.tcp import TCPTransport
 from raft_over_libp2p.host.yamux import BareHandler, BareProtocols, YamuxMuxer
@@ -323,7 +323,7 @@ async def open_swarm(
 def _new_host(
     identity: Identity, transport: TCPTransport, max_connections: int
 ) -> tuple[AnnouncingHost, Swarm]:
-    key_pair = create_new_key_pair(identity.reveal_seed())
+    key_pair = key_pair_of(identity)
     swarm = new_swarm(
         key_pair=key_pair,
         transports=[transport],

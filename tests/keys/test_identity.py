@@ -173,8 +173,11 @@ PUBLIC = Identity(SEED).public_key
         ('{"id": "x", "private_key": "%%"}', "not base64"),
         (json_with(b""), "not a libp2p private key"),
         (json_with(b"\x12\x40\x08\x01"), "not a libp2p private key"),
-        (json_with(b"\x08\x00\x12\x03abc"), "type RSA; only Ed25519"),
-        (json_with(b"\x08\x02\x12\x20" + SEED), "type Secp256k1; only Ed25519"),
+        (json_with(b"\x08\x00\x12\x03abc"), "a malformed RSA key"),
+        (json_with(b"\x08\x00\x12\x80\x20" + bytes(4096)), "too large; only RSA keys of"),
+        (json_with(b"\x08\x02\x12\x20" + bytes(32)), "a malformed secp256k1 key"),
+        (json_with(b"\x08\x02\x12\x20" + b"\xff" * 32), "a malformed secp256k1 key"),
+        (json_with(b"\x08\x02\x12\x01?"), "expected 32 for secp256k1"),
         (json_with(b"\x08\x03\x12\x20" + SEED), "type ECDSA; only Ed25519"),
         (json_with(b"\x08\x09\x12\x20" + SEED), r"type unknown \(9\)"),
         (json_with(b"\x08\x01\x12\x20" + SEED), "32 bytes of key data"),
@@ -204,7 +207,7 @@ def test_private_key_in_the_id_field_is_not_shown() -> None:
 
 def test_error_for_malformed_identity_file_shows_path_and_reason(go_file: Path) -> None:
     go_file.write_text(json_with(b"\x08\x00\x12\x03abc"))
-    with pytest.raises(InvalidIdentity, match=f"{go_file}: .*type RSA"):
+    with pytest.raises(InvalidIdentity, match=f"{go_file}: .*malformed RSA"):
         Identity.load(go_file)
 
 

@@ -8,11 +8,8 @@ from collections.abc import Iterable
 
 import pytest
 import trio
-from cryptography.hazmat.primitives.asymmetric import rsa
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from libp2p.crypto.ed25519 import create_new_key_pair
 from libp2p.crypto.keys import PrivateKey
-from libp2p.crypto.rsa import RSAPrivateKey
 from libp2p.peer.id import ID
 from libp2p.pubsub.pb.rpc_pb2 import RPC, Message
 
@@ -22,6 +19,7 @@ from node.swarm import limits
 from node.swarm.delimited import delimited, read_delimited
 from node.swarm.floodsub import PROTOCOL_ID, Floodsub
 from raft_over_libp2p.transport.streams import StreamBroken
+from tests.keys.other_types import rsa_identity, rsa_key, secp256k1_identity
 from tests.node.memory_streams import MemoryStream, MemorySwarm
 from tests.pinstate.cluster_vectors import FIXTURES
 
@@ -229,10 +227,7 @@ async def test_wrong_pubsub_message_is_neither_received_nor_passed_on(
 async def test_malformed_key_of_a_member_with_an_rsa_key_is_ignored(
     autojump_clock, swarm: MemorySwarm
 ) -> None:
-    made = rsa.generate_private_key(65537, 2048)  # py-libp2p needs seconds to make one
-    key = RSAPrivateKey.from_bytes(
-        made.private_bytes(Encoding.DER, PrivateFormat.TraditionalOpenSSL, NoEncryption())
-    )
+    key = rsa_key()
     peer_id = ID.from_pubkey(key.get_public_key()).to_bytes()
     peer = Peer(swarm, A, [*ids(A, B), PeerID(peer_id)])
     stream = await PlayedPeer(swarm, B).open(A)
@@ -245,6 +240,20 @@ async def test_malformed_key_of_a_member_with_an_rsa_key_is_ignored(
     await trio.sleep(1)
 
     assert [(PeerID(peer_id), b"data")] == peer.received
+
+
+async def test_members_with_each_type_of_key_accept_each_others_messages(
+    autojump_clock, swarm: MemorySwarm
+) -> None:
+    identities = [A, rsa_identity(), secp256k1_identity()]
+    peers = [Peer(swarm, identity, ids(*identities)) for identity in identities]
+    await trio.sleep(2)
+
+    for peer in peers:
+        peer.floodsub.publish(b"data")
+    await trio.sleep(1)
+
+    assert [2, 2, 2] == [len(peer.received) for peer in peers]
 
 
 async def test_repeated_pubsub_message_is_ignored(autojump_clock, swarm: MemorySwarm) -> None:
