@@ -7,6 +7,7 @@ an operation diverges from that of the others. The rules are those of go-multiad
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
@@ -23,6 +24,8 @@ _UNIX: Final = 400
 _GARLIC64_BYTES: Final = 386
 _GARLIC32_BYTES: Final = 32
 _GARLIC32_ENCRYPTED_BYTES: Final = 35
+_OLD_P2P: Final = re.compile(r"/ipfs(?=/[0-9A-Za-z]{32,}(/|$))")
+"""The earlier name of ``/p2p``. Go reads it, and the package multiaddr does not."""
 
 _FIXED_BYTES: Final = {
     4: 4, 6: 2, 33: 2, 41: 16, 43: 1, 132: 2, 273: 2, 444: 12, 445: 37, 777: 8,
@@ -74,7 +77,8 @@ def parse_multiaddr(value: bytes | str) -> Multiaddr:
     from multiaddr.exceptions import Error
 
     try:
-        address = Multiaddr(value)
+        is_text = isinstance(value, str) and "/unix/" not in value
+        address = Multiaddr(_OLD_P2P.sub("/p2p", str(value)) if is_text else value)
         str(address)
     except (Error, ValueError) as error:
         raise ValueError(f"{value!r} is not a multiaddr: {error}") from None

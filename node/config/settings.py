@@ -13,7 +13,7 @@ from typing import Any, Final, TypeAlias
 
 from node.config.deprecated import DeprecatedSettings
 from node.config.folder import Folder
-from node.config.peer_multiaddr import split_peer_address
+from node.config.peer_multiaddr import split_peer_addresses
 from node.config.schema import COMPONENTS, JSONValue, Kind, Setting
 from node.config.service_json import ServiceJSON
 from node.config.values import check
@@ -326,7 +326,7 @@ def _check_combinations(path: Path, cluster: _Values, raft: _Values, own: _Value
             raise ConfigError(path, key, problem)
     for text in own["join_multiaddresses"]:
         try:
-            split_peer_address(text)
+            split_peer_addresses([text])
         except ValueError as error:
             key = "consensus.raft_node.join_multiaddresses"
             raise ConfigError(path, key, str(error)) from error

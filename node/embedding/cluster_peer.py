@@ -17,7 +17,7 @@ from node.api.errors import Unavailable
 from node.api.pin_query import checked_seconds
 from node.api.store import AsyncContentStore, ContentStore, check_store
 from node.config import Folder, load_config
-from node.config.peer_multiaddr import split_peer_address
+from node.config.peer_multiaddr import split_peer_addresses
 from node.consensus import Consensus
 from node.embedding.local_cluster import LocalCluster
 from node.embedding.peer_folder import PeerArguments, open_folder
@@ -129,7 +129,7 @@ def _check_same_cluster(running: RunningPeer) -> None:
     """Refuse ``join`` for a peer that has founded a cluster of one. It would stay alone unnoticed."""
     config = running.stored.config
     members = set(map(str, running.backend.consensus.peers()))
-    named = {split_peer_address(address)[0] for address in config.join_multiaddrs}
+    named = {peer for peer, _ in split_peer_addresses(config.join_multiaddrs)}
     if not members or members & named:
         return
     if len(members) == 1 and load_config(config.folder, {}).is_bootstrapped:
@@ -137,7 +137,8 @@ def _check_same_cluster(running: RunningPeer) -> None:
             f"the peer in {config.folder.path} has founded a cluster and is its only member, so it "
             "cannot join another one. Leave out join= to go on with its pins."
         )
-    logger.warning("join= names no member of this peer's cluster, and is ignored")
+    if named:
+        logger.warning("join= names no member of this peer's cluster, and is ignored")
 
 
 async def _wait_until_ready(consensus: Consensus, timeout_s: float) -> None:

@@ -16,7 +16,7 @@ from multiaddr import Multiaddr
 from keys.peer_id import PeerID
 from node.api.allocator import Allocator
 from node.api.store import AsyncContentStore, ContentStore
-from node.config.peer_multiaddr import split_peer_address
+from node.config.peer_multiaddr import split_peer_addresses
 from node.consensus import Consensus
 from node.embedding.stored_peer import StoredPeer
 from node.errors import ConfigError
@@ -31,6 +31,7 @@ from node.peers.join import Joiner
 from node.swarm.addresses import SwarmAddresses, own_addresses
 from node.tracker.record import has_entries
 from raft_over_libp2p.host import DialFailed, PeerSwarm, open_swarm
+from raft_over_libp2p.host.endpoint import dnsaddr_name
 from raft_over_libp2p.host.limits import MAX_CONNECTIONS
 from raft_over_libp2p.raft.single_error import single_error
 
@@ -132,7 +133,7 @@ async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> Asyn
             background.start_soon(member.run)
             if not backend.consensus.peers():
                 background.start_soon(_join, running, swarm)
-            for peer_id, address in map(split_peer_address, config.join_multiaddrs):
+            for peer_id, address in split_peer_addresses(config.join_multiaddrs):
                 if (peer := PeerID.parse(peer_id)) in backend.consensus.peers():
                     background.start_soon(_try_to_connect, swarm, peer, address)
             yield
@@ -151,13 +152,13 @@ async def _try_to_connect(swarm: PeerSwarm, member: PeerID, address: str) -> Non
 async def _join(running: RunningPeer, swarm: PeerSwarm) -> None:
     config, consensus = running.stored.config, running.backend.consensus
     own = {*running.addresses.own, *own_addresses((), map(str, swarm.listen_addrs))}
-    for member in config.join_multiaddrs:
-        if split_peer_address(member)[1] in own:
+    for peer, address in split_peer_addresses(config.join_multiaddrs):
+        if address in own and not dnsaddr_name(address):  # All members may share a /dnsaddr.
             raise ConfigError(
                 config.folder.service_json,
                 "consensus.raft_node.join_multiaddresses",
-                f"{member} is this peer itself, not a member of the cluster. Use the address that "
-                "a member's daemon prints: raft-node init --force --join ADDRESS",
+                f"{address}/p2p/{peer} is this peer itself, not a member of the cluster. Use the "
+                "address that a member's daemon prints: raft-node init --force --join ADDRESS",
             )
     members = list(config.join_multiaddrs)
     if consensus.status().has_lost_state:  # The member that first added it may be gone.

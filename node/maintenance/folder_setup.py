@@ -16,6 +16,8 @@ from node.config.service_json import ServiceJSON
 from node.config.settings import load_config
 from node.errors import ConfigError, FolderError
 from node.swarm.addresses import Peerstore
+from pinstate.multiaddr_check import parse_multiaddr
+from raft_over_libp2p.host.endpoint import why_cannot_dial, why_cannot_listen
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,6 +77,7 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
     founders = Peerstore.of(peer.peers, source="--peers").without(own)
     to_join = Peerstore.of(peer.join, source="--join")
     _check_to_join(to_join, own)
+    _check_supported(peer, founders, to_join)
     members = [] if peer.join or peer.is_waiting else [own, *founders.addresses]
     try:
         folder.path.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -138,6 +141,25 @@ def _check_to_join(to_join: Peerstore, own: str) -> None:
         raise ConfigError(
             "init", "--join", f"{problem}. Use the address that a member's daemon prints."
         )
+
+
+def _check_supported(peer: NewPeer, founders: Peerstore, to_join: Peerstore) -> None:
+    """Reject addresses that the daemon would skip, and founders without an ID."""
+    for name in founders.cluster_names:
+        problem = f"{name} needs /p2p/ID, because all first voters must name the same peers"
+        raise ConfigError("init", "--peers", problem)
+    listen = []
+    for text in peer.listen_multiaddrs:
+        with suppress(ValueError):  # Reading the settings reports a malformed address.
+            listen.append(str(parse_multiaddr(text)))
+    for option, addresses, why_not in (
+        ("--peers", founders.lines(), why_cannot_dial),
+        ("--join", to_join.lines(), why_cannot_dial),
+        ("--listen", listen, why_cannot_listen),
+    ):
+        for address in addresses:
+            if unsupported := why_not(address):
+                raise ConfigError("init", option, f"{address}: {unsupported}")
 
 
 def _earlier_settings(folder: Folder) -> ServiceJSON | None:

@@ -15,7 +15,6 @@ A peer that has lost its Raft state waits until its removal is committed, and th
 
 from __future__ import annotations
 
-import itertools
 import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
@@ -48,6 +47,7 @@ from node.rpc.wire import (
     read_text,
 )
 from node.swarm.addresses import best_address
+from node.swarm.cluster_names import with_peer_ids
 from raft_over_libp2p.errors import MalformedMessage, PeerNotAdded
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.raft.status import RaftStatus
@@ -123,20 +123,22 @@ class Joiner:
     async def wait_for_removal(self) -> None:
         """Return when this peer, if it has lost its state, knows that its removal is committed."""
         reported: set[str] = set()
-        for member in itertools.cycle(self._members):
-            if not self._status().has_lost_state:
-                return
-            try:
-                description = await self._visit(member)
-            except _AttemptFailed as error:
-                if member not in reported:
-                    reported.add(member)
-                    self._report(f"cannot ask whether this peer was removed: {error}")
-            else:
+        while self._members and self._status().has_lost_state:
+            failures: list[str] = []
+            for member in await with_peer_ids(self._swarm, self._members, failures.append):
+                try:
+                    description = await self._visit(member)
+                except _AttemptFailed as error:
+                    failures.append(str(error))
+                    continue
                 if await self._is_removed(description):
                     await self._confirm(description)
                     self._report("the removal of this peer is committed, so it can be added again")
                     return
+            for failure in failures:
+                if (subject := failure.partition(": ")[0]) not in reported:
+                    reported.add(subject)
+                    self._report(f"cannot ask whether this peer was removed: {failure}")
             await trio.sleep(_FIRST_PAUSE_S)
 
     async def _ask_until_member(self, started: float) -> None:
@@ -145,8 +147,8 @@ class Joiner:
             if self._status().has_lost_state:  # The operator may need any time to remove it.
                 await self.wait_for_removal()
                 started, pause_s = trio.current_time(), _FIRST_PAUSE_S
-            failures = []
-            for member in self._members:
+            failures: list[str] = []
+            for member in await with_peer_ids(self._swarm, self._members, failures.append):
                 try:
                     await self._ask(member)
                 except _AttemptFailed as error:

@@ -16,6 +16,7 @@ from multiaddr import Multiaddr
 from multiaddr.exceptions import Error as MultiaddrError
 
 from keys.peer_id import PeerID
+from node.config.peer_multiaddr import with_one_peer_id
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.limits import DESCRIBE_S
 from node.rpc.methods import CLUSTER_ID, CLUSTER_PEERS
@@ -179,7 +180,7 @@ def _address_bytes(address: str) -> bytes:
 
 @lru_cache(maxsize=_CACHED_TEXTS)
 def _address_text(address: bytes) -> str:
-    return str(Multiaddr(address))
+    return with_one_peer_id(str(Multiaddr(address)))
 
 
 @lru_cache(maxsize=_CACHED_TEXTS)
@@ -202,7 +203,7 @@ def _multiaddr_texts(value: object) -> tuple[str, ...]:
         return tuple(
             _address_text(item)
             if isinstance(item, bytes) and len(item) <= MAX_ADDRESS_BYTES
-            else str(Multiaddr(item))
+            else with_one_peer_id(str(Multiaddr(item)))
             for item in _items(value)
         )
     except (MultiaddrError, TypeError) as error:

@@ -11,7 +11,7 @@ import ipaddress
 import logging
 import socket
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -23,9 +23,10 @@ from keys.peer_id import PeerID
 from keys.private_file import replace_private_file
 from node import limits
 from node.config.folder import read_limited
-from node.config.peer_multiaddr import split_peer_address
+from node.config.peer_multiaddr import is_cluster_name, split_peer_address
 from node.errors import ConfigError
 from pinstate.multiaddr_check import parse_multiaddr
+from raft_over_libp2p.host.endpoint import without_peer_id
 from raft_over_libp2p.host.errors import DialFailed
 
 if TYPE_CHECKING:
@@ -52,6 +53,8 @@ class Peerstore:
 
     addresses: Mapping[str, tuple[str, ...]]
     """For each peer ID the multiaddrs without ``/p2p``, in order of priority."""
+    cluster_names: tuple[str, ...] = ()
+    """The lines of the form ``/dnsaddr/NAME``. Their records may name any peer."""
 
     @staticmethod
     def of(lines: Iterable[str], *, source: Path | str) -> Peerstore:
@@ -62,16 +65,20 @@ class Peerstore:
 
         """
         found: dict[str, tuple[str, ...]] = {}
+        names: dict[str, None] = {}
         for number, line in enumerate(lines, 1):
             if number > limits.MAX_PEER_ADDRESSES:
                 raise ConfigError(source, "", f"has over {limits.MAX_PEER_ADDRESSES} addresses")
+            if is_cluster_name(line):
+                names[line] = None
+                continue
             try:
                 peer, address = split_peer_address(line)
             except ValueError as error:
                 raise ConfigError(source, f"address {number}", str(error)) from error
             if address not in found.get(peer, ()):
                 found[peer] = (*found.get(peer, ()), address)
-        return Peerstore(found)
+        return Peerstore(found, tuple(names))
 
     @staticmethod
     def read(path: Path) -> Peerstore:
@@ -90,12 +97,9 @@ class Peerstore:
         replace_private_file(path, "".join(f"{line}\n" for line in self.lines()))
 
     def lines(self) -> tuple[str, ...]:
-        """Return the full multiaddrs."""
-        return tuple(
-            f"{address}/p2p/{peer}"
-            for peer, addresses in self.addresses.items()
-            for address in addresses
-        )
+        """Return the full multiaddrs, and then the cluster names."""
+        full = (f"{one}/p2p/{peer}" for peer, known in self.addresses.items() for one in known)
+        return (*full, *self.cluster_names)
 
     def merged(self, other: Peerstore) -> Peerstore:
         """Return the addresses of both, with those of this peerstore first."""
@@ -104,11 +108,13 @@ class Peerstore:
     def with_first(self, peer: str, address: str) -> Peerstore:
         """Return a copy in which ``address`` is the first one of ``peer``."""
         known = (address, *(a for a in self.addresses.get(peer, ()) if a != address))
-        return Peerstore({**self.addresses, peer: known[: limits.MAX_STORED_ADDRESSES]})
+        return replace(
+            self, addresses={**self.addresses, peer: known[: limits.MAX_STORED_ADDRESSES]}
+        )
 
     def without(self, peer: str) -> Peerstore:
         """Return a copy without ``peer``."""
-        return Peerstore({p: a for p, a in self.addresses.items() if p != peer})
+        return replace(self, addresses={p: a for p, a in self.addresses.items() if p != peer})
 
 
 class SwarmAddresses:
@@ -132,11 +138,13 @@ class SwarmAddresses:
         self.logged_own = next(iter(peerstore.addresses.get(self._own_id, ())), None)
         """This peer's address in the log, without its ID; None if the log has none."""
         self._peerstore = peerstore
+        if peerstore.cluster_names:
+            swarm.book.cluster_names = tuple(map(Multiaddr, peerstore.cluster_names))
         for peer in peerstore.addresses:
             self._update_swarm(peer)
 
     def lines(self) -> tuple[str, ...]:
-        """Return the full multiaddrs of the other peers."""
+        """Return the full multiaddrs of the other peers, and the cluster names."""
         return self._peerstore.without(self._own_id).lines()
 
     def own_lines(self) -> tuple[str, ...]:
@@ -229,12 +237,12 @@ class SwarmAddresses:
 def own_addresses(announced: Sequence[str], listening: Iterable[str]) -> tuple[str, ...]:
     """Return this peer's addresses for other peers, best first, without the peer ID.
 
-    Announced addresses are returned unchanged. Without them, the result is the addresses that this
+    Announced addresses keep their order. Without them, the result is the addresses that this
     peer listens on: public ones, then private ones, then loopback. An address that stands for
     every interface is replaced by those of the default route, of the other interfaces, and loopback.
     """
     if announced:
-        return tuple(announced)
+        return tuple(dict.fromkeys(map(without_peer_id, announced)))
     found = dict.fromkeys(one for address in listening for one in _concrete(address))
     return tuple(sorted(found, key=_rank))
 

@@ -35,7 +35,7 @@ class AddressBook:
     """The addresses of peers, as configured or learnt from the cluster. They do not expire."""
 
     def __init__(self) -> None:
-        self.names: tuple[Multiaddr, ...] = ()
+        self.cluster_names: tuple[Multiaddr, ...] = ()
         """Addresses of the form ``/dnsaddr/NAME`` whose records may name any peer."""
         self._addresses: dict[ID, tuple[Multiaddr, ...]] = {}
 
@@ -96,7 +96,7 @@ class Dialler:
             done = self._dialling[peer] = trio.Event()
             try:
                 known = self.addresses(peer, addresses)
-                candidates = dict.fromkeys((*known, *self._book.names))
+                candidates = dict.fromkeys((*known, *self._book.cluster_names))
                 # The reason for an unsupported address is of interest only if there is no other.
                 if not (wanted := list(candidates or (*addresses, *self._book.addresses(peer)))):
                     raise DialFailed(f"no addresses known for {peer}")

@@ -17,7 +17,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from keys.peer_id import PeerID
-from node.config.peer_multiaddr import split_peer_address
+from node.config.peer_multiaddr import dialable_peer_address
 from node.http.backend import Backend
 from node.http.body import read_body
 from node.http.errors import APIError, bad_request
@@ -79,8 +79,10 @@ class PeerHandlers:
             peer = parse_peer_id(text)
             await self._consensus.add_peer(peer, timeout_s=timeout_s)
         else:
-            peer = parse_peer_id(_split_multiaddr(text)[0])
-            await self._consensus.log_add_peer(text, timeout_s=timeout_s)
+            with bad_request("error decoding peer_multiaddress"):
+                multiaddr = dialable_peer_address(text)
+            peer = parse_peer_id(multiaddr.rpartition("/")[2])
+            await self._consensus.log_add_peer(multiaddr, timeout_s=timeout_s)
         return _to_json(await self._directory.describe_peer(peer))
 
     async def _remove(self, request: Request) -> Response:
@@ -128,11 +130,6 @@ def _peer_in_body(body: bytes) -> tuple[str, str]:
         case [(name, str(text))]:
             return name, text
     raise APIError(400, f"error decoding request body: {_EXPECTED_BODY}")
-
-
-def _split_multiaddr(text: str) -> tuple[str, str]:
-    with bad_request("error decoding peer_multiaddress"):
-        return split_peer_address(text)
 
 
 def parse_peer_id(text: str) -> PeerID:
