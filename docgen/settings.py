@@ -12,8 +12,8 @@ from node.config.values import from_environment
 
 _INTRODUCTION: Final = """\
 A peer reads its settings from `service.json` in its folder. The file has the format of IPFS Cluster, and
-only its owner may read it. An unknown key in a section of this page is an error. Other sections of
-IPFS Cluster, such as `api.ipfsproxy`, are kept and ignored.
+is [read as Go reads it](../migration.md#settings). If it holds a secret, only its owner may read it.
+The daemon names unknown keys and sections in one warning, and refuses one that resembles a security key.
 
 An environment variable overrides the file, and a flag of [`raft-node daemon`](commands.md#raft-node-daemon)
 overrides both. In a variable, write a list as `a,b`, and tags or users as `name:value,name:value`.
@@ -41,7 +41,7 @@ def _section(component: Component) -> Iterator[str]:
     yield f"## {component.name}"
     yield component.meaning
     settings = component.settings
-    first = next(each for each in COMPONENTS if _keys(each) == _keys(component))
+    first = next(each for each in COMPONENTS if each.keys == component.keys)
     if first is not component:
         yield (
             f"This section has all settings of {link(f'`{first.name}`', first.name)}. Its variables "
@@ -54,18 +54,13 @@ def _section(component: Component) -> Iterator[str]:
     )
 
 
-def _keys(component: Component) -> list[str]:
-    return [setting.key for setting in component.settings]
-
-
 def _row(component: Component, setting: Setting) -> list[str]:
-    variable = f"`{component.env_prefix}_{setting.env_name}`"
+    variable = f"`{component.variable(setting)}`"
     name = f"`{setting.key}`<br>{variable if _has_variable(setting) else 'no variable'}"
-    return [
-        name,
-        setting.effect.value,
-        f"{setting.meaning}<br>Default: `{json.dumps(setting.default)}`",
-    ]
+    default = f"Default: `{json.dumps(setting.default)}`"
+    if setting.when_absent is not None:
+        default += f"; in a section without this key: `{json.dumps(setting.when_absent)}`"
+    return [name, setting.effect.value, f"{setting.meaning}<br>{default}"]
 
 
 def _has_variable(setting: Setting) -> bool:

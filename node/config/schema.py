@@ -29,7 +29,7 @@ from node.config.sections.content import (
 from node.config.sections.setting import Component, Effect, JSONValue, Kind, Setting
 
 __all__ = [
-    "COMPONENTS", "EFFECTS", "SECTIONS", "TOP_LEVEL", "WITHOUT_EFFECT", "Component", "Effect",
+    "BALANCED", "COMPONENTS", "EFFECTS", "INFORMERS", "SECTIONS", "TOP_LEVEL", "Component", "Effect",
     "JSONValue", "Kind", "Setting",
 ]  # fmt: skip
 
@@ -46,8 +46,7 @@ EFFECTS: Final = {
 }
 """The effect of each setting, by its full name."""
 
-WITHOUT_EFFECT: Final = frozenset(name for name in EFFECTS if EFFECTS[name] is Effect.IGNORED)
-"""Settings that only IPFS Cluster uses. The daemon warns if one is changed."""
+INFORMERS: Final = (DISK, PINQUEUE, TAGS)
 
 SECTIONS: Final = frozenset(
     {

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import os
 import socket
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields, replace
 from itertools import permutations
 from pathlib import Path
@@ -14,11 +14,10 @@ from typing import Any, Final, TypeAlias
 from node.config.deprecated import DeprecatedSettings
 from node.config.folder import Folder
 from node.config.peer_multiaddr import split_peer_addresses
-from node.config.schema import COMPONENTS, JSONValue, Kind, Setting
+from node.config.reader import NO_ADDRESS, SettingsReader
+from node.config.schema import BALANCED, INFORMERS, JSONValue
 from node.config.service_json import ServiceJSON
-from node.config.values import check
 from node.consensus_config import ConsensusConfig
-from node.errors import ConfigError
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.errors import LocalProtocolError
 
@@ -26,6 +25,9 @@ NON_VOTER: Final = "consensus.raft_node.non_voter"
 
 _Values: TypeAlias = Mapping[str, Any]
 """The values of one component. ``node.config.values`` has checked their types."""
+_Tables: TypeAlias = Mapping[tuple[str, ...], _Values]
+_MIN_COMMIT_TIMEOUT_S: Final = 0.005
+"""The least that ``RaftConfig`` allows. hashicorp/raft allows 1 ms."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +126,8 @@ class MetricsConfig:
     tags: Mapping[str, str]
     allocate_by: tuple[str, ...]
     """The metrics that a peer needs to be allocated content, most important first."""
+    informers: frozenset[str] = frozenset({"disk", "pinqueue", "tags"})
+    """The informers that run."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -185,7 +189,7 @@ class NodeConfig(DeprecatedSettings):
     consensus: ConsensusConfig
     log_level: str
     without_effect: tuple[str, ...]
-    """Changed settings and environment variables that this program ignores."""
+    """Changed settings, unknown keys, addresses and environment variables that this program ignores."""
     values: Mapping[str, object] = field(repr=False)
     """All settings by their names in service.json, such as ``cluster.peername``."""
 
@@ -219,19 +223,24 @@ def load_config(
     environment does not. ``settings`` replace values of service.json (``ServiceJSON.update``).
 
     Raises:
-        ConfigError: a setting is malformed.
+        ConfigError: the peer must not start with these settings. The message has all reasons.
 
     """
     service = ServiceJSON.read(folder.service_json)
     service.update(settings or {})
     if api_listen_multiaddrs and not service.has_api("restapi"):
         service.set(("api",), "restapi", {})
-    tables = {component.path: service.values(component, environ) for component in COMPONENTS}
+    reader = SettingsReader(service, environ)
+    tables, findings = reader.read_all(), reader.findings
     cluster, raft = tables["cluster",], tables["consensus", "raft"]
     own = tables["consensus", "raft_node"]
-    _check_combinations(service.path, cluster, raft, own)
-    for name in ("restapi", "pinsvcapi"):
-        _check_api(service.path, f"api.{name}", tables["api", name])
+    api_listening = reader.read_flag("--api-listen", api_listen_multiaddrs)
+    listening = reader.read_flag("--listen", listen_multiaddrs)
+    for key, problem in _contradictions(tables):
+        reader.refuse_combination(key, problem)
+    with findings.checking(service.path, "consensus.raft"):
+        raft_config = _raft_config(raft, own)
+    findings.raise_refusals()
     config = NodeConfig(
         folder=folder,
         cluster=_cluster_config(folder, cluster, own),
@@ -239,7 +248,7 @@ def load_config(
         pinning_service=_api_config("pinsvcapi", folder, service, tables),
         ipfs=_ipfs_config(tables["ipfs_connector", "ipfshttp"]),
         tracker=TrackerConfig(**_same_names(TrackerConfig, tables["pin_tracker", "stateless"])),
-        metrics=_metrics_config(tables),
+        metrics=_metrics_config(service, tables),
         data_folder=folder.path / (raft["data_folder"] or "raft"),
         init_peerset=raft["init_peerset"],
         is_bootstrapped=own["bootstrap"],
@@ -253,53 +262,35 @@ def load_config(
             network_timeout_s=raft["network_timeout"],
             dial_timeout_s=cluster["dial_peer_timeout"],
             raft_max_snapshots=own["raft_max_snapshots"],
-            raft=_raft_config(service.path, raft, own),
+            raft=raft_config,
         ),
         log_level=own["log_level"],
-        without_effect=service.without_effect(environ),
+        without_effect=findings.without_effect(),
         values={
             f"{'.'.join(path)}.{key}": value
             for path, table in tables.items()
             for key, value in table.items()
         },
     )
-    if api_listen_multiaddrs:
-        listening = _check_flag("--api-listen", api_listen_multiaddrs)
-        config = replace(config, api=replace(config.api, listen_multiaddrs=listening))
-    if listen_multiaddrs:
-        listening = _check_flag("--listen", listen_multiaddrs)
+    if api_listening:
+        config = replace(config, api=replace(config.api, listen_multiaddrs=api_listening))
+    if listening:
         config = replace(config, cluster=replace(config.cluster, listen_multiaddrs=listening))
     return config
 
 
-def _check_flag(flag: str, addresses: tuple[str, ...]) -> tuple[str, ...]:
-    """Check and return the ``addresses`` that were given with the option ``flag``."""
-    try:
-        check(Setting(flag, Kind.MULTIADDRS, []), list(addresses))
-    except ValueError as error:
-        raise ConfigError("command line", flag, str(error)) from error
-    return addresses
-
-
-def _check_combinations(path: Path, cluster: _Values, raft: _Values, own: _Values) -> None:
-    """Refuse settings that this program does not support, or that contradict each other."""
+def _contradictions(tables: _Tables) -> Iterator[tuple[str, str]]:
+    """Yield the settings that this program does not support, or that contradict each other."""
+    cluster, raft = tables["cluster",], tables["consensus", "raft"]
+    own = tables["consensus", "raft_node"]
     replication_problem = _replication(cluster).problem()
     for is_wrong, key, problem in (
-        (
-            cluster["private_key"],
-            "cluster.private_key",
-            "the key belongs in identity.json (mode 0600); move it there",
-        ),
         (
             cluster["follower_mode"],
             "cluster.follower_mode",
             "is only for CRDT clusters; set it to false",
         ),
-        (
-            not cluster["listen_multiaddress"],
-            "cluster.listen_multiaddress",
-            "must contain at least one address",
-        ),
+        (not cluster["listen_multiaddress"], "cluster.listen_multiaddress", NO_ADDRESS),
         (replication_problem, "cluster.replication_factor_min", replication_problem),
         (
             own["bootstrap"] and own["join_multiaddresses"],
@@ -323,26 +314,26 @@ def _check_combinations(path: Path, cluster: _Values, raft: _Values, own: _Value
         ),
     ):
         if is_wrong:
-            raise ConfigError(path, key, problem)
+            yield key, problem
     for text in own["join_multiaddresses"]:
         try:
             split_peer_addresses([text])
         except ValueError as error:
-            key = "consensus.raft_node.join_multiaddresses"
-            raise ConfigError(path, key, str(error)) from error
+            yield "consensus.raft_node.join_multiaddresses", str(error)
+    for name in ("restapi", "pinsvcapi"):
+        yield from _api_contradictions(f"api.{name}", tables["api", name])
 
 
-def _check_api(path: Path, name: str, api: _Values) -> None:
+def _api_contradictions(name: str, api: _Values) -> Iterator[tuple[str, str]]:
+    problem = (
+        "a libp2p host of its own is not supported; remove it. HTTP over libp2p is served at the "
+        "addresses of cluster.listen_multiaddress"
+    )
     for key in ("libp2p_listen_multiaddress", "id", "private_key"):
         if api[key]:
-            raise ConfigError(
-                path,
-                f"{name}.{key}",
-                "a libp2p host of its own is not supported; remove it. HTTP over libp2p is served at "
-                "the addresses of cluster.listen_multiaddress",
-            )
+            yield f"{name}.{key}", problem
     if bool(api["ssl_cert_file"]) != bool(api["ssl_key_file"]):
-        raise ConfigError(path, f"{name}.ssl_cert_file", "ssl_key_file must be set, too")
+        yield f"{name}.ssl_cert_file", "ssl_key_file must be set, too"
 
 
 def _replication(cluster: _Values) -> ReplicationFactors:
@@ -357,24 +348,30 @@ def _cluster_config(folder: Folder, table: _Values, own: _Values) -> ClusterConf
         listen_multiaddrs=table["listen_multiaddress"],
         announce_multiaddrs=table["announce_multiaddress"],
         peer_addresses=table["peer_addresses"],
-        peerstore=folder.path / (table["peerstore_file"] or "peerstore"),
+        peerstore=_peerstore_path(folder, table["peerstore_file"] or "peerstore"),
         dial_timeout_s=table["dial_peer_timeout"],
         replication_factor_min=table["replication_factor_min"],
         replication_factor_max=table["replication_factor_max"],
-        mdns_interval_s=table["mdns_interval"],
+        mdns_interval_s=max(table["mdns_interval"], 0),
         state_sync_interval_s=table["state_sync_interval"],
         pin_recover_interval_s=table["pin_recover_interval"],
         disable_repinning=table["disable_repinning"],
     )
 
 
+def _peerstore_path(folder: Folder, name: str) -> Path:
+    """Go puts the file into the folder even if ``name`` is absolute."""
+    of_go = folder.path / name.lstrip("/")
+    return of_go if os.path.exists(of_go) else folder.path / name  # noqa: PTH110 - raises no error
+
+
 def _ipfs_config(table: _Values) -> IPFSConfig:
     return IPFSConfig(**_same_names(IPFSConfig, table), node_multiaddr=table["node_multiaddress"])
 
 
-def _metrics_config(tables: Mapping[tuple[str, ...], _Values]) -> MetricsConfig:
+def _metrics_config(service: ServiceJSON, tables: _Tables) -> MetricsConfig:
     disk, queue = tables["informer", "disk"], tables["informer", "pinqueue"]
-    tags = tables["informer", "tags"]
+    tags, allocate_by = tables["informer", "tags"], tables["allocator", "balanced"]["allocate_by"]
     return MetricsConfig(
         ping_interval_s=tables["cluster",]["monitor_ping_interval"],
         check_interval_s=tables["monitor", "pubsubmon"]["check_interval"],
@@ -384,14 +381,12 @@ def _metrics_config(tables: Mapping[tuple[str, ...], _Values]) -> MetricsConfig:
         pinqueue_weight_bucket_size=queue["weight_bucket_size"],
         tags_metric_ttl_s=tags["metric_ttl"],
         tags=tags["tags"],
-        # Go takes an empty list for the default, too.
-        allocate_by=tables["allocator", "balanced"]["allocate_by"] or ("tag:group", "freespace"),
+        allocate_by=allocate_by if service.uses(BALANCED) else ("freespace",),
+        informers=frozenset(each.path[1] for each in INFORMERS if service.uses(each)),
     )
 
 
-def _api_config(
-    name: str, folder: Folder, service: ServiceJSON, tables: Mapping[tuple[str, ...], _Values]
-) -> APIConfig:
+def _api_config(name: str, folder: Folder, service: ServiceJSON, tables: _Tables) -> APIConfig:
     table, own, cluster = tables["api", name], tables["consensus", "raft_node"], tables["cluster",]
     is_enabled = service.has_api(name)
     read_timeout_s = table["read_timeout"] or math.inf
@@ -414,15 +409,16 @@ def _api_config(
     return APIConfig(**values)
 
 
-def _raft_config(path: Path, table: _Values, own: _Values) -> RaftConfig:
+def _raft_config(table: _Values, own: _Values) -> RaftConfig:
     values = _same_names(RaftConfig, table) | _same_names(RaftConfig, own)
+    values["commit_timeout_s"] = max(values["commit_timeout_s"], _MIN_COMMIT_TIMEOUT_S)
     if values["trusted_peers"] is not None:
         values["trusted_peers"] = frozenset(values["trusted_peers"])
     try:
         return RaftConfig(**values)
     except LocalProtocolError as error:
         # The names in service.json have no unit.
-        raise ConfigError(path, "consensus.raft", str(error).replace("_s ", " ")) from error
+        raise ValueError(str(error).replace("_s ", " ")) from error
 
 
 def _same_names(config: type[Any], table: _Values) -> dict[str, Any]:

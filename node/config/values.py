@@ -16,7 +16,11 @@ _HEX_SECRET: Final = re.compile(r"[0-9a-fA-F]{64}")
 _SECRETS: Final = frozenset({Kind.SECRET, Kind.PRIVATE_KEY, Kind.CREDENTIALS})
 _HEADER_NAME: Final = re.compile(r"[0-9A-Za-z!#$%&'*+.^_`|~-]+")
 _HEADER_VALUE: Final = re.compile(r"[\t\x20-\x7e\x80-\xff]*")
+_ZERO_DURATION: Final = re.compile(r"[-+]?(0|([0.]+[nuµμm]?[smh])+)")
+_OCTAL: Final = re.compile(r"[-+]?0[0-9_]+")
 _MAX_SHOWN_CHARS: Final = 80
+_SHORTEST_S: Final = 0.001
+"""Go allows any positive duration. A shorter one than this would keep the event loop busy."""
 
 
 def check(setting: Setting, value: JSONValue) -> object:
@@ -26,9 +30,16 @@ def check(setting: Setting, value: JSONValue) -> object:
         ValueError: the value is not allowed. The message contains no secret or password.
 
     """
-    if setting.is_unset_when_zero and value in ("", 0, "0s", "0", None) and value is not False:
-        value = setting.default
-    return _CHECKS[setting.kind](setting, value)
+    return _CHECKS[setting.kind](setting, setting.default if is_unset(setting, value) else value)
+
+
+def is_unset(setting: Setting, value: JSONValue) -> bool:
+    """Tell whether ``value`` leaves the setting as it was, as most zero values do in Go."""
+    if setting.kind is Kind.DURATION and isinstance(value, str):
+        return not value or (setting.is_unset_when_zero and bool(_ZERO_DURATION.fullmatch(value)))
+    if value is None:
+        return setting.kind in {Kind.NUMBER, Kind.DURATION}
+    return setting.is_unset_when_zero and not value and type(value) is type(setting.default)
 
 
 def from_environment(setting: Setting, text: str) -> JSONValue:
@@ -58,13 +69,18 @@ def _flag_from_text(text: str) -> JSONValue:
     return text in _TRUE
 
 
+def _number_from_text(text: str) -> JSONValue:
+    """Convert ``text`` like Go's ``strconv.ParseInt`` with base 0."""
+    return int(text, 8 if _OCTAL.fullmatch(text) else 0)
+
+
 def _list_from_text(text: str) -> JSONValue:
     return [part.strip() for part in text.split(",") if part.strip()]
 
 
 def _pairs_from_text(text: str) -> JSONValue:
     """Convert ``user:password,...`` or ``name:tag,...``."""
-    pairs = (pair.partition(":") for pair in text.split(",") if pair)
+    pairs = (pair.partition(":") for pair in text.split(",") if pair.strip())
     return {name: value for name, _, value in pairs}
 
 
@@ -73,7 +89,7 @@ _FROM_ENVIRONMENT: Final[dict[Kind, Callable[[str], JSONValue]]] = {
     Kind.SECRET: str,
     Kind.PRIVATE_KEY: str,
     Kind.DURATION: str,
-    Kind.NUMBER: int,
+    Kind.NUMBER: _number_from_text,
     Kind.FLAG: _flag_from_text,
     Kind.TEXTS: _list_from_text,
     Kind.MULTIADDRS: _list_from_text,
@@ -84,6 +100,7 @@ _FROM_ENVIRONMENT: Final[dict[Kind, Callable[[str], JSONValue]]] = {
     Kind.PEER_IDS: _list_from_text,
     Kind.OPTIONAL_PEER_IDS: _list_from_text,
     Kind.CREDENTIALS: _pairs_from_text,
+    Kind.HEADERS: _pairs_from_text,
 }
 
 
@@ -112,14 +129,16 @@ def _number(setting: Setting, value: JSONValue) -> int:
 def _duration(setting: Setting, value: JSONValue) -> float:
     if not isinstance(value, str):
         raise _not_allowed(setting, value)
-    seconds = parse_duration(value or "0s")
+    seconds = parse_duration(value)
+    if seconds > 0:
+        seconds = max(seconds, _SHORTEST_S)
     if setting.minimum is not None and seconds < setting.minimum:
         raise _not_allowed(setting, value, f"a duration of at least {setting.minimum:g} s")
     return seconds
 
 
 def _texts(setting: Setting, value: JSONValue) -> tuple[str, ...]:
-    if value is None:
+    if value is None or value == "":
         return ()
     values = [value] if isinstance(value, str) else value
     if not isinstance(values, list):
@@ -165,7 +184,7 @@ def _tags(setting: Setting, value: JSONValue) -> dict[str, str]:
     pairs = {} if value is None else value
     if not isinstance(pairs, dict):
         raise _not_allowed(setting, value)
-    tags = {name: text for name, text in pairs.items() if name and isinstance(text, str)}
+    tags = {name: text for name, text in pairs.items() if isinstance(text, str)}
     if len(tags) != len(pairs):
         raise _not_allowed(setting, value)
     return tags
@@ -176,6 +195,8 @@ def _peer_ids(setting: Setting, value: JSONValue) -> object:
 
 
 def _optional_peer_ids(setting: Setting, value: JSONValue) -> object:
+    if value == "":
+        raise _not_allowed(setting, value)  # It could mean null or the empty list.
     return None if value is None else _peer_ids(setting, value)
 
 
@@ -187,7 +208,7 @@ def _peer_id(setting: Setting, text: str) -> str:
 
 
 def _secret(setting: Setting, value: JSONValue) -> str:
-    if value == "":
+    if value is None or value == "":
         return ""
     if not isinstance(value, str) or not _HEX_SECRET.fullmatch(value):
         raise _not_allowed(setting, value)

@@ -85,13 +85,16 @@ class Informer:
         was_closed, self._was_closed = self._was_closed, self._is_closed()
         if repo is None or (was_closed and self._was_closed):
             return
-        for tag, value in config.tags.items():
-            self._publish(f"tag:{tag}", value, config.tags_metric_ttl_s, is_partitionable=True)
-        queued = self._queue_length()
-        weight = -(queued // (config.pinqueue_weight_bucket_size or 1))
-        self._publish("pinqueue", str(queued), config.pinqueue_metric_ttl_s, weight=weight)
-        # Go peers allocate content to this peer as soon as they have all of its metrics.
-        self._publish_disk(repo)
+        if "tags" in config.informers:
+            for tag, value in config.tags.items():
+                self._publish(f"tag:{tag}", value, config.tags_metric_ttl_s, is_partitionable=True)
+        if "pinqueue" in config.informers:
+            queued = self._queue_length()
+            weight = -(queued // (config.pinqueue_weight_bucket_size or 1))
+            self._publish("pinqueue", str(queued), config.pinqueue_metric_ttl_s, weight=weight)
+        if "disk" in config.informers:
+            # Go peers allocate content to this peer as soon as they have all of its metrics.
+            self._publish_disk(repo)
 
     def _publish_disk(self, repo: RepoStat) -> None:
         used, free = repo.size_bytes, repo.max_bytes - repo.size_bytes

@@ -80,18 +80,20 @@ CLUSTER: Final = Component(
             "The longest time between two pings of this peer. A ping expires after twice this "
             "time, and its member then counts as down.",
         ),
-        duration(
+        Setting(
             "mdns_interval",
+            Kind.DURATION,
             "10s",
-            '`"0s"` switches off the search for members on the local network by multicast DNS. '
-            "All other values have the same effect.",
-            minimum=0,
+            '`"0s"` or less switches off the search for members on the local network by multicast '
+            "DNS. All other values have the same effect.",
         ),
-        flag(
+        Setting(
             "disable_repinning",
+            Kind.FLAG,
+            True,  # noqa: FBT003
             "If false, the pins of a member that is down or was removed get other holders "
             "automatically.",
-            default=True,
+            when_absent=False,
         ),
         optional_text(
             "peerstore_file",
@@ -107,6 +109,13 @@ CLUSTER: Final = Component(
         *with_effect(
             Effect.IGNORED,
             optional_text("id", "The peer ID. It is in `identity.json`."),
+            Setting(
+                "private_key",
+                Kind.PRIVATE_KEY,
+                "",
+                "The key of the peer. It is in `identity.json`.",
+                is_optional=True,
+            ),
             flag(
                 "leave_on_shutdown",
                 "A peer that stops removes itself from the cluster. Use `raft-node peers rm`.",
@@ -151,13 +160,6 @@ CLUSTER: Final = Component(
         ),
         *with_effect(
             Effect.REFUSED,
-            Setting(
-                "private_key",
-                Kind.PRIVATE_KEY,
-                "",
-                "The key of the peer. Move it to `identity.json`.",
-                is_optional=True,
-            ),
             flag("follower_mode", "A peer of a CRDT cluster that cannot write.", is_optional=True),
         ),
     ),

@@ -49,12 +49,14 @@ RAFT: Final = Component(
             "Time limit of a call to another member, such as a forwarded write. A large snapshot "
             "gets a multiple of it.",
         ),
-        count(
+        Setting(
             "commit_retries",
+            Kind.NUMBER,
             1,
             "How often a write is repeated after it did not reach a leader. A write with an "
             "unknown outcome is never repeated.",
             minimum=0,
+            when_absent=0,
         ),
         duration("commit_retry_delay", "200ms", "The shortest pause before such a repetition."),
         _raft_duration(
@@ -75,10 +77,11 @@ RAFT: Final = Component(
             "A leader steps down after this time without responses from a majority. It must not "
             "exceed `heartbeat_timeout`.",
         ),
-        _raft_duration(
+        duration(
             "commit_timeout",
             "50ms",
-            "An idle leader sends the commit index again after one to two times this.",
+            "An idle leader sends the commit index again after one to two times this, but at least "
+            "5 ms.",
         ),
         count("max_append_entries", 64, "The most log entries in one AppendEntries, up to 1024."),
         count(

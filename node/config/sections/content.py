@@ -92,7 +92,6 @@ STATELESS: Final = Component(
             "priority_pin_max_retries",
             5,
             "Pins with more attempts than this wait behind the others.",
-            minimum=0,
         ),
     ),
 )
@@ -105,7 +104,8 @@ PUBSUBMON: Final = Component(
 BALANCED: Final = Component(
     ("allocator", "balanced"),
     "CLUSTER_BALANCED",
-    "How this peer chooses the holders of a pin.",
+    "How this peer chooses the holders of a pin. Without this section it ranks them by `freespace` "
+    "alone, unless the file has no informer either.",
     (
         Setting(
             "allocate_by",
@@ -114,6 +114,7 @@ BALANCED: Final = Component(
             "The metrics by which members are ranked, the most important first: `tag:NAME`, "
             "`freespace`, `reposize` or `pinqueue`. A holder must publish all of them. The "
             "holders are spread over the values of a tag.",
+            is_unset_when_zero=True,
         ),
     ),
 )
@@ -126,7 +127,8 @@ _METRIC_TTL: Final = duration(
 DISK: Final = Component(
     ("informer", "disk"),
     "CLUSTER_DISK",
-    "The metric about the space of the IPFS daemon.",
+    "The metric about the space of the IPFS daemon. An informer is off if its section is absent. If "
+    "all three are absent, all run with their defaults.",
     (
         _METRIC_TTL,
         Setting(
@@ -145,12 +147,14 @@ PINQUEUE: Final = Component(
     "The metric `pinqueue`, the number of queued pins.",
     (
         _METRIC_TTL,
-        count(
+        Setting(
             "weight_bucket_size",
+            Kind.NUMBER,
             100000,
             "The number is divided by this and rounded down, so that similar queues rank equally. "
             "0 means 1.",
             minimum=0,
+            when_absent=0,
         ),
     ),
 )
@@ -165,6 +169,7 @@ TAGS: Final = Component(
             Kind.TAGS,
             {"group": "default"},
             "Names and values. Each is published as the metric `tag:NAME`.",
+            when_absent={},
         ),
     ),
 )

@@ -56,6 +56,8 @@ class Setting:
     """0, "" and "0s" mean the default, as in Go."""
     is_optional: bool = False
     """Go omits it from the file if it is empty."""
+    when_absent: JSONValue = None
+    """The value if the section is present without this key, where Go does not take the default."""
 
     @property
     def env_name(self) -> str:
@@ -75,6 +77,14 @@ class Component:
     @property
     def name(self) -> str:
         return ".".join(self.path)
+
+    @property
+    def keys(self) -> tuple[str, ...]:
+        return tuple(setting.key for setting in self.settings)
+
+    def variable(self, setting: Setting) -> str:
+        """Return the name of the environment variable of ``setting``."""
+        return f"{self.env_prefix}_{setting.env_name}"
 
 
 def duration(key: str, default: str, meaning: str, *, minimum: float = 0.001) -> Setting:

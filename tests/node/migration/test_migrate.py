@@ -338,7 +338,7 @@ class TestRefused:
         self, run: Run, go_peer: Path
     ) -> None:
         change_settings(go_peer, "cluster", listen_multiaddress="/ip4/0.0.0.0/udp/9096/quic-v1")
-        assert "has no TCP address" in self.refused(run, go_peer)
+        assert "not only QUIC" in self.refused(run, go_peer)
 
     def test_migrate_refuses_a_folder_with_a_malformed_raft_file(
         self, run: Run, go_peer: Path

@@ -1,0 +1,53 @@
+"""Collects what is wrong with a configuration, so that an operator learns all of it at once."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from node.errors import ConfigError, ExitCode, NodeError
+
+_MAX_LISTED: Final = 100
+
+
+class ConfigErrors(ConfigError):
+    """Several reasons, one per line. ``source`` and ``key`` are those of the first."""
+
+    def __init__(self, reasons: Sequence[ConfigError]) -> None:
+        self.source, self.key = reasons[0].source, reasons[0].key
+        NodeError.__init__(self, "\n".join(_limited(list(map(str, reasons)))), ExitCode.USAGE)
+
+
+@dataclass(slots=True)
+class Findings:
+    """The reasons why a peer must not start, and the parts of its configuration that it ignores."""
+
+    refusals: list[ConfigError] = field(default_factory=list)
+    ignored: list[str] = field(default_factory=list)
+
+    def refuse(self, source: Path | str, key: str, problem: str) -> None:
+        self.refusals.append(ConfigError(source, key, problem))
+
+    @contextmanager
+    def checking(self, source: Path | str, key: str) -> Iterator[None]:
+        """Turn a ValueError of the block into a refusal of ``key``."""
+        try:
+            yield
+        except ValueError as error:
+            self.refuse(source, key, str(error))
+
+    def raise_refusals(self) -> None:
+        """Raise a ConfigError with all reasons, if there is one."""
+        if self.refusals:
+            raise ConfigErrors(self.refusals)
+
+    def without_effect(self) -> tuple[str, ...]:
+        return _limited(list(dict.fromkeys(self.ignored)))
+
+
+def _limited(texts: Sequence[str]) -> tuple[str, ...]:
+    more = len(texts) - _MAX_LISTED
+    return (*texts[:_MAX_LISTED], f"and {more} more") if more > 0 else tuple(texts)

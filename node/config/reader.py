@@ -1,0 +1,213 @@
+"""Finds the value of each setting: in the environment, else in service.json, else its default.
+
+The reader never stops at a fault. It adds the fault to its findings and goes on with the default, so
+that one run names every reason for a refusal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from node.config.durations import parse_duration
+from node.config.findings import Findings
+from node.config.schema import (
+    COMPONENTS,
+    SECTIONS,
+    TOP_LEVEL,
+    Component,
+    Effect,
+    JSONValue,
+    Kind,
+    Setting,
+)
+from node.config.service_json import ServiceJSON
+from node.config.skipped_addresses import is_skipped
+from node.config.unknown_keys import PROTECTIONS, describe_unknown, full_name, probably_meant
+from node.config.values import check, from_environment, is_unset
+
+NO_ADDRESS: Final = (
+    "must contain at least one address such as /ip4/0.0.0.0/tcp/9096, and not only QUIC"
+)
+
+_NOT_AN_OBJECT: Final = "the value (not shown) is not allowed; it must be an object"
+_SWARM_ADDRESSES: Final = frozenset(
+    {
+        "cluster.listen_multiaddress", "cluster.announce_multiaddress", "cluster.peer_addresses",
+        "cluster.no_announce_multiaddress", "--listen",
+    }
+)  # fmt: skip
+_IDENTITY_VARIABLES: Final = frozenset({"CLUSTER_ID", "CLUSTER_PRIVATEKEY"})
+"""They replace identity.json, and not the retired keys of the same names in ``cluster``."""
+
+
+class SettingsReader:
+    """Reads the settings of one service.json and one environment."""
+
+    def __init__(self, service: ServiceJSON, environ: Mapping[str, str]) -> None:
+        self.findings = Findings([*service.findings.refusals], [*service.findings.ignored])
+        self._service = service
+        self._path = service.path
+        self._variables = {
+            name: text
+            for name, text in environ.items()
+            if name.startswith("CLUSTER_") and name not in _IDENTITY_VARIABLES
+        }
+        """The variables that no setting has taken yet."""
+        self._malformed: set[str] = set()
+
+    def read_all(self) -> dict[tuple[str, ...], dict[str, Any]]:
+        """Return the checked values of each component, by its path."""
+        tables = {component.path: self._read_component(component) for component in COMPONENTS}
+        self._check_sections()
+        for component in filter(self._service.uses, COMPONENTS):
+            self._check_variables(component, tables[component.path])
+        self.findings.ignored += self._variables
+        return tables
+
+    def read_flag(self, flag: str, addresses: tuple[str, ...]) -> tuple[str, ...]:
+        """Check and return the ``addresses`` that were given with the option ``flag``."""
+        usable = tuple(self._usable(flag, list(addresses)))
+        with self.findings.checking("command line", flag):
+            check(Setting(flag, Kind.MULTIADDRS, []), list(usable))
+            if addresses and not usable:
+                raise ValueError(NO_ADDRESS)
+        return tuple(map(str, usable))
+
+    def refuse_combination(self, name: str, problem: str) -> None:
+        """Refuse the setting ``name``, unless it only has a default in place of a malformed value."""
+        if name not in self._malformed:
+            self.findings.refuse(self._path, name, problem)
+
+    def _read_component(self, component: Component) -> dict[str, Any]:
+        table = self._service.table(component.path)
+        for key in table:
+            if key not in component.keys:
+                self._unknown(component.name, key, table[key], component.keys)
+        return {setting.key: self._read(component, setting) for setting in component.settings}
+
+    def _read(self, component: Component, setting: Setting) -> object:
+        name = f"{component.name}.{setting.key}"
+        default = check(setting, setting.default)
+        source: Path | str = self._path
+        key = name
+        try:
+            value = self._in_file(component, setting)
+            variable = component.variable(setting)
+            is_used = setting.effect is not Effect.IGNORED and self._service.uses(component)
+            if is_used and variable in self._variables:
+                source, key = "environment", variable
+                given = from_environment(setting, self._variables.pop(variable))
+                if self._overrides(component, setting, given):
+                    value = given
+                else:
+                    source, key = self._path, name
+            checked = check(setting, self._without_skipped(name, setting, value))
+        except ValueError as error:
+            self.findings.refuse(source, key, str(error))
+            self._malformed.add(name)
+            return default
+        if setting.effect is Effect.IGNORED and checked != default:
+            self.findings.ignored.append(name)
+        return checked
+
+    def _in_file(self, component: Component, setting: Setting) -> JSONValue:
+        table = self._service.table(component.path)
+        value = table.get(setting.key)
+        if value is None and setting.when_absent is not None and self._service.has(component.path):
+            return setting.when_absent
+        if self._is_skipped_duration(component, setting, value, f"{component.name}.{setting.key}"):
+            return setting.default
+        return table.get(setting.key, setting.default)
+
+    def _overrides(self, component: Component, setting: Setting, given: JSONValue) -> bool:
+        """Tell whether the value of a variable counts. In Go, an empty text keeps that of the file."""
+        return not (
+            is_unset(setting, given)
+            or (setting.kind is Kind.TEXT and not given)
+            or self._is_skipped_duration(component, setting, given, component.variable(setting))
+        )
+
+    def _is_skipped_duration(
+        self, component: Component, setting: Setting, value: JSONValue, name: str
+    ) -> bool:
+        """Tell whether ``value`` is a malformed duration of Raft. Go only warns about these."""
+        is_of_raft = component.name == "consensus.raft" and setting.kind is Kind.DURATION
+        if is_of_raft and value and isinstance(value, str):
+            try:
+                parse_duration(value)
+            except ValueError:
+                self.findings.ignored.append(f'{name} (not a duration such as "15s")')
+                return True
+        return False
+
+    def _without_skipped(self, name: str, setting: Setting, value: JSONValue) -> JSONValue:
+        """Remove the addresses that this peer cannot use, and the peer IDs that Go skips."""
+        if name in _SWARM_ADDRESSES and value:
+            return self._usable(name, value if isinstance(value, list) else [value])
+        if name == "consensus.raft.init_peerset" and isinstance(value, list):
+            return [each for each in value if self._is_peer_id(name, setting, each)]
+        return value
+
+    def _usable(self, name: str, addresses: list[JSONValue]) -> list[JSONValue]:
+        if name not in _SWARM_ADDRESSES:
+            return addresses
+        needs_id = name == "cluster.peer_addresses"
+        skipped = [a for a in addresses if isinstance(a, str) and is_skipped(a, needs_id=needs_id)]
+        self.findings.ignored += (f"{address!s:.200} in {name}" for address in skipped)
+        unusable = set(skipped)
+        return [a for a in addresses if not (isinstance(a, str) and a in unusable)]
+
+    def _is_peer_id(self, name: str, setting: Setting, value: JSONValue) -> bool:
+        try:
+            check(setting, [value])
+        except ValueError:
+            if isinstance(value, str):
+                self.findings.ignored.append(f"{value!r:.20} in {name} (not a peer ID)")
+                return False
+        return True
+
+    def _check_sections(self) -> None:
+        service = self._service
+        if service.document.get("source"):
+            problem = "a configuration at a URL is not supported; copy it into this file"
+            self.findings.refuse(self._path, "source", problem)
+        if service.has(("consensus", "crdt")) and not service.has(("consensus", "raft")):
+            problem = "only Raft is supported; add a consensus.raft section"
+            self.findings.refuse(self._path, "consensus.crdt", problem)
+        for name, section in service.document.items():
+            if name not in TOP_LEVEL:
+                self._unknown("", name, section, tuple(sorted(TOP_LEVEL)))
+            elif name != "source" and not isinstance(section, dict | None):
+                self.findings.refuse(self._path, name, _NOT_AN_OBJECT)
+            elif name in SECTIONS:
+                self._check_components(name)
+
+    def _check_components(self, section: str) -> None:
+        known = tuple(each.path[1] for each in COMPONENTS if each.path[0] == section)
+        for name, table in self._service.table((section,)).items():
+            if name not in known and table is not None:
+                self._unknown(section, name, table, known)
+            elif not isinstance(table, dict | None):
+                self.findings.refuse(self._path, full_name(section, name), _NOT_AN_OBJECT)
+
+    def _unknown(self, place: str, key: str, value: JSONValue, known: tuple[str, ...]) -> None:
+        with self.findings.checking(self._path, full_name(place, key)):
+            self.findings.ignored.append(describe_unknown(place, key, value, known))
+
+    def _check_variables(self, component: Component, values: Mapping[str, object]) -> None:
+        """Refuse an unknown variable that resembles a protection which is off."""
+        prefix = f"{component.env_prefix}_"
+        for name, text in self._variables.items():
+            owner = max(
+                (each.env_prefix for each in COMPONENTS if name.startswith(f"{each.env_prefix}_")),
+                key=len,
+            )
+            if owner != component.env_prefix or not text:
+                continue
+            meant = probably_meant(name.removeprefix(prefix), component.keys)
+            for setting in component.settings:
+                if setting.key == meant and meant in PROTECTIONS and not values[meant]:
+                    problem = f"unknown variable; did you mean {component.variable(setting)}?"
+                    self.findings.refuse("environment", name, problem)
