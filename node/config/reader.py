@@ -23,7 +23,7 @@ from node.config.schema import (
     Setting,
 )
 from node.config.service_json import ServiceJSON
-from node.config.skipped_addresses import is_skipped
+from node.config.skipped_addresses import SKIPPED_IN
 from node.config.unknown_keys import PROTECTIONS, describe_unknown, full_name, probably_meant
 from node.config.values import check, from_environment, is_unset
 
@@ -32,12 +32,6 @@ NO_ADDRESS: Final = (
 )
 
 _NOT_AN_OBJECT: Final = "the value (not shown) is not allowed; it must be an object"
-_SWARM_ADDRESSES: Final = frozenset(
-    {
-        "cluster.listen_multiaddress", "cluster.announce_multiaddress", "cluster.peer_addresses",
-        "cluster.no_announce_multiaddress", "--listen",
-    }
-)  # fmt: skip
 _IDENTITY_VARIABLES: Final = frozenset({"CLUSTER_ID", "CLUSTER_PRIVATEKEY"})
 """They replace identity.json, and not the retired keys of the same names in ``cluster``."""
 
@@ -144,20 +138,20 @@ class SettingsReader:
 
     def _without_skipped(self, name: str, setting: Setting, value: JSONValue) -> JSONValue:
         """Remove the addresses that this peer cannot use, and the peer IDs that Go skips."""
-        if name in _SWARM_ADDRESSES and value:
+        if name in SKIPPED_IN and value:
             return self._usable(name, value if isinstance(value, list) else [value])
         if name == "consensus.raft.init_peerset" and isinstance(value, list):
             return [each for each in value if self._is_peer_id(name, setting, each)]
         return value
 
     def _usable(self, name: str, addresses: list[JSONValue]) -> list[JSONValue]:
-        if name not in _SWARM_ADDRESSES:
-            return addresses
-        needs_id = name == "cluster.peer_addresses"
-        skipped = [a for a in addresses if isinstance(a, str) and is_skipped(a, needs_id=needs_id)]
-        self.findings.ignored += (f"{address!s:.200} in {name}" for address in skipped)
-        unusable = set(skipped)
-        return [a for a in addresses if not (isinstance(a, str) and a in unusable)]
+        usable = []
+        for address in addresses:
+            if name in SKIPPED_IN and isinstance(address, str) and SKIPPED_IN[name](address):
+                self.findings.ignored.append(f"{address:.200} in {name}")
+            else:
+                usable.append(address)
+        return usable
 
     def _is_peer_id(self, name: str, setting: Setting, value: JSONValue) -> bool:
         try:

@@ -1,22 +1,48 @@
-"""The addresses in the files of Go peers that this program skips with a warning."""
+"""The addresses in the files of Go peers that this program skips with a warning.
+
+These are the valid addresses of other transports, such as QUIC, and those that Go skips too.
+"""
 
 from __future__ import annotations
 
-import re
+from collections.abc import Callable, Mapping
 from typing import Final
 
-_OTHER_TRANSPORT: Final = re.compile(r"/udp/[0-9]+(/|$)|/(webrtc|p2p-circuit)(/|$)")
-"""QUIC, WebTransport and WebRTC run over UDP. ``p2p-circuit`` is a relay."""
-_PEER_ID_AT_END: Final = re.compile(r"/(p2p|ipfs)/[^/]+/?$")
+from node.config.peer_multiaddr import dialable_peer_address, is_cluster_name
+from pinstate.multiaddr_check import parse_multiaddr
+from raft_over_libp2p.host.endpoint import why_cannot_dial, why_cannot_listen
+
+_MAX_ADDRESS_CHARS: Final = 1024
 
 
-def is_skipped(address: str, *, needs_id: bool = False) -> bool:
-    """Tell whether ``address`` has a transport that this program lacks.
-
-    With ``needs_id``, an address without a peer ID is skipped too, as in Go. The records of a
-    ``/dnsaddr`` name contain the IDs.
-    """
-    if not address.startswith("/"):
+def is_peer_address(text: str) -> bool:
+    """Tell whether ``text`` says where this peer can dial another one, and which one."""
+    if not text.startswith("/") or len(text) > _MAX_ADDRESS_CHARS:
         return False
-    has_id = address.startswith("/dnsaddr/") or _PEER_ID_AT_END.search(address)
-    return bool(_OTHER_TRANSPORT.search(address)) or (needs_id and not has_id)
+    try:
+        return is_cluster_name(text) or bool(dialable_peer_address(text))
+    except ValueError:
+        return False
+
+
+def _is_valid_in_go(text: str) -> bool:
+    if text.startswith("/") and "/udp/" in text:  # The package multiaddr lacks some later parts.
+        return True
+    try:
+        parse_multiaddr(text)
+    except ValueError:
+        return False
+    return True
+
+
+def _cannot_listen(text: str) -> bool:
+    return bool(why_cannot_listen(text)) and _is_valid_in_go(text)
+
+
+SKIPPED_IN: Final[Mapping[str, Callable[[str], bool]]] = {
+    "cluster.listen_multiaddress": _cannot_listen,
+    "--listen": _cannot_listen,
+    "cluster.announce_multiaddress": lambda t: bool(why_cannot_dial(t)) and _is_valid_in_go(t),
+    "cluster.peer_addresses": lambda text: not is_peer_address(text) and _is_valid_in_go(text),
+}
+"""For each setting or option with addresses of the swarm, the test whether one is skipped."""

@@ -11,7 +11,7 @@ import ipaddress
 import logging
 import socket
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -22,8 +22,10 @@ from multiaddr.utils import get_network_addrs
 from keys.peer_id import PeerID
 from keys.private_file import replace_private_file
 from node import limits
+from node.config.document import decode_text
 from node.config.folder import read_limited
 from node.config.peer_multiaddr import is_cluster_name, split_peer_address
+from node.config.skipped_addresses import is_peer_address
 from node.errors import ConfigError
 from pinstate.multiaddr_check import parse_multiaddr
 from raft_over_libp2p.host.endpoint import without_peer_id
@@ -36,6 +38,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
+_MAX_NAMED_LINES: Final = 10
 _EVERY_INTERFACE: Final = {"0.0.0.0": 4, "::": 6}  # noqa: S104 - compared, not bound
 _FAMILIES: Final = {4: socket.AF_INET, 6: socket.AF_INET6}
 _LOOPBACKS: Final = {4: "127.0.0.1", 6: "::1"}
@@ -47,14 +50,15 @@ _REMOTE_HOSTS: Final = {4: "192.0.2.1", 6: "2001:db8::1"}
 class Peerstore:
     """The content of IPFS Cluster's ``peerstore`` file.
 
-    The file has one multiaddr with ``/p2p/<peer ID>`` per line, in order of priority. As in IPFS
-    Cluster, lines that do not start with ``/`` are ignored.
+    The file has one multiaddr with ``/p2p/<peer ID>`` per line, in order of priority.
     """
 
     addresses: Mapping[str, tuple[str, ...]]
     """For each peer ID the multiaddrs without ``/p2p``, in order of priority."""
     cluster_names: tuple[str, ...] = ()
     """The lines of the form ``/dnsaddr/NAME``. Their records may name any peer."""
+    skipped: tuple[str, ...] = field(default=(), compare=False)
+    """Describes the lines of the file that this peer cannot use."""
 
     @staticmethod
     def of(lines: Iterable[str], *, source: Path | str) -> Peerstore:
@@ -82,12 +86,32 @@ class Peerstore:
 
     @staticmethod
     def read(path: Path) -> Peerstore:
-        """Read the file at ``path``; a missing file is an empty peerstore."""
+        """Read the file at ``path``; a missing file is an empty peerstore.
+
+        As in Go, a line that is no address of a peer is skipped. The file may have a BOM, any line
+        ending, and comments that begin with ``#``.
+
+        Raises:
+            ConfigError: the file cannot be read, or has too many addresses.
+
+        """
         try:
-            lines = read_limited(path).decode("utf-8", "replace").splitlines()
+            text = decode_text(read_limited(path))
         except FileNotFoundError:
             return Peerstore({})
-        return Peerstore.of((line.strip() for line in lines if line.startswith("/")), source=path)
+        except OSError as error:
+            raise ConfigError(path, "", f"cannot be read: {error.strerror}") from error
+        usable, skipped = [], []
+        for number, line in enumerate(text.splitlines(), 1):
+            address = line.partition("#")[0].strip().removeprefix("\ufeff")
+            if is_peer_address(address):
+                usable.append(address)
+            elif address:
+                skipped.append(number)
+        described = [f"line {number} of {path.name}" for number in skipped[:_MAX_NAMED_LINES]]
+        if len(skipped) > _MAX_NAMED_LINES:
+            described.append(f"{len(skipped) - _MAX_NAMED_LINES} more lines of {path.name}")
+        return replace(Peerstore.of(usable, source=path), skipped=tuple(described))
 
     def write(self, path: Path) -> None:
         """Replace the file at ``path`` atomically, with mode 0600; it is durable on return.

@@ -91,11 +91,10 @@ def test_a_folder_that_was_never_initialised_says_what_to_run(
     [
         ("service.json", "{", "service.json: is not JSON"),
         ("service.json", '{"consensus": {"raft": {"heartbeat_timeout": 1}}}', "heartbeat_timeout: 1"),
-        ("service.json", '{"cluster": {"peer_addresses": ["/ip4/1.2.3.4"]}}', "/ip4/1.2.3.4"),
-        ("service.json", '{"consensus": {"raft": {"init_peerset": ["12D3"]}}}', "init_peerset: '12D3'"),
+        ("service.json", '{"cluster": {"peer_addresses": ["/ip4/1.2.3"]}}', "/ip4/1.2.3"),
+        ("service.json", '{"consensus": {"raft": {"init_peerset": [12]}}}', "init_peerset: [12]"),
         ("identity.json", "{}", "identity.json"),
         ("identity.json", "no json", "identity.json"),
-        ("peerstore", "/ip4/nowhere\n", "peerstore: address 1: '/ip4/nowhere'"),
     ],
 )  # fmt: skip
 def test_a_malformed_file_is_named(
