@@ -116,14 +116,15 @@ class Cluster(ABC):
         expire_in_s: float | None = None,
         cid_version: int = 0,
         hidden: bool = False,
+        car: bool = False,
         wait: bool = False,
         timeout_s: float | None = None,
     ) -> Pin:
         """Upload bytes, or the file or folder at a ``Path``, and return the committed pin.
 
         Files are streamed. A folder's files whose names begin with a dot are left out unless ``hidden``
-        is set, as in ``ipfs add``. ``cid_version`` is 0 or 1. The other arguments are those of
-        :meth:`pin`.
+        is set, as in ``ipfs add``. ``cid_version`` is 0 or 1. With ``car``, the content is a CAR file with
+        a whole DAG, and its root is pinned. The other arguments are those of :meth:`pin`.
 
         Raises:
             WaitFailed: the pin is committed, but it could not be read back, or the wait failed.
@@ -133,6 +134,8 @@ class Cluster(ABC):
         if cid_version not in {0, 1}:
             raise InvalidRequest(f"cid_version must be 0 or 1, not {cid_version!r:.40}")
         query["cid-version"] = str(int(cid_version))
+        if car:
+            query["format"] = "car"
         deadline = self._deadline(timeout_s, is_long=True)
         body = await self._upload_of(content, deadline, has_hidden=hidden)
         root = await self._add(query, body, self._left_s(deadline))

@@ -16,7 +16,7 @@ from node.cli.waiting import until_pinned
 
 _ADDER_FLAGS: Final = (
     "recursive", "hidden", "wrap_with_directory", "no_pin", "local", "layout", "chunker", "raw_leaves",
-    "cid_version", "hash",
+    "cid_version", "hash", "format",
 )  # fmt: skip
 """Flags that are sent under their own names."""
 
@@ -33,6 +33,11 @@ _ADDER_FLAGS: Final = (
 @click.option("--local", is_flag=True, help="Pin at the contacted peer, if possible.")
 @click.option("--wait", is_flag=True, help="Return when the peers hold the content.")
 @WAIT_TIMEOUT
+@click.option(
+    "--format",
+    type=click.Choice(["unixfs", "car"]),
+    help="With car, PATH is a CAR file, whose blocks are stored as they are. [unixfs]",
+)
 @click.option(
     "--layout",
     type=click.Choice(["balanced", "trickle"]),
@@ -60,6 +65,8 @@ def add_command(
     A PATH may be a pipe, such as /dev/stdin. Several PATHs are put into a new folder.
     The last CID in the output is the pinned one.
     """
+    if flags["format"] == "car" and (len(paths) > 1 or Path(paths[0]).is_dir()):
+        raise click.UsageError("--format car takes one file")
     flags["wrap_with_directory"] = flags["wrap_with_directory"] or len(paths) > 1
     if flags["hash"] not in (None, "sha2-256"):
         flags["cid_version"] = "1"

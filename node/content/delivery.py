@@ -12,7 +12,9 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Ite
 from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from itertools import groupby
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 import trio
 
@@ -22,6 +24,7 @@ from node.content.holders import is_version_of
 from node.content.pin_survey import CALL_FAILED, reason_of
 from node.content.settling import settled
 from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.blocks import hash_of
 from node.ipfs.repo_info import decode_repo_stat, encode_block
 from node.ipfs.store import TAKES_NO_BLOCKS
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
@@ -60,6 +63,7 @@ STUCK_PIN_S: Final = 240.0
 Such a pin does not notice blocks that arrive under another CID version, and Go cannot restart it."""
 MAX_FETCH_S: Final = 120.0
 """How long a holder's growing repository counts as a sign that the holder fetches the content."""
+_HASH: Final = attrgetter("hash")
 _FIRST_RETRY_S: Final = 0.1
 """After a stream to a working holder broke. A peer resets streams while it serves too many."""
 _PROBE_PAUSES_S: Final = (0.0, 0.05, 0.15)
@@ -71,6 +75,16 @@ _POLL_GROWTH: Final = 1.2
 """The pause between two requests for a status grows by this factor."""
 
 
+class BlockSource(Protocol):
+    """Tells which blocks make up the content of a root. For ``IPFSDaemon``, they are its DAG."""
+
+    def blocks(self, root: bytes, /) -> AsyncGenerator[tuple[bytes, bytes]]:
+        """Yield the CID and data of each block, or raise ``IPFSError``."""
+
+    async def check_complete(self, root: bytes, /) -> None:
+        """Raise ``IPFSError`` if a block is missing."""
+
+
 class TooFewCopies(Exception):
     """Too few holders have the content. The message gives the reason of each one that failed."""
 
@@ -78,6 +92,16 @@ class TooFewCopies(Exception):
         self.failed = frozenset(failed)
         """The multihashes of these holders."""
         super().__init__(message)
+
+
+class MissingBlocks(IPFSError):
+    """This peer's IPFS daemon cannot read the whole content."""
+
+    def __init__(self, reason: IPFSError) -> None:
+        self.reason = reason
+        super().__init__(
+            f"blocks of the upload are missing, perhaps after a garbage collection; repeat it: {reason}"
+        )
 
 
 class _GaveUp(Exception):
@@ -90,6 +114,11 @@ class _NoDaemon(_GaveUp):
 
 class _TakesNoBlocks(_GaveUp):
     """A holder can get the content only by a pin."""
+
+
+class _Block(NamedTuple):
+    hash: tuple[int, int]
+    encoded: bytes
 
 
 @dataclass(slots=True)
@@ -124,7 +153,9 @@ class Delivery:
         ipfs: IPFSDaemon,
         client: RpcClient,
         directory: Directory,
+        source: BlockSource,
     ) -> None:
+        self._source = source
         self._cid = cid
         self._own = own
         self._pins = pins
@@ -132,8 +163,8 @@ class Delivery:
         self._client = client
         self._directory = directory
         self._holders: dict[PeerID, _Holder] = {}
-        self._small: list[bytes] | None = None
-        """The encoded blocks of small content."""
+        self._small: list[_Block] | None = None
+        """The blocks of small content."""
 
     @property
     def is_small(self) -> bool:
@@ -141,7 +172,7 @@ class Delivery:
         return self._small is not None
 
     async def read(self) -> None:
-        """Check that this peer has all blocks, or raise ``IPFSError``. Call this first.
+        """Check that this peer has all blocks, or raise ``MissingBlocks``. Call this first.
 
         Even with ``offline``, a pin of Kubo searches for missing blocks until it is cancelled.
         """
@@ -149,15 +180,13 @@ class Delivery:
             async with aclosing(self._batches()) as batches:
                 first = await anext(batches)
             if _is_full(first):
-                await self._ipfs.check_complete(self._cid)
+                await self._source.check_complete(self._cid)
             else:
                 self._small = first
         except IPFSUnavailable:
             raise
         except IPFSError as error:
-            raise IPFSError(
-                f"blocks of the upload are missing, perhaps after a garbage collection; repeat it: {error}"
-            ) from error
+            raise MissingBlocks(error) from error
 
     async def send(self, peers: Sequence[PeerID], needed: int, *, is_pinned: bool) -> None:
         """Put the blocks on ``peers``. If a pin follows, it is enough that a peer can fetch them.
@@ -360,8 +389,10 @@ class Delivery:
                 await self._probe(holder)
             async with aclosing(self._batches()) as batches:
                 async for batch in batches:
-                    await self._send_batch(holder, batch)
-                    holder.patience_s = BLOCK_S
+                    # A Go holder hashes all blocks of a stream like the first one.
+                    for _, alike in groupby(sorted(batch, key=_HASH), key=_HASH):
+                        await self._send_batch(holder, [block.encoded for block in alike])
+                        holder.patience_s = BLOCK_S
         finally:
             holder.active_at = None
         holder.has_blocks = True
@@ -391,12 +422,12 @@ class Delivery:
             await trio.sleep(pause_s)
             pause_s = min(2 * pause_s, limits.MAX_STATUS_PAUSE_S)
 
-    async def _batches(self) -> AsyncGenerator[list[bytes]]:
+    async def _batches(self) -> AsyncGenerator[list[_Block]]:
         batch = self._small or []
         if not batch:
-            async with aclosing(self._ipfs.blocks(self._cid)) as blocks:
+            async with aclosing(self._source.blocks(self._cid)) as blocks:
                 async for cid, data in blocks:
-                    batch.append(encode_block(cid, data))
+                    batch.append(_Block(hash_of(cid), encode_block(cid, data)))
                     if _is_full(batch):
                         yield batch
                         batch = []
@@ -404,8 +435,8 @@ class Delivery:
             yield batch
 
 
-def _is_full(batch: Sequence[bytes]) -> bool:
-    return len(batch) >= BATCH_BLOCKS or sum(map(len, batch)) >= BATCH_BYTES
+def _is_full(batch: Sequence[_Block]) -> bool:
+    return len(batch) >= BATCH_BLOCKS or sum(len(b.encoded) for b in batch) >= BATCH_BYTES
 
 
 def _first_of(error: Exception) -> Exception:

@@ -1,7 +1,7 @@
 """Makes uploaded content safe in the cluster.
 
-``node.ipfs.importer`` puts the blocks on this peer's IPFS daemon, where garbage collection may remove
-them at any moment. :meth:`Uploads.store` does the rest, with these invariants:
+``node.ipfs.importer`` or ``car_import`` puts the blocks on this peer's IPFS daemon, where garbage collection
+may remove them at any moment. :meth:`Uploads.store` does the rest, with these invariants:
 
 1. A pin is committed only while ``Custody.keep`` has the whole content pinned on this daemon.
 2. That pin is kept until this peer's pinset has the committed pin. From then on the tracker keeps it
@@ -31,7 +31,7 @@ import trio
 from keys.peer_id import PeerID
 from node.content.allocation import CannotAllocate, NotEnoughPeers
 from node.content.cluster_pins import ClusterPins, PinConflict
-from node.content.delivery import Delivery, TooFewCopies
+from node.content.delivery import BlockSource, Delivery, TooFewCopies
 from node.content.holders import is_version_of
 from node.content.pin_survey import is_holder
 from node.errors import IPFSError
@@ -79,6 +79,7 @@ class Uploads:
         *,
         is_local: bool = False,
         is_pinned: bool = True,
+        unpinned_blocks: BlockSource | None = None,
         timeout_s: float,
     ) -> list[list[PeerID]]:
         """Store the content below each of ``roots``. Return the members that each is allocated to.
@@ -88,6 +89,7 @@ class Uploads:
             options: the options of the pins. Its CID, mode and ``pin_update`` are ignored.
             is_local: prefer this peer as a holder, and leave it to the others to fetch the content.
             is_pinned: if False, only put the blocks on the members that would hold the pins.
+            unpinned_blocks: what to put there, if not the DAG of a root. A pin always needs the DAG.
             timeout_s: for each commit.
 
         Raises:
@@ -98,10 +100,17 @@ class Uploads:
         mode = PinMode.RECURSIVE
         options = options.replace(mode=mode, max_depth=DEPTH_OF_MODE[mode], pin_update=None)
         holders: list[list[PeerID]] = []
+        source = self._ipfs if is_pinned else unpinned_blocks or self._ipfs
         for root in roots:
             pin = options.replace(cid=root)
             delivery = Delivery(
-                root, self._consensus.peer_id, self._pins, self._ipfs, self._client, self._directory
+                root,
+                self._consensus.peer_id,
+                self._pins,
+                self._ipfs,
+                self._client,
+                self._directory,
+                source,
             )
             try:
                 await delivery.read()

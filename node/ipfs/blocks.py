@@ -19,10 +19,11 @@ from multicodec import Code
 from keys.peer_id import PeerID
 from node.errors import IPFSError
 from node.ipfs.commands import Commands, checked, ignore
-from pinstate.cid import cid_text, parse_cid, read_varint
+from node.ipfs.dag_pb import DAG_PB
+from node.rpc.iteration import closing
+from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
 
-_DAG_PB: Final = 0x70
-"""The codec of all CIDs of version 0."""
+_QUESTIONS_AT_ONCE: Final = 256
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,9 +54,14 @@ class BlockCommands(Commands):
             IPFSError: also if the hash of ``data`` is not that of ``cid``.
 
         """
-        codec, multihash = _codec_and_multihash(cid)
-        hash_code, start = read_varint(multihash, 0)
-        hash_bytes, _ = read_varint(multihash, start)
+        stored = await self.put_like(cid, data)
+        if stored != cid:
+            raise IPFSError(f"the data of block {cid_text(cid)} is that of {cid_text(stored)}")
+
+    async def put_like(self, cid: bytes, data: bytes) -> bytes:
+        """Store the block ``data``. Return its CID, which has the version, codec and hash of ``cid``."""
+        codec, multihash = codec_and_multihash(cid)
+        hash_code, hash_bytes = hash_of(cid)
         query = {
             # A pin that waits for the block notices it only under the same CID version.
             **({"format": "v0"} if cid == multihash else {"cid-codec": str(Code(codec))}),
@@ -64,25 +70,18 @@ class BlockCommands(Commands):
             "pin": "false",
             "allow-big-block": "true",
         }
-        boundary = secrets.token_hex()
-        head = (
-            f'--{boundary}\r\nContent-Disposition: form-data; name="file"; filename="block"\r\n\r\n'
-        )
-        body = b"%b%b\r\n--%b--\r\n" % (head.encode(), data, boundary.encode())
+        content_type, head, tail = _form()
         async with self._http.post(
             "block/put",
             query,
             timeout_s=self._request_timeout_s,
-            body=body,
-            content_type=f"multipart/form-data; boundary={boundary}",
-        ) as answers:
-            async for answer in answers:
-                with checked("block/put", answer):
-                    stored = parse_cid(answer["Key"])
-                if _codec_and_multihash(stored)[1] != multihash:
-                    raise IPFSError(
-                        f"the data of block {cid_text(cid)} is that of {cid_text(stored)}"
-                    )
+            body=b"".join([head, data, tail]),
+            content_type=content_type,
+        ) as exchange:
+            answers = [answer async for answer in exchange]
+        with checked("block/put", answers):
+            stored = parse_cid(answers[-1]["Key"])
+        return cid.removesuffix(multihash) + codec_and_multihash(stored)[1]
 
     def add(
         self, body: AsyncIterable[bytes], content_type: str, options: Mapping[str, str]
@@ -95,6 +94,42 @@ class BlockCommands(Commands):
             "add", options, body, content_type, timeout_s=self._request_timeout_s
         )
 
+    async def import_car(self, car: AsyncIterable[bytes]) -> int:
+        """Store the blocks of ``car`` without a pin, and return their number. Their hashes are checked."""
+        content_type, head, tail = _form()
+
+        async def body() -> AsyncGenerator[bytes]:
+            yield head
+            async for piece in car:
+                yield piece
+            yield tail
+
+        query = {
+            # The daemon's own pin would replace one of the operator, and search for missing blocks.
+            "pin-roots": "false",
+            "allow-big-block": "true",
+            "stats": "true",
+            **dict.fromkeys(("fast-provide-root", "fast-provide-dag"), "false"),
+        }
+        async with aclosing(body()) as pieces:
+            answers = self._http.upload(
+                "dag/import", query, pieces, content_type, timeout_s=self._request_timeout_s
+            )
+            async with closing(answers):
+                found = [answer async for answer in answers]
+        with checked("dag/import", found):
+            return int(found[-1]["Stats"]["BlockCount"])
+
+    async def has_blocks(self, cids: Sequence[bytes]) -> bool:
+        """Tell whether the daemon can read all of ``cids`` without fetching one."""
+        for start in range(0, len(cids), _QUESTIONS_AT_ONCE):
+            texts = cid_texts(cids[start : start + _QUESTIONS_AT_ONCE])
+            queries = [{"arg": text, "offline": "true"} for text in texts]
+            timeout_s = self._request_timeout_s
+            if any(await self._http.post_each("block/stat", queries, timeout_s=timeout_s)):
+                return False
+        return True
+
     async def links(self, cid: bytes, *, is_offline: bool) -> list[bytes]:
         """Return the CIDs in the block ``cid``, a map of links. Unless ``is_offline``, fetch it."""
         # ``refs`` would need the linked blocks, too.
@@ -103,20 +138,21 @@ class BlockCommands(Commands):
 
     async def blocks(self, root: bytes) -> AsyncGenerator[tuple[bytes, bytes]]:
         """Yield the CID and data of ``root`` and of each block below it. A missing one is an error."""
-        data = await self._get_block(root)
+        data = await self.get_block(root)
         yield root, data
         if _is_lone_file_block(root, data):
             return
         async with aclosing(self._refs(root)) as cids:
             async for cid in cids:
-                yield cid, await self._get_block(cid)
+                yield cid, await self.get_block(cid)
 
     async def check_complete(self, root: bytes) -> None:
         """Raise ``IPFSError`` unless the daemon has ``root`` and each block below it."""
         async for _ in self._refs(root):
             pass
 
-    async def _get_block(self, cid: bytes) -> bytes:
+    async def get_block(self, cid: bytes) -> bytes:
+        """Return the data of a block. A missing one is an error."""
         query = {"arg": cid_text(cid), "offline": "true"}
         return await self._http.read("block/get", query, timeout_s=self._request_timeout_s)
 
@@ -180,15 +216,31 @@ class BlockCommands(Commands):
 def _is_lone_file_block(cid: bytes, data: bytes) -> bool:
     """Tell whether ``data`` is a DAG-PB node that consists of its field ``Data``, and so has no links."""
     with suppress(ValueError):
-        if _codec_and_multihash(cid)[0] == _DAG_PB and data.startswith(b"\x0a"):
+        if codec_and_multihash(cid)[0] == DAG_PB and data.startswith(b"\x0a"):
             size, start = read_varint(data, 1)
             return start + size == len(data)
     return False
 
 
-def _codec_and_multihash(cid: bytes) -> tuple[int, bytes]:
+def _form() -> tuple[str, bytes, bytes]:
+    """Return the type of a multipart body with one file, and the bytes before and after that file."""
+    boundary = secrets.token_hex()
+    head = f'--{boundary}\r\nContent-Disposition: form-data; name="file"; filename="file"\r\n\r\n'
+    tail = f"\r\n--{boundary}--\r\n"
+    return f"multipart/form-data; boundary={boundary}", head.encode(), tail.encode()
+
+
+def hash_of(cid: bytes) -> tuple[int, int]:
+    """Return the code of the hash function in ``cid``, and the length of its digest."""
+    multihash = codec_and_multihash(cid)[1]
+    code, start = read_varint(multihash, 0)
+    return code, read_varint(multihash, start)[0]
+
+
+def codec_and_multihash(cid: bytes) -> tuple[int, bytes]:
+    """Split ``cid``. A daemon stores a block under its multihash alone."""
     if cid.startswith(b"\x12\x20"):  # version 0
-        return _DAG_PB, cid
+        return DAG_PB, cid
     _, start = read_varint(cid, 0)
     codec, start = read_varint(cid, start)
     return codec, cid[start:]

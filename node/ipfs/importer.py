@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterable, Mapping
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from node.errors import IPFSError
-from node.ipfs.multipart import BadUpload, boundary_of, checked_body
+from node.ipfs.folders import Folders
+from node.ipfs.multipart import NO_FILE, BadUpload, boundary_of, checked_body
+from node.ipfs.refusals import blaming_the_client
 from node.rpc.iteration import closing
 from pinstate.cid import parse_cid
 
@@ -17,6 +19,7 @@ if TYPE_CHECKING:
 
 MAX_ROOTS: Final = 100_000
 """Files and folders of one upload that have no folder around them. Each gets a pin."""
+MAX_FOLDERS: Final = 1_000_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,6 +54,8 @@ class Imported:
     size_bytes: int
     is_root: bool
     """Whether no folder of the upload contains it. A root comes right after its contents."""
+    car_bytes: int = 0
+    """The data of all blocks, if they came in a CAR."""
 
 
 async def import_files(
@@ -66,23 +71,33 @@ async def import_files(
     checked = checked_body(body, boundary)
     answers = ipfs.add(checked, f'multipart/form-data; boundary="{boundary}"', _query_of(options))
     roots, is_complete = 0, False
+    folders, parents = Folders(ipfs), set[int]()
     async with aclosing(checked), closing(answers):
-        async for answer in answers:
-            item = _read(answer, options)
-            if isinstance(item, Imported):
-                is_complete = item.is_root
-                roots += item.is_root
-            if roots > MAX_ROOTS:
-                raise BadUpload(f"more than {MAX_ROOTS} files need a folder around them")
-            yield item
+        with blaming_the_client():
+            async for answer in answers:
+                item = _read(answer, options)
+                if isinstance(item, Imported):
+                    is_complete = item.is_root
+                    roots += item.is_root
+                    # An answer does not say whether it is about a folder. Hashes of paths save memory.
+                    if hash(item.name) in parents and (new := await folders.settle(item.cid)):
+                        item = replace(item, cid=new.cid, size_bytes=new.size_bytes)
+                    if not item.is_root:
+                        parents.add(hash(item.name.rpartition("/")[0]))
+                if roots > MAX_ROOTS:
+                    raise BadUpload(f"more than {MAX_ROOTS} files need a folder around them")
+                if len(parents) > MAX_FOLDERS:
+                    raise BadUpload(f"the upload has more than {MAX_FOLDERS} folders")
+                yield item
     if not is_complete:
-        raise BadUpload("the upload contains no file")
+        raise BadUpload(NO_FILE)
 
 
 def _query_of(options: ImportOptions) -> dict[str, str]:
     """Name every option, because the daemon takes the others from its ``Import`` settings."""
     flags = {
         "pin": False,
+        "fast-provide-wait": False,
         "progress": options.reports_progress,
         "nocopy": options.is_nocopy,
         "raw-leaves": options.has_raw_leaves,

@@ -1,4 +1,4 @@
-"""Checks the multipart body of an upload for faults that the IPFS daemon would not report."""
+"""Reads the multipart body of an upload, and finds the faults that the IPFS daemon would not report."""
 
 from __future__ import annotations
 
@@ -16,6 +16,8 @@ _BOUNDARY: Final = re.compile(r"[ !#-\[\]-~]+")
 """A boundary that can be quoted in a header for Kubo: printable ASCII without quotes or backslashes."""
 _END_OF_HEADERS: Final = re.compile(rb"\n\r?\n")
 _FOLDER_TYPES: Final = frozenset({"application/x-directory", "multipart/form-data"})
+_SYMLINK_TYPE: Final = "application/symlink"
+NO_FILE: Final = "the upload contains no file"
 
 
 class BadUpload(Exception):
@@ -39,10 +41,12 @@ async def checked_body(body: AsyncIterable[bytes], boundary: str) -> AsyncGenera
     Kubo accepts some multipart bodies that lack their closing boundary. Kubo also skips the part ``d/a``
     if it follows a file named ``d``. That happens if a client sends a folder with a file's content type.
     """
-    scanner = _HeaderScanner(boundary)
+    scanner = _Scanner(boundary)
     last_file = None
     async for piece in body:
         for headers in scanner.feed(piece):
+            if isinstance(headers, bytes):
+                continue
             path = _path_of(headers)
             if last_file and path.startswith(f"{last_file}/"):
                 raise BadUpload(
@@ -51,8 +55,27 @@ async def checked_body(body: AsyncIterable[bytes], boundary: str) -> AsyncGenera
                 )
             last_file = None if headers.get_content_type() in _FOLDER_TYPES else path
         yield piece
-    if not scanner.has_ended:
-        raise BadUpload("the body is incomplete: it ends before its last multipart boundary")
+    scanner.end()
+
+
+async def only_file(body: AsyncIterable[bytes], boundary: str) -> AsyncGenerator[tuple[str, bytes]]:
+    """Yield the name and each piece of the file in ``body``. Raise ``BadUpload`` if it has other parts."""
+    scanner = _Scanner(boundary)
+    name = None
+    async for piece in body:
+        for found in scanner.feed(piece):
+            if isinstance(found, bytes):
+                if name is not None:
+                    yield name, found
+            elif name is not None:
+                raise BadUpload("a CAR upload takes one file, but the body has a second part")
+            elif found.get_content_type() in {*_FOLDER_TYPES, _SYMLINK_TYPE}:
+                raise BadUpload("a CAR upload takes a file, and no folder or symbolic link")
+            else:
+                name = _path_of(found)
+    scanner.end()
+    if name is None:
+        raise BadUpload(NO_FILE)
 
 
 def _path_of(headers: Message) -> str:
@@ -72,31 +95,48 @@ def _parameter(headers: Message, header: str, name: str) -> str:
     return value[2].encode("latin-1", "replace").decode(errors="replace")
 
 
-class _HeaderScanner:
-    """Finds the headers of each part of a streamed multipart body, without buffering the files."""
+class _Scanner:
+    """Splits a streamed multipart body into headers and content, without buffering the files."""
 
     def __init__(self, boundary: str) -> None:
-        self.has_ended = False
+        self._has_ended = False
         self._delimiter = f"\n--{boundary}".encode()
         self._unread = b"\n"
+        self._header_bytes = 0
+        """How much of ``_unread`` is the end of headers, and no content."""
+        self._before_delimiter = b"\r"
+        """Empty if the lines of the body end with a line feed alone."""
 
-    def feed(self, piece: bytes) -> list[Message]:
-        """Return the headers that end in ``piece``."""
-        found: list[Message] = []
-        data, position = self._unread + piece, 0
-        self._unread = data[1 - len(self._delimiter) :]
-        while not self.has_ended and (start := data.find(self._delimiter, position)) >= 0:
+    def feed(self, piece: bytes) -> list[Message | bytes]:
+        """Return the headers that end in ``piece``, and the content before and after them."""
+        if self._has_ended:
+            return []
+        found: list[Message | bytes] = []
+        data, position, content = self._unread + piece, 0, self._header_bytes
+        kept = len(data) - len(self._delimiter)
+        while (start := data.find(self._delimiter, position)) >= 0:
             position = start + len(self._delimiter)
             suffix = data[position : position + 2]
-            self.has_ended = suffix == b"--"
-            if suffix not in {b"", b"-"} and not suffix[:1].isspace():
-                continue  # This is the last boundary, or content that begins like a boundary.
+            if suffix not in {b"", b"-", b"--"} and not suffix[:1].isspace():
+                continue  # This is content that begins like a boundary.
             end = _END_OF_HEADERS.search(data, position, position + MAX_HEADERS_BYTES)
+            self._has_ended = suffix == b"--"
+            if self._has_ended:
+                return [*found, data[content:start].removesuffix(self._before_delimiter)]
             if end is None:
                 if len(data) - position >= MAX_HEADERS_BYTES:
                     raise BadUpload(f"the headers of a part exceed {MAX_HEADERS_BYTES} bytes")
-                self._unread = data[start:]
+                kept = start - 1
                 break
             text = data[position : end.start()].decode(errors="replace")
+            found.append(data[content:start].removesuffix(self._before_delimiter))
             found.append(HeaderParser().parsestr(text.lstrip()))
-        return found
+            content, self._before_delimiter = end.end(), b"\r" if b"\r" in end[0] else b""
+        kept = max(0, kept)
+        self._unread, self._header_bytes = data[kept:], max(0, content - kept)
+        return [*found, data[content:kept]]
+
+    def end(self) -> None:
+        """Raise ``BadUpload`` unless the body was whole."""
+        if not self._has_ended:
+            raise BadUpload("the body is incomplete: it ends before its last multipart boundary")

@@ -89,6 +89,9 @@ class Cluster(FakeIPFS):
             yield raw_sha256_cid(b"%d" % number), b"%d" % number
         await self.check_complete(root)
 
+    async def get_block(self, _cid: bytes) -> bytes:
+        return b"\x0a\x02\x08\x01"  # a small folder
+
     async def check_complete(self, root: bytes) -> None:
         if root in self.lost:
             raise IPFSError(f"could not find {cid_text(root)}")

@@ -1,58 +1,68 @@
-"""Holds the lines of a response back until they may be sent. A folder can have millions of files."""
+"""Holds a list of an upload until it is needed. An upload can have millions of files or blocks."""
 
 from __future__ import annotations
 
 import json
+import os
 import tempfile
+from collections.abc import AsyncGenerator
 from contextlib import suppress
-from typing import IO, Final
+from functools import partial
+from typing import IO, Final, Generic, TypeVar
 
 import trio
 
 from node.http.errors import APIError
-from node.http.json_objects import JSONObject
+
+T = TypeVar("T")
 
 MAX_MEMORY_BYTES: Final = 256 * 1024
 """More lines than fit in here go to a temporary file."""
 MAX_HELD_BYTES: Final = 4 * 1024**3
-"""All lines of one response. A line has about 100 bytes and the path of its file."""
+"""All lines of one list. A line has about 100 bytes, and the path of its file."""
 
 
-class HeldLines:
-    """A queue of lines, each with a number. Add all lines before you take any."""
+class HeldLines(Generic[T]):
+    """A list of JSON values. Add all of them first. Then any number of tasks may read the list."""
 
     def __init__(self) -> None:
         self._newest = bytearray()
         self._file: IO[bytes] | None = None
         self._written_bytes = 0
 
-    async def add(self, number: int, line: JSONObject) -> None:
+    async def add(self, line: T) -> None:
         """Append a line, or raise ``APIError`` if there is no room for it."""
-        self._newest += json.dumps([number, line]).encode() + b"\n"
+        self._newest += json.dumps(line).encode() + b"\n"
         if len(self._newest) < MAX_MEMORY_BYTES:
             return
         if self._written_bytes + len(self._newest) > MAX_HELD_BYTES:
-            raise APIError(413, f"the list of files is longer than {MAX_HELD_BYTES} bytes")
+            raise APIError(
+                413, f"the list of files or blocks is longer than {MAX_HELD_BYTES} bytes"
+            )
         try:
             await trio.to_thread.run_sync(self._write)
         except OSError as error:
-            raise APIError(507, f"cannot write the list of files to TMPDIR: {error}") from error
+            raise APIError(
+                507, f"cannot write the list of files or blocks to TMPDIR: {error}"
+            ) from error
 
     def _write(self) -> None:
         self._file = self._file or tempfile.TemporaryFile()  # noqa: SIM115 - see aclose
-        self._file.seek(self._written_bytes)
         self._written_bytes += self._file.write(self._newest)
-        self._file.seek(0)  # This flushes, too.
+        self._file.flush()
         self._newest.clear()
 
-    async def take(self) -> list[tuple[int, JSONObject]]:
-        """Remove and return some of the oldest lines; none at the end."""
-        lines: list[bytes] = []
+    async def pages(self) -> AsyncGenerator[list[T]]:
+        """Yield all lines in their order, in lists that are not empty."""
+        rest = b""
         if self._file is not None:
-            lines = await trio.to_thread.run_sync(self._file.readlines, MAX_MEMORY_BYTES)
-        if not lines:
-            lines, self._newest = bytes(self._newest).splitlines(), bytearray()
-        return [(number, line) for number, line in map(json.loads, lines)]
+            for start in range(0, self._written_bytes, MAX_MEMORY_BYTES):
+                read = partial(os.pread, self._file.fileno(), MAX_MEMORY_BYTES, start)
+                *lines, rest = (rest + await trio.to_thread.run_sync(read)).split(b"\n")
+                if lines:
+                    yield list(map(json.loads, lines))
+        if self._newest:
+            yield list(map(json.loads, self._newest.splitlines()))
 
     async def aclose(self) -> None:
         """Remove the temporary file."""

@@ -30,6 +30,8 @@ class UploadRequest:
     pin: Pin
     """The options of the pins, without a CID."""
     importing: ImportOptions
+    is_car: bool
+    """Whether the body has a CAR file. ``importing`` does not apply to one."""
     is_local: bool
     is_pinned: bool
     is_streamed: bool
@@ -41,9 +43,13 @@ class UploadRequest:
 def upload_request(query: QueryParams, config: APIConfig) -> UploadRequest:
     """Read the options of IPFS Cluster's ``POST /add``, or raise ``APIError``."""
     query = QueryParams([p for p in query.multi_items() if p[0] not in _IGNORED])
+    is_car = _choice(query, "format", "unixfs", "car") == "car"
+    if is_car and flag(query, "wrap-with-directory"):
+        raise APIError(400, "a CAR upload takes one file, which cannot be wrapped with a directory")
     return UploadRequest(
         pin=pin_options(query, defaults=config.replication, now_ns=time.time_ns()),
         importing=_import_options(query),
+        is_car=is_car,
         is_local=flag(query, "local"),
         is_pinned=not flag(query, "no-pin"),
         is_streamed=flag(query, "stream-channels", default=True),
@@ -54,8 +60,6 @@ def upload_request(query: QueryParams, config: APIConfig) -> UploadRequest:
 def _import_options(query: QueryParams) -> ImportOptions:
     if flag(query, "shard"):
         raise APIError(400, "shard=true is not supported: the content is stored as a whole")
-    if _choice(query, "format", "unixfs", "car") == "car":
-        raise APIError(400, "format=car is not supported: use `ipfs dag import`, then pin")
     usual = ImportOptions()
     cid_version = int(_choice(query, "cid-version", "0", "1"))
     return ImportOptions(

@@ -13,23 +13,25 @@ from typing import Final
 
 import trio
 
+from keys.peer_id import PeerID
+from node.content.delivery import MissingBlocks
 from node.content.uploads import Uploads
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import JSONObject
+from node.http.upload.car_blocks import CarBlocks
 from node.http.upload.held_lines import HeldLines
 from node.http.upload.request import UploadRequest
+from node.ipfs.car_import import import_car
 from node.ipfs.daemon import short_question
 from node.ipfs.importer import Imported, Progress, import_files
 from pinstate.cid import cid_text
 from raft_over_libp2p.raft.single_error import single_error
 
-_BAD_OPTIONS: Final = ("unrecognized chunker option", "unrecognized hash function")
-"""Errors of Kubo that the client caused."""
 _CHECK_AFTER_S: Final = 0.1
 """The IPFS daemon adds a small file in less time, and then needs no other check."""
-_CID: Final = re.compile(r"\b(Qm\w{44}|baf[a-z2-7]{30,})\b")
+_CID: Final = re.compile(r"\b(Qm\w{44}|ba[a-z2-7]{30,})\b")
 
 
 class Uploader:
@@ -51,33 +53,50 @@ class Uploader:
     ) -> AsyncGenerator[list[JSONObject]]:
         """Store the multipart ``body``, then yield a line for each file and folder.
 
-        A line has ``name``, ``cid``, ``size`` and ``allocations``. A line of progress has ``name``,
-        ``bytes`` and a null ``cid``. A number that is zero is omitted.
+        A line has ``name``, ``cid``, ``size`` and ``allocations``, and that of a CAR has ``bytes``, too.
+        A line of progress has ``name``, ``bytes`` and a null ``cid``. A number that is zero is omitted.
         """
-        items = import_files(self._ipfs, body, content_type, request.importing)
+        car, held = CarBlocks(self._ipfs), HeldLines[tuple[int, JSONObject]]()
+        items: AsyncGenerator[Imported | Progress]
+        if request.is_car:
+            items = import_car(self._ipfs, body, content_type, car.add)
+        else:
+            items = import_files(self._ipfs, body, content_type, request.importing)
         roots: list[bytes] = []
-        async with aclosing(HeldLines()) as held, aclosing(items):
+        async with aclosing(car), aclosing(held), aclosing(items):
             item = await self._first_of(items)
             while item is not None:
                 if isinstance(item, Progress) and request.is_streamed:
                     yield [_to_json(item)]
                 else:
-                    await held.add(len(roots), _to_json(item))
+                    await held.add((len(roots), _to_json(item)))
                 if isinstance(item, Imported) and item.is_root:
                     roots.append(item.cid)
                 item = await anext(items, None)
-            holders = await self._uploads.store(
+            holders = await self._distribute(request, roots, car if request.is_car else None)
+            async with aclosing(held.pages()) as pages:
+                async for page in pages:
+                    for root, line in page:
+                        if line["cid"]:
+                            line["allocations"] = list(map(str, holders[root]))
+                    yield [line for _, line in page]
+
+    async def _distribute(
+        self, request: UploadRequest, roots: list[bytes], car: CarBlocks | None
+    ) -> list[list[PeerID]]:
+        try:
+            return await self._uploads.store(
                 roots,
                 request.pin,
                 is_local=request.is_local,
                 is_pinned=request.is_pinned,
+                unpinned_blocks=car,
                 timeout_s=request.timeout_s,
             )
-            while batch := await held.take():
-                for root, line in batch:
-                    if line["cid"]:
-                        line["allocations"] = list(map(str, holders[root]))
-                yield [line for _, line in batch]
+        except MissingBlocks as error:
+            if car is not None and request.is_pinned:
+                await car.check_not_at_fault(error)
+            raise
 
     async def _first_of(
         self, items: AsyncGenerator[Imported | Progress]
@@ -118,8 +137,7 @@ async def with_failure(
     except EXPECTED_ERRORS as cause:
         failure = Failure.of(cause)
         message = _CID.sub(lambda cid: f"...{cid[0][-6:]}", failure.message)
-        status = 400 if message.startswith(_BAD_OPTIONS) else failure.status
-        error = APIError(status, message, headers=failure.headers, outcome=failure.outcome)
+        error = APIError(failure.status, message, headers=failure.headers, outcome=failure.outcome)
         if has_begun:
             yield [{"name": "", "cid": None, **Failure.of(error).to_json()}]
         raise error from cause
@@ -130,5 +148,6 @@ def _to_json(item: Imported | Progress) -> JSONObject:
     if isinstance(item, Progress):
         line: JSONObject = {"name": item.name, "cid": None, "bytes": item.read_bytes}
     else:
-        line = {"name": item.name, "cid": cid_text(item.cid), "size": item.size_bytes}
+        line = {"name": item.name, "cid": cid_text(item.cid)}
+        line |= {"bytes": item.car_bytes, "size": item.size_bytes}
     return {key: value for key, value in line.items() if value != 0}

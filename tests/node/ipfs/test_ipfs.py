@@ -102,7 +102,7 @@ async def test_links_are_looked_up_unless_the_root_is_a_file_of_one_block(
         yield OTHER
 
     ipfs, root = IPFSDaemon(None, CONFIG), codec + b"\x12\x20" + bytes(32)
-    ipfs._get_block, ipfs._refs = get_block, refs
+    ipfs.get_block, ipfs._refs = get_block, refs
 
     assert [root] + [OTHER] * asks_for_links == [cid async for cid, _ in ipfs.blocks(root)]
 

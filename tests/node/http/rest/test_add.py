@@ -88,6 +88,7 @@ async def test_ipfs_daemon_gets_the_options_that_give_the_cids_of_ipfs_cluster(
         "progress": "false",
         "nocopy": "false",
         "pin": "false",
+        "fast-provide-wait": "false",
         "max-file-links": "174",
         "max-directory-links": "0",
         "max-hamt-fanout": "256",
@@ -142,7 +143,7 @@ async def test_response_without_streaming_is_one_list(tmp_path: Path) -> None:
     ("query", "named"),
     [
         ("shard=true", "shard=true is not supported"),
-        ("format=car", "format=car is not supported"),
+        ("format=car&wrap-with-directory=true", "cannot be wrapped"),
         ("format=tar", "format parameter is invalid"),
         ("cid-version=x", "cid-version parameter is invalid"),
         ("layout=flat", "layout parameter is invalid"),

@@ -1,0 +1,118 @@
+"""Reads and writes DAG-PB blocks, and the UnixFS fields in them.
+
+The formats are those of https://ipld.io/specs/codecs/dag-pb/spec/ and https://specs.ipfs.tech/unixfs/.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Final, NamedTuple
+
+from pinstate.cid import read_varint, varint
+
+DAG_PB: Final = 0x70
+"""The codec of these blocks, and of all CIDs of version 0."""
+_NUMBER: Final = 0
+_BYTES: Final = 2
+"""The two wire types of protobuf that these formats use."""
+_DATA, _LINK = 1, 2
+
+
+class Kind(IntEnum):
+    """The types of UnixFS nodes."""
+
+    RAW = 0
+    FOLDER = 1
+    FILE = 2
+    SYMLINK = 4
+    SHARD = 5
+
+
+class UnixFS(IntEnum):
+    """The fields of a UnixFS node."""
+
+    KIND = 1
+    DATA = 2
+    FILE_BYTES = 3
+    HASH = 5
+    FANOUT = 6
+
+
+class Link(NamedTuple):
+    """A link of a block."""
+
+    name: bytes
+    cid: bytes
+    size_bytes: int
+    """The sum of the linked block and all blocks below it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """A block with UnixFS data."""
+
+    links: list[Link]
+    fields: Mapping[int, int | bytes]
+    """By their numbers in ``UnixFS``. A repeated field has only its last value."""
+
+    @property
+    def file_bytes(self) -> int:
+        """The length of a file or symbolic link; 0 for a folder."""
+        match self.fields.get(UnixFS.KIND), self.fields:
+            case Kind.FILE | Kind.RAW, {UnixFS.FILE_BYTES: int(size_bytes)}:
+                return size_bytes
+            case Kind.SYMLINK, {UnixFS.DATA: bytes(target)}:
+                return len(target)
+        return 0
+
+
+def decode_node(block: bytes) -> Node:
+    """Decode ``block``, or raise ValueError if it is no DAG-PB with UnixFS data."""
+    links, data = [], b""
+    for number, value in _fields(block):
+        if number == _LINK and isinstance(value, bytes):
+            links.append(_decode_link(value))
+        elif number == _DATA and isinstance(value, bytes):
+            data = value
+        else:
+            raise ValueError(f"it has the unknown field {number}")
+    return Node(links, dict(_fields(data)))
+
+
+def encode_node(node: Node) -> bytes:
+    """Encode ``node``. Its links must be sorted by name."""
+    links = (_encode([(1, link.cid), (2, link.name), (3, link.size_bytes)]) for link in node.links)
+    return _encode([*((_LINK, link) for link in links), (_DATA, _encode(node.fields.items()))])
+
+
+def _decode_link(data: bytes) -> Link:
+    match {2: b"", 3: 0, **dict(_fields(data))}:
+        case {1: bytes(cid), 2: bytes(name), 3: int(size_bytes)}:
+            return Link(name, cid, size_bytes)
+    raise ValueError("it has a malformed link")
+
+
+def _fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
+    position = 0
+    while position < len(data):
+        key, position = read_varint(data, position)
+        value, position = read_varint(data, position)
+        number, wire_type = divmod(key, 8)
+        if wire_type == _NUMBER:
+            yield number, value
+        elif wire_type == _BYTES and position + value <= len(data):
+            yield number, data[position : position + value]
+            position += value
+        else:
+            raise ValueError(f"its field {number} is malformed")
+
+
+def _encode(fields: Iterable[tuple[int, int | bytes]]) -> bytes:
+    return b"".join(
+        varint(8 * number + _NUMBER) + varint(value)
+        if isinstance(value, int)
+        else varint(8 * number + _BYTES) + varint(len(value)) + value
+        for number, value in fields
+    )
