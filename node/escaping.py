@@ -2,13 +2,28 @@
 
 from __future__ import annotations
 
+import json
 import re
 from typing import Final
 
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 """The last two ranges change the direction of the text that follows, also in other columns."""
+_CONTROL_IN_JSON: Final = re.compile(r"[\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+"""JSON encoders escape only the other control characters."""
 
 
 def escape_controls(text: str) -> str:
     r"""Replace control characters by their Python escapes, such as ``\x1b`` and ``\n``."""
     return _CONTROL.sub(lambda found: repr(found[0])[1:-1], text)
+
+
+def escape_json_controls(encoded: str) -> str:
+    """Escape the control characters that a JSON encoder has left. The JSON means the same."""
+    if encoded.isascii() and "\x7f" not in encoded:
+        return encoded
+    return _CONTROL_IN_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", encoded)
+
+
+def json_text(value: object) -> str:
+    """Return ``value`` as one line of JSON, in which the letters of all scripts stay readable."""
+    return escape_json_controls(json.dumps(value, ensure_ascii=False))

@@ -38,6 +38,8 @@ MAX_REQUEST_LINE_SLOP_BYTES: Final = 4 * KIB
 """Added to ``max_header_bytes``, as Go's net/http does."""
 MAX_PIN_NAME_BYTES: Final = 255
 """IPFS Cluster's limit for a pin's name."""
+MAX_PIN_CID_BYTES: Final = 1280
+"""The CID of a new pin. Its text has 2 KiB, and so fits into the URLs of later requests."""
 MAX_PIN_METADATA_BYTES: Final = 8 * KIB
 """All keys and values of one pin together. They are part of a URL."""
 MAX_QUERY_FIELDS: Final = 128
@@ -45,6 +47,8 @@ MAX_STREAM_CHUNK_PINS: Final = 128
 """Pins of a list that are encoded and sent together, in a few milliseconds."""
 MAX_PIN_LINE_BYTES: Final = 64 * KIB
 """One pin in the body of ``POST /pins``, with its metadata, allocations and origins."""
+MAX_PIN_JSON_BYTES: Final = 56 * KIB
+"""A new pin in escaped JSON. With the allocations that it gets, its export still fits into such a line."""
 MAX_CONCURRENT_CHANGES: Final = 256
 """Pins of one ``POST /pins`` that are proposed at the same time, and share a few log entries' syncs."""
 MAX_CONCURRENT_STATUSES: Final = 16

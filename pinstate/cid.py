@@ -18,7 +18,12 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from pinstate import base32, base58_pages
-from pinstate.limits import MAX_CID_TEXT_CHARS, MAX_DIAGNOSTIC_CHARS, PAGE_PINS
+from pinstate.limits import (
+    MAX_BASE32_CID_CHARS,
+    MAX_CID_TEXT_CHARS,
+    MAX_DIAGNOSTIC_CHARS,
+    PAGE_PINS,
+)
 
 _V0_PREFIX: Final = b"\x12\x20"
 _V0_BYTES: Final = 34
@@ -224,8 +229,9 @@ def _check_multihash(data: bytes, position: int) -> None:
 def _decode_text(text: str) -> bytes:
     if len(text) < 2:  # noqa: PLR2004 - go-cid's ErrCidTooShort
         raise ValueError("it is too short")
-    if len(text) > MAX_CID_TEXT_CHARS:
-        raise ValueError(f"it has {len(text)} characters, the limit is {MAX_CID_TEXT_CHARS}")
+    most = MAX_BASE32_CID_CHARS if text[0] == "b" else MAX_CID_TEXT_CHARS
+    if len(text) > most:
+        raise ValueError(f"it has {len(text)} characters, the limit is {most}")
     prefix, digits = text[0], text[1:]
     if text.startswith("Qm"):
         if len(text) != _V0_TEXT_CHARS:

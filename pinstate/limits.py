@@ -9,6 +9,14 @@ MIB: Final = 1024 * KIB
 
 MAX_CID_TEXT_CHARS: Final = 2 * KIB
 """Maximum length of a CID's text. Real ones have 46 to 110 characters; base58 takes quadratic time."""
+MAX_BASE32_CID_CHARS: Final = 8 * KIB
+"""The same for base32, in which listings show a CID. A request to a Go peer can hold one this long."""
+MAX_PEER_TEXT_CHARS: Final = 256
+"""Maximum length of a peer ID's text, which is checked before base58 decodes it. Real ones have 52."""
+MAX_MULTIADDR_TEXT_CHARS: Final = 8 * KIB
+"""Maximum length of a multiaddr's text. A longer one does not fit into a request to a Go peer."""
+MAX_LIST_ITEMS: Final = 1024
+"""Maximum number of allocations, and of origins, of a pin in JSON. Decoding an origin takes 0.1 ms."""
 MAX_DIAGNOSTIC_CHARS: Final = 128
 """Maximum length of a bad value in an error message."""
 MAX_RECORD_BYTES: Final = 2 * MIB

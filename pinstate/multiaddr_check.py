@@ -2,16 +2,18 @@
 
 Python and Go peers must accept the same origins of pins, because the state of a peer that rejects
 an operation diverges from that of the others. The rules are those of go-multiaddr v0.16 (``codec.go``,
-``transcoders.go``, ``protocols.go``). An address must also have a text form, which the APIs show.
+``transcoders.go``, ``protocols.go``).
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from pinstate.cid import check_multihash, read_varint
+from pinstate.limits import MAX_DIAGNOSTIC_CHARS, MAX_MULTIADDR_TEXT_CHARS, MAX_PEER_TEXT_CHARS
 
 if TYPE_CHECKING:
     from multiaddr import Multiaddr
@@ -30,6 +32,7 @@ _OLD_P2P: Final = re.compile(r"/ipfs(?=/[0-9A-Za-z]{32,}(/|$))")
 _FIXED_BYTES: Final = {
     4: 4, 6: 2, 33: 2, 41: 16, 43: 1, 132: 2, 273: 2, 444: 12, 445: 37, 777: 8,
     **dict.fromkeys((276, 280, 281, 290, 301, 302, 443, 448, 454, 460, 461, 465, 477, 478, 480), 0),
+    7367777: 0,
 }  # fmt: skip
 """Value sizes of ip4, tcp, dccp, ip6, ipcidr, sctp, udp, onion, onion3 and memory. The rest have 0."""
 
@@ -41,10 +44,22 @@ def check_multiaddr(data: bytes) -> None:
         ValueError: it is not.
 
     """
+    for _ in parts_of(data):
+        pass
+
+
+def parts_of(data: bytes) -> Iterator[tuple[int, bytes, bytes]]:
+    """Yield the code, the value and the whole encoding of each protocol in a multiaddr.
+
+    Raises:
+        ValueError: ``data`` is not a multiaddr.
+
+    """
     if not data:
         raise ValueError("it is empty")
     position = 0
     while position < len(data):
+        start = position
         code, position = _read_number(data, position)
         size = _FIXED_BYTES.get(code)
         check = _CHECKS.get(code)
@@ -62,7 +77,7 @@ def check_multiaddr(data: bytes) -> None:
             check(value)
         if code == _UNIX and position != len(data):
             raise ValueError("a unix path must be the last part")
-    parse_multiaddr(data)
+        yield code, value, data[start:position]
 
 
 def parse_multiaddr(value: bytes | str) -> Multiaddr:
@@ -76,13 +91,27 @@ def parse_multiaddr(value: bytes | str) -> Multiaddr:
     from multiaddr import Multiaddr
     from multiaddr.exceptions import Error
 
+    import pinstate.host_names  # noqa: F401 - changes the package
+
     try:
-        is_text = isinstance(value, str) and "/unix/" not in value
-        address = Multiaddr(_OLD_P2P.sub("/p2p", str(value)) if is_text else value)
+        if isinstance(value, str):
+            check_text_lengths(value)
+            value = value if "/unix/" in value else _OLD_P2P.sub("/p2p", value)
+        address = Multiaddr(value)
         str(address)
     except (Error, ValueError) as error:
-        raise ValueError(f"{value!r} is not a multiaddr: {error}") from None
+        shown = value[:MAX_DIAGNOSTIC_CHARS]
+        raise ValueError(f"{shown!r} is not a multiaddr: {error}") from None
     return address
+
+
+def check_text_lengths(text: str) -> None:
+    """Raise ValueError if decoding the multiaddr ``text`` would take too long."""
+    if len(text) > MAX_MULTIADDR_TEXT_CHARS:
+        raise ValueError(f"it has {len(text)} characters, the limit is {MAX_MULTIADDR_TEXT_CHARS}")
+    for name, value in pairwise(text.split("/")):
+        if name in {"p2p", "ipfs", "certhash"} and len(value) > MAX_PEER_TEXT_CHARS:
+            raise ValueError(f"the value of /{name} cannot have {len(value)} characters")
 
 
 def _read_number(data: bytes, position: int) -> tuple[int, int]:

@@ -15,6 +15,8 @@ from pinstate.deprecation import DataclassFields, warn_deprecated
 NANOSECONDS_PER_S: Final = 1_000_000_000
 ZERO_TIME_UNIX_S: Final = -62_135_596_800
 """0001-01-01T00:00:00Z, Go's zero ``time.Time``. A pin has None for it."""
+LAST_TIME_UNIX_S: Final = 253_402_300_799
+"""9999-12-31T23:59:59Z, the last second that RFC 3339 can express in UTC."""
 
 
 class PinType(IntEnum):

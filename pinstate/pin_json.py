@@ -11,15 +11,23 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
+from itertools import islice
 from typing import Final
 
 import base58
 
 from pinstate.cid import InvalidCid, cid_text, parse_cid
 from pinstate.errors import MalformedPin
-from pinstate.limits import MAX_DIAGNOSTIC_CHARS
-from pinstate.multiaddr_check import parse_multiaddr
-from pinstate.pin import NANOSECONDS_PER_S, ZERO_TIME_UNIX_S, Pin, PinMode, PinType
+from pinstate.limits import MAX_DIAGNOSTIC_CHARS, MAX_LIST_ITEMS, MAX_PEER_TEXT_CHARS
+from pinstate.origins import origin_text, parse_origin
+from pinstate.pin import (
+    LAST_TIME_UNIX_S,
+    NANOSECONDS_PER_S,
+    ZERO_TIME_UNIX_S,
+    Pin,
+    PinMode,
+    PinType,
+)
 
 TYPE_NAMES: Final[dict[int, str]] = {
     PinType.DATA: "pin",
@@ -44,7 +52,7 @@ def pin_to_json(pin: Pin) -> dict[str, object]:
     """Return the pin as an object for :func:`json.dumps`, with its fields in Go's order.
 
     Raises:
-        ValueError: a time is outside the years 1 to 9999, or an origin is not a multiaddr.
+        ValueError: an origin is not a multiaddr.
 
     """
     return {
@@ -57,7 +65,7 @@ def pin_to_json(pin: Pin) -> dict[str, object]:
         "expire_at": time_text(pin.expire_at),
         "metadata": _metadata_object(pin.metadata),
         "pin_update": _cid_text(pin.pin_update),
-        "origins": _texts(pin.origins, _multiaddr_text),
+        "origins": _texts(pin.origins, origin_text),
         "cid": _cid_text(pin.cid),
         "type": TYPE_NAMES.get(pin.type, "bad-type"),
         "allocations": _texts(pin.allocations, peer_text),
@@ -116,31 +124,25 @@ def peer_text(peer: bytes) -> str:
     return base58.b58encode(peer).decode("ascii")
 
 
-def _multiaddr_text(address: bytes) -> str:
-    return str(parse_multiaddr(address))
-
-
 def time_text(nanoseconds: int | None) -> str:
     """Return nanoseconds since 1970 UTC in RFC 3339, or Go's zero time for None.
 
-    Raises:
-        ValueError: the time is outside the years 1 to 9999.
-
+    A Go peer can commit a time outside the years 1 to 9999, which RFC 3339 cannot express. The text
+    then has the first or the last second of these years, so that the pin can be listed and exported.
     """
     if nanoseconds is None:
         return _ZERO_TIME
     seconds, nanos = divmod(nanoseconds, NANOSECONDS_PER_S)
+    if not ZERO_TIME_UNIX_S <= seconds <= LAST_TIME_UNIX_S:
+        # The zero time itself would mean "never".
+        seconds, nanos = LAST_TIME_UNIX_S if seconds > 0 else ZERO_TIME_UNIX_S + 1, 0
     return _second_text(seconds) + (f".{nanos:09d}".rstrip("0") if nanos else "") + "Z"
 
 
 @lru_cache(maxsize=4)
 def _second_text(seconds: int) -> str:
-    try:
-        moment = _EPOCH + timedelta(seconds=seconds)
-    except OverflowError:
-        raise ValueError(f"a time {seconds} s from 1970 does not fit RFC 3339") from None
     # strftime would not pad the year 1 to four digits.
-    return moment.replace(tzinfo=None).isoformat()
+    return (_EPOCH + timedelta(seconds=seconds)).replace(tzinfo=None).isoformat()
 
 
 def parse_time(value: object) -> int | None:
@@ -197,7 +199,10 @@ def _read_list(read: Callable[[object], bytes]) -> Callable[[object], tuple[byte
     def read_all(value: object) -> tuple[bytes, ...]:
         if type(value) is not list and (isinstance(value, str) or not isinstance(value, Iterable)):
             raise ValueError("expected a list")
-        return tuple(map(read, value))
+        items = list(islice(value, MAX_LIST_ITEMS + 1))
+        if len(items) > MAX_LIST_ITEMS:
+            raise ValueError(f"the list has more than {MAX_LIST_ITEMS} items")
+        return tuple(map(read, items))
 
     return read_all
 
@@ -208,6 +213,8 @@ def _read_peer(value: object) -> bytes:
 
 @lru_cache  # The pins of a cluster name the same few peers.
 def _parse_peer(text: str) -> bytes:
+    if len(text) > MAX_PEER_TEXT_CHARS:
+        raise ValueError(f"a peer ID cannot have {len(text)} characters")
     # A peer ID in base58 is a bare multihash. The CID's prefix lets parse_cid check it.
     cid = parse_cid(text if not text.startswith(("Qm", "1")) else _as_libp2p_key(text))
     if not cid.startswith(_LIBP2P_KEY_CID):
@@ -220,7 +227,7 @@ def _as_libp2p_key(text: str) -> str:
 
 
 def _read_multiaddr(value: object) -> bytes:
-    return bytes(parse_multiaddr(_read_text(value)).to_bytes())
+    return parse_origin(_read_text(value))
 
 
 def _read_metadata(value: object) -> dict[str, str]:

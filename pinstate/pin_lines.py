@@ -14,12 +14,11 @@ import msgspec
 
 from pinstate import pin_pb2
 from pinstate.cid import cid_texts
-from pinstate.pin import PinType
+from pinstate.pin import LAST_TIME_UNIX_S, PinType
 from pinstate.pin_json import TYPE_NAMES, peer_text, pin_to_json, time_text
 from pinstate.pin_protobuf import decode_pin
 
 _NO_TIME: Final = time_text(None)
-_YEAR_10000_S: Final = 253_402_300_800
 _ENCODER: Final = msgspec.json.Encoder()
 
 
@@ -61,8 +60,8 @@ def json_lines(page: Sequence[tuple[bytes, bytes]], types: Container[int]) -> by
             pin.reference
             or options.pin_update
             or options.origins
-            or added_s >= _YEAR_10000_S
-            or expiry_s >= _YEAR_10000_S
+            or added_s > LAST_TIME_UNIX_S
+            or expiry_s > LAST_TIME_UNIX_S
         ):
             lines.append(pin_to_json(decode_pin(value, cid)))
             continue

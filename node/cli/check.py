@@ -7,7 +7,6 @@ about a field of the same entry, the entry had no such field, and the right valu
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Iterator, Mapping
 from itertools import chain, islice
@@ -23,6 +22,7 @@ from node.cli.options import Options, api_options
 from node.cli.pin_list import send
 from node.cli.status import get_status, time_for_pinset_s
 from node.errors import ExitCode, NodeError
+from node.escaping import json_text
 
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
@@ -152,5 +152,5 @@ def _print_difference(line: Mapping[str, Any]) -> None:
     if not line["fields"]:
         click.echo("pinned only there" if here is None else "pinned only here")
         return
-    rows = [(name, json.dumps(here[name]), json.dumps(there[name])) for name in line["fields"]]
+    rows = [(name, json_text(here[name]), json_text(there[name])) for name in line["fields"]]
     print_table(("field", "here", "there"), rows, styles={})

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import click
 
-from node.escaping import escape_controls
+from node.escaping import escape_controls, json_text
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -38,7 +37,7 @@ def warn(message: str) -> None:
 
 def print_json(value: object) -> None:
     """Print one JSON value on one line."""
-    click.echo(json.dumps(value, ensure_ascii=False))
+    click.echo(json_text(value))
 
 
 def print_answer(value: object, text: str, *, is_json: bool) -> None:

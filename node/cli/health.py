@@ -11,6 +11,7 @@ import click
 
 from node.cli.console import print_json, print_table
 from node.cli.options import Options, api_options
+from node.escaping import escape_controls
 
 _NS_PER_S: Final = 1_000_000_000
 
@@ -21,7 +22,9 @@ def health_command() -> None:
 
 
 @health_command.command("graph", short_help="Print all connections as a graph.")
-@click.option("--file", "-f", type=click.File("w"), default="-", help="Output file.")
+@click.option(
+    "--file", "-f", type=click.File("w", encoding="utf-8"), default="-", help="Output file."
+)
 @click.option("--all-ipfs-peers", is_flag=True, help="Include IPFS daemons outside the cluster.")
 @api_options
 def health_graph(options: Options, *, file: TextIO, all_ipfs_peers: bool) -> None:
@@ -113,8 +116,8 @@ def _dot(graph: dict[str, Any], *, is_complete: bool) -> Iterator[str]:
     links = graph["ipfs_links"]
     yield "digraph cluster {"
     for peer in graph["cluster_links"]:
-        label = json.dumps(f"{names.get(peer, '')} {peer[-6:]}".strip())
-        yield f'  "{peer}" [shape=box, label={label}]'
+        label = _dot_text(f"{names.get(peer, '')} {peer[-6:]}".strip())
+        yield f'  "{peer}" [shape=box, label="{label}"]'
     for daemon in sorted({*daemons.values(), *links}):
         yield f'  "ipfs {daemon}" [label="IPFS {daemon[-6:]}"]'
     for peer, others in graph["cluster_links"].items():
@@ -125,6 +128,11 @@ def _dot(graph: dict[str, Any], *, is_complete: bool) -> Iterator[str]:
             if is_complete or other in links:
                 yield f'  "ipfs {daemon}" -> "ipfs {other}"'
     yield "}"
+
+
+def _dot_text(text: str) -> str:
+    """Return ``text`` for a quoted label. Graphviz reads UTF-8, backslashes and HTML entities there."""
+    return escape_controls(text).replace("\\", "\\\\").replace('"', '\\"').replace("&", "&amp;")
 
 
 def _print(

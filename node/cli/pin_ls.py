@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -18,7 +17,7 @@ from node.api.search_query import MAX_HITS, SEARCH_PATH, HitInJSON, PageInJSON, 
 from node.cli.console import warn
 from node.cli.options import Options, api_options, combined
 from node.cli.pin_options import metadata_pair
-from node.escaping import escape_controls
+from node.escaping import escape_controls, escape_json_controls
 
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
@@ -38,8 +37,6 @@ _PIN_COLUMNS: Final = {
     "EXPIRES": 20,
 }
 _HIT_COLUMNS: Final = {"CID": 59, "NAME": 18, "CREATED": 20, "HOLDERS": 7}
-_CONTROLS_IN_JSON: Final = re.compile(r"[\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
-"""JSON encoders escape only the other control characters."""
 
 _conditions = combined(
     click.option("--name", "-n", metavar="NAME", help="Only pins with this name."),
@@ -182,9 +179,7 @@ def _print_hits(
 
 def _print_json(pins: _Batch) -> None:
     lines = [msgspec.json.format(msgspec.json.encode(pin), indent=0) + b"\n" for pin in pins]
-    text = b"".join(lines).decode()
-    if not text.isascii() or "\x7f" in text:
-        text = _CONTROLS_IN_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+    text = escape_json_controls(b"".join(lines).decode())
     click.echo(text, nl=False, color=True)  # Without ``color``, click searches the text for styles.
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable
 from functools import lru_cache
 from itertools import starmap
@@ -17,7 +16,7 @@ from node.cli.console import warn
 from node.cli.options import Options, api_options
 from node.cli.waiting import status_of, survey
 from node.client.daemons import pin_path
-from node.escaping import escape_controls
+from node.escaping import escape_controls, json_text
 
 _LOCAL = click.option("--local", is_flag=True, help="Only on the contacted peer.")
 
@@ -87,7 +86,7 @@ def _print(statuses: Iterable[dict[str, Any]], *, is_json: bool, batch_pins: int
     texts = []
     try:
         for status in statuses:
-            texts.append(json.dumps(status, ensure_ascii=False) if is_json else _text(status))
+            texts.append(json_text(status) if is_json else _text(status))
             if len(texts) == batch_pins:
                 batch, texts = texts, []
                 click.echo("\n".join(batch))

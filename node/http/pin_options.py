@@ -6,6 +6,7 @@ differs from the request is worse than an error.
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Mapping
 from typing import Final
@@ -18,9 +19,9 @@ from node.config.durations import parse_duration
 from node.config.settings import ReplicationFactors
 from node.http.errors import APIError, bad_request
 from pinstate.cid import parse_cid
-from pinstate.multiaddr_check import check_multiaddr, parse_multiaddr
-from pinstate.pin import DEPTH_OF_MODE, NANOSECONDS_PER_S, Pin, PinMode, PinType
-from pinstate.pin_json import parse_time, pin_from_json
+from pinstate.origins import parse_origin
+from pinstate.pin import DEPTH_OF_MODE, LAST_TIME_UNIX_S, NANOSECONDS_PER_S, Pin, PinMode, PinType
+from pinstate.pin_json import parse_time, pin_from_json, pin_to_json
 
 _META: Final = "meta-"
 _MODES: Final = {"recursive": PinMode.RECURSIVE, "direct": PinMode.DIRECT}
@@ -33,6 +34,8 @@ _FILTERS: Final = {
 }
 _MAX_UINT64: Final = 2**64 - 1
 _MAX_INT32: Final = 2**31 - 1
+_ALWAYS_FITS_BYTES: Final = 2048
+"""Texts of this size stay below ``MAX_PIN_JSON_BYTES`` however they are split and escaped."""
 _JSON_FIELDS: Final = (
     "cid",
     "replication_factor_min",
@@ -124,8 +127,8 @@ def pin_options(query: QueryParams, *, defaults: ReplicationFactors, now_ns: int
         pin_update=cid_of(update) if update else None,
         origins=_origins(query.get("origins")),
     )
-    _check(options, now_ns)
-    return options
+    _check_texts(options)
+    return _accepted(options, now_ns)
 
 
 def pin_of_json(fields: object, options: Pin, *, now_ns: int) -> Pin:
@@ -148,8 +151,9 @@ def pin_of_json(fields: object, options: Pin, *, now_ns: int) -> Pin:
     changes = {name: value for name in _JSON_FIELDS if (value := getattr(given, name))}
     mode = PinMode(given.mode or options.mode)
     pin = options.replace(**changes, mode=mode, max_depth=DEPTH_OF_MODE[mode])
-    _check(pin, now_ns)
-    return pin
+    if not given.type:  # A whole pin comes from a pinset, and a Go peer accepts longer texts.
+        _check_texts(pin)
+    return _accepted(pin, now_ns)
 
 
 def with_given_options(
@@ -172,32 +176,48 @@ def with_given_options(
     if pin.metadata:
         changes["metadata"] = {**(stored.metadata or {}), **pin.metadata}
     changed = stored.replace(**changes)
-    if changed != stored:
-        if stored.type != PinType.DATA:
-            raise APIError(409, "the CID is a part of a sharded pin, whose options cannot change")
-        _check(changed, now_ns)
-    return changed
+    if changed == stored:
+        return stored
+    if stored.type != PinType.DATA:
+        raise APIError(409, "the CID is a part of a sharded pin, whose options cannot change")
+    _check_texts(Pin(metadata=changed.metadata if pin.metadata else None))
+    return _accepted(changed, now_ns)
 
 
-def _check(pin: Pin, now_ns: int) -> None:
-    """Refuse a pin that peers could not store, or that the user cannot want."""
+def _accepted(pin: Pin, now_ns: int) -> Pin:
+    """Return ``pin`` as peers can store and list it. Refuse one that the user cannot want."""
     problem = ReplicationFactors(pin.replication_factor_min, pin.replication_factor_max).problem()
     if problem or pin.replication_factor_max > _MAX_INT32:
         raise APIError(400, problem or f"replication factors are at most {_MAX_INT32}")
-    with bad_request("error parsing origins"):
-        for origin in pin.origins or ():
-            check_multiaddr(origin)
+    if sum(_text_bytes(pin)) > _ALWAYS_FITS_BYTES or pin.origins:
+        line_bytes = len(json.dumps(pin_to_json(pin)))
+        if line_bytes > limits.MAX_PIN_JSON_BYTES:
+            most = limits.MAX_PIN_JSON_BYTES
+            raise APIError(400, f"the pin has {line_bytes} bytes in JSON; the limit is {most}")
+    if pin.expire_at is not None:
+        if pin.expire_at < now_ns + NANOSECONDS_PER_S:
+            raise APIError(400, "the pin would expire in less than a second")
+        if pin.expire_at // NANOSECONDS_PER_S > LAST_TIME_UNIX_S:
+            # The end of 9999 west of Greenwich means "never". A Go member could list no pins with it.
+            return pin.replace(expire_at=LAST_TIME_UNIX_S * NANOSECONDS_PER_S)
+    return pin
+
+
+def _text_bytes(pin: Pin) -> tuple[int, int]:
+    """Return the sizes of the name and of the metadata in UTF-8."""
     with bad_request("the pin's name or metadata is not Unicode text"):
-        name_bytes = len(pin.name.encode())
-        metadata_bytes = sum(
-            len(text.encode()) for pair in (pin.metadata or {}).items() for text in pair
-        )
+        pairs = (pin.metadata or {}).items()
+        return len(pin.name.encode()), sum(len(text.encode()) for pair in pairs for text in pair)
+
+
+def _check_texts(pin: Pin) -> None:
+    name_bytes, metadata_bytes = _text_bytes(pin)
+    if len(pin.cid) > limits.MAX_PIN_CID_BYTES:
+        raise APIError(400, f"the CID is longer than {limits.MAX_PIN_CID_BYTES} bytes")
     if name_bytes > limits.MAX_PIN_NAME_BYTES:
         raise APIError(400, f"the pin's name is longer than {limits.MAX_PIN_NAME_BYTES} bytes")
     if metadata_bytes > limits.MAX_PIN_METADATA_BYTES:
         raise APIError(400, f"the metadata is larger than {limits.MAX_PIN_METADATA_BYTES} bytes")
-    if pin.expire_at is not None and pin.expire_at < now_ns + NANOSECONDS_PER_S:
-        raise APIError(400, "the pin would expire in less than a second")
 
 
 def _number(query: Mapping[str, str], key: str, default: int, low: int, high: int) -> int:
@@ -249,4 +269,4 @@ def _origins(text: str | None) -> tuple[bytes, ...] | None:
     if not text:
         return None
     with bad_request("error parsing origins"):
-        return tuple(bytes(parse_multiaddr(part).to_bytes()) for part in text.split(","))
+        return tuple(map(parse_origin, text.split(",")))

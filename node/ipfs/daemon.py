@@ -29,6 +29,7 @@ from node.ipfs.http_client import HTTPClient, Query
 from node.rpc.peer_description import IPFSDescription
 from pinstate import base32
 from pinstate.cid import cid_text, cid_texts, parse_cid
+from pinstate.origins import origin_text
 from pinstate.pin import PinMode
 
 __all__ = [
@@ -149,8 +150,8 @@ class IPFSDaemon(BlockCommands):
             raise failure
 
     async def _try_to_connect(self, origin: bytes) -> None:
-        with suppress(IPFSError, MultiaddrError, ValueError):  # Nobody checked the address.
-            await self.connect([str(Multiaddr(origin))])
+        with suppress(IPFSError, ValueError):  # Nobody checked the address.
+            await self.connect([origin_text(origin)])
 
     async def _update_pin(self, old: bytes, new: bytes) -> bool:
         """Pin ``new`` with the blocks of ``old``. Return False if it needs an ordinary pin."""

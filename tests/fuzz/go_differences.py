@@ -13,8 +13,6 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from msgpack.fallback import Unpacker  # type: ignore[import-untyped]
-from multiaddr import Multiaddr
-from multiaddr.exceptions import Error
 
 from pinstate.cid import raw_sha256_cid
 from raft_over_libp2p import limits
@@ -247,21 +245,11 @@ def _has_more_elements(case: Case) -> bool:
     return case.target == "pin" and case.refusal_says("fields") and case.refusal_says("an array of")
 
 
-def _has_an_odd_origin(case: Case) -> bool:
+def _has_a_nil_origin(case: Case) -> bool:
     if case.target not in {"pin", "operation"} or case.refusal is None:
         return False
     pin = case.go.get("pin", case.go)
-    return not all(map(_has_text, pin["Origins"] or ()))
-
-
-def _has_text(origin: str | None) -> bool:
-    if origin is None:  # Go accepts nil in a list, but panics when it encodes it.
-        return False
-    try:
-        str(Multiaddr(bytes.fromhex(origin)))
-    except Error:
-        return False
-    return True
+    return None in (pin["Origins"] or ())
 
 
 def _ends_within_a_record(case: Case) -> bool:
@@ -418,9 +406,9 @@ DIFFERENCES: Final = (
         ("pin", b"\xdc\x00\x11" + b"\xc0" * 17),
     ),
     Difference(
-        "An origin of a pin that has no text",
-        _has_an_odd_origin,
-        ("pin", b"\x81\xa1g\x91\xa4\x35\x02\xf5b"),
+        "An origin of a pin that is nil",
+        _has_a_nil_origin,
+        ("pin", b"\x81\xa1g\x91\xc0"),
     ),
     Difference(
         "A snapshot's state that ends within a record",

@@ -286,9 +286,8 @@ def test_json_allocation_may_be_the_cid_of_a_peer() -> None:
     ]
 
 
-def test_time_beyond_year_9999_has_no_json_form() -> None:
-    with pytest.raises(ValueError, match="does not fit RFC 3339"):
-        pin_to_json(Pin().replace(timestamp=10**30))
+def test_time_beyond_year_9999_is_shown_as_its_last_second() -> None:
+    assert pin_to_json(Pin(timestamp=10**30))["timestamp"] == "9999-12-31T23:59:59Z"
 
 
 def test_malformed_origin_has_no_json_form() -> None:

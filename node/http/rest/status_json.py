@@ -21,13 +21,12 @@ from node.http.json_objects import JSONObject, in_batches, json_line, marked_if_
 from node.tracker.interface import PinInfo
 from pinstate import pin_pb2
 from pinstate.cid import cid_text, cid_texts
-from pinstate.pin import Pin
+from pinstate.pin import LAST_TIME_UNIX_S, Pin
 from pinstate.pin_json import pin_to_json, time_text
 from pinstate.pin_protobuf import decode_pin
 
 _CHUNK_STATUSES: Final = 1024
 """Statuses of members that are encoded and sent together. Each has up to about 1 KiB."""
-_YEAR_10000_S: Final = 253_402_300_800
 _TIME_KEY: Final = b'"timestamp":'
 """No text of a user contains this in JSON, because its quotation marks are escaped."""
 _ENCODER: Final = msgspec.json.Encoder()
@@ -116,7 +115,7 @@ def _plain_lines(
         template = templates.of(message, options.replication_factor_min)
         if template is None:
             continue
-        if options.origins or not 0 < added_s < _YEAR_10000_S:
+        if options.origins or not 0 < added_s <= LAST_TIME_UNIX_S:
             pin = decode_pin(value, cid)
             line = json_line(pin_info_to_json(GlobalPinInfo(cid, pin, survey.peers_of(pin))))
             lines.append(Raw(line.removesuffix(b"\n")))

@@ -69,6 +69,17 @@ def test_health_graph_writes_a_dot_file(run: Run, daemon: FakeDaemon, tmp_path: 
     assert f'  "ipfs {peer}" -> "ipfs 12D3Outside"' in complete.splitlines()
 
 
+def test_health_graph_keeps_names_readable_and_inside_their_labels(run: Run, daemon: FakeDaemon):
+    graph = daemon.example("graph")
+    peer = next(iter(graph["cluster_links"]))
+    graph["id_to_peername"][peer] = '東京 "&lt;" \\N\x1b'
+    daemon.answers["GET /health/graph"] = ndjson(graph)
+
+    dot = run("--host", daemon.url, "health", "graph").out
+
+    assert rf'label="東京 \"&amp;lt;\" \\N\\x1b {peer[-6:]}"]' in dot
+
+
 def test_ipfs_gc_shows_what_each_peer_removed(run: Run, daemon: FakeDaemon) -> None:
     keys = [{"key": "Qm"}, {"error": "block is locked"}]
     peers = {"12A": {"peername": "node-a", "keys": keys}, "12B": {"keys": None, "error": "down"}}

@@ -2,7 +2,7 @@
 
 import random
 from contextlib import AsyncExitStack, asynccontextmanager
-from itertools import combinations
+from itertools import combinations, pairwise
 
 import pytest
 import trio
@@ -125,9 +125,12 @@ async def test_a_short_interruption_moves_nothing(autojump_clock):
 
 
 async def test_a_frozen_member_that_keeps_its_connections_moves_nothing(autojump_clock):
+    async def hang(_stream, _caller):
+        await trio.sleep(20)
+
     async with a_cluster(3) as cluster:
         cluster.set_cuts([MEMBERS[:2]])  # Only the leader has given up its connection.
-        cluster.world.swarm.handlers[MEMBERS[1], PROTOCOL_ID] = lambda *_: trio.sleep(20)
+        cluster.world.swarm.handlers[MEMBERS[1], PROTOCOL_ID] = hang
         await trio.sleep(90)
 
         assert cluster.reports == []
@@ -178,6 +181,6 @@ async def test_transfers_end_at_a_leader_that_no_voter_surpasses(autojump_clock,
             await trio.sleep(10)
             reached.append(cluster.reached_by(cluster.leader))
 
-        assert all(before <= after for before, after in zip(reached, reached[1:], strict=False))
+        assert all(before <= after for before, after in pairwise(reached))
         assert len(cluster.reports) <= len(reached[-1]) - len(reached[0])
         assert not [peer for peer in MEMBERS if cluster.reached_by(peer) > reached[-1]]
