@@ -48,16 +48,22 @@ def read_document(path: Path, findings: Findings) -> dict[str, JSONValue]:
 
     """
     content, mode = _read(path)
+    document = parse_document(content, path, findings)
+    has_secrets = _has_secrets(document)
+    if mode & (_OTHERS_ACCESS if has_secrets else _OTHERS_WRITE):
+        danger = "has secrets, but other users can access" if has_secrets else "others can change"
+        findings.refuse(path, "", f"{danger} it (mode {mode:04o}); run: chmod 600 {path}")
+    return document
+
+
+def parse_document(content: bytes, path: Path, findings: Findings) -> dict[str, JSONValue]:
+    """Do as :func:`read_document` for the ``content`` of the file."""
     try:
         parsed = json.loads(decode_text(content), object_pairs_hook=_Object)
-        has_secrets = _has_secrets(parsed)
     except (ValueError, RecursionError) as error:
         raise ConfigError(path, "", f"is not JSON: {error}") from error
     if not isinstance(parsed, _Object):
         raise ConfigError(path, "", "must contain one JSON object")
-    if mode & (_OTHERS_ACCESS if has_secrets else _OTHERS_WRITE):
-        danger = "has secrets, but other users can access" if has_secrets else "others can change"
-        findings.refuse(path, "", f"{danger} it (mode {mode:04o}); run: chmod 600 {path}")
     return _Folding(path, findings).document(parsed)
 
 
@@ -76,10 +82,14 @@ def _read(path: Path) -> tuple[bytes, int]:
         raise ConfigError(path, "", f"cannot be read: {error.strerror}") from error
 
 
-def _has_secrets(value: JSONValue) -> bool:
-    return isinstance(value, _Object) and any(
-        (key.lower() in _SECRET_KEYS and bool(below)) or _has_secrets(below)
-        for key, below in value.pairs
+def _has_secrets(value: JSONValue, depth: int = 3) -> bool:
+    return (
+        bool(depth)
+        and isinstance(value, dict)
+        and any(
+            (key.lower() in _SECRET_KEYS and bool(below)) or _has_secrets(below, depth - 1)
+            for key, below in value.items()
+        )
     )
 
 

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, ExitStack
 from keys.peer_id import PeerID
 from node.config.folder import PINNED_BY_GO
 from node.errors import FolderError
-from node.migration.addresses import without_unusable_addresses
+from node.migration.go_settings import adapt_in_place, files_from_go
 from node.migration.peer_folder import PeerFolder
 from node.migration.scratch import check_pinset_space
 from node.migration.steps import (
@@ -18,7 +18,6 @@ from node.migration.steps import (
     lock_folder,
     parent_of,
     plan_migration,
-    read_file,
     replace_file,
     staging,
     write_file,
@@ -52,7 +51,7 @@ def plan_from_go(
             stack.callback(fs.lock(lock_path, across_programs=True).close)
         go = stack.enter_context(GoFolder(fs, peer.raft))
         summary, _ = stack.enter_context(_summarise(fs, go, peer, migration))
-    _report(without_unusable_addresses(peer.files)[1], summary)
+    summary.notes.extend(files_from_go(peer.files)[1])
     return summary, migration
 
 
@@ -82,17 +81,16 @@ def migrate_from_go(
         GoFolder(fs, peer.raft) as go,
         _summarise(fs, go, peer, migration) as (summary, pinset),
     ):
-        files, dropped = without_unusable_addresses(peer.files)
-        _report(dropped, summary)
+        files, notes = files_from_go(peer.files)
+        summary.notes.extend(notes)
         pinned = _held_cids(pinset, PeerID.parse(peer.peer_id).multihash)
         with staging(fs, migration, files) as path:
             import_go_folder(fs, go, path, peer.peer_id, segment_bytes=segment_bytes)
             if target is None:
                 replace_file(fs, f"{peer.base}/{PINNED_BY_GO}", pinned)
+                adapt_in_place(fs, peer, files_from_go)
             else:
                 write_file(fs, f"{migration.staged}/{PINNED_BY_GO}", pinned)
-            if target is None and dropped:
-                _drop_addresses_in_place(fs, peer)
             begin(fs, migration)
         finish(fs, migration)
     return summary, migration
@@ -116,21 +114,6 @@ def _held_cids(pinset: PinState, own: bytes) -> Iterator[bytes]:
         yield lines
 
 
-def _drop_addresses_in_place(fs: FileSystem, peer: PeerFolder) -> None:
-    """Remove unusable addresses from the peer's own files. Go can still start with the others."""
-    old = {name: read_file(fs, f"{peer.base}/{name}") for name in peer.files}
-    for name, content in without_unusable_addresses(old)[0].items():
-        if content != old[name]:
-            replace_file(fs, f"{peer.base}/{name}", [content])
-
-
-def _report(dropped: list[str], summary: FolderSummary) -> None:
-    if dropped:
-        summary.notes.append(
-            f"This program connects over TCP only. These addresses are removed: {', '.join(dropped)}"
-        )
-
-
 def _plan(fs: FileSystem, peer: PeerFolder, target: str | None, stamp: str) -> Migration:
     if fs.exists(f"{peer.raft}/FORMAT"):
         raise FolderError(f"{peer.raft} is already converted to this program. Nothing was changed.")
@@ -138,6 +121,8 @@ def _plan(fs: FileSystem, peer: PeerFolder, target: str | None, stamp: str) -> M
     if not fs.exists(store) or fs.is_directory(store):
         raise FolderError(
             f"{store} does not exist, so {peer.base} has no Raft data of a Go peer. Nothing was "
-            "changed. Name the folder of ipfs-cluster-service (by default ~/.ipfs-cluster)."
+            "changed. Name the folder of ipfs-cluster-service (by default ~/.ipfs-cluster). If "
+            "consensus.raft.data_folder is relative, Go began at its working directory; write the "
+            "whole path."
         )
     return plan_migration(fs, peer, "from-go", target, stamp)

@@ -1,36 +1,83 @@
-"""Adapts service.json where IPFS Cluster would read it differently."""
+"""Adapts a peer's files where the two programs would read them differently."""
 
 from __future__ import annotations
 
-import json
-from typing import Final
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from typing import Final, TypeAlias
 
-from node.config.schema import JSONValue
-from node.migration.peer_folder import text_of
+from node.config import ServiceJSON
+from node.config.document import decode_text, parse_document
+from node.config.findings import Findings
+from node.config.sections.api import PINSVCAPI, RESTAPI
+from node.config.sections.content import DISK
+from node.migration.peer_folder import PeerFolder, text_of
+from node.migration.steps import read_file, replace_file
+from raft_over_libp2p.storage.filesystem import FileSystem
 
-_GO_INFORMER: Final[JSONValue] = {"disk": {"metric_ttl": "30s", "metric_type": "freespace"}}
-"""Go's default. Go does not start without an informer, and earlier versions of this program wrote none."""
-_INFORMER_NOTE: Final = (
-    "service.json has no informer, and ipfs-cluster-service does not start without one. Its "
-    "default (disk, freespace) is added."
-)
+Adapt: TypeAlias = Callable[[Mapping[str, bytes]], tuple[dict[str, bytes], list[str]]]
+"""Takes ``PeerFolder.files``. Returns them for the other program, and a note for each change."""
+
+_SERVICE: Final = "service.json"
+_LISTEN: Final = "http_listen_multiaddress"
 
 
-def settings_for_go(content: bytes) -> tuple[bytes, list[str]]:
-    """Return the service.json for a Go peer, and a note for each change to ``content``."""
-    document = json.loads(content)
-    notes = []
-    if not document.get("informer"):
-        document["informer"] = _GO_INFORMER
-        notes.append(_INFORMER_NOTE)
-    apis = document.get("api") or {}
-    for name in ("restapi", "pinsvcapi"):
-        api = apis.get(name) or {}
-        has_no_address = "http_listen_multiaddress" in api and not api["http_listen_multiaddress"]
-        if has_no_address and not api.get("basic_auth_credentials"):
-            del apis[name]
-            notes.append(
-                f"api.{name} has no address, so ipfs-cluster-service would serve it on the default "
+def files_for_go(files: Mapping[str, bytes]) -> tuple[dict[str, bytes], list[str]]:
+    """Adapt the files of a peer of this program."""
+    adapted, notes = _with_settings(files, _change_for_go)
+    for name, content in adapted.items():
+        if content.startswith((b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff")) or b"\0" in content:
+            adapted[name] = decode_text(content).encode()
+            notes.append(f"{name} is rewritten in UTF-8 without a BOM, which is all that Go reads.")
+    return adapted, notes
+
+
+def files_from_go(files: Mapping[str, bytes]) -> tuple[dict[str, bytes], list[str]]:
+    """Adapt the files of a Go peer. Go can still start with the result."""
+    return _with_settings(files, _change_from_go)
+
+
+def adapt_in_place(fs: FileSystem, peer: PeerFolder, adapt: Adapt) -> None:
+    """Replace those files of ``peer`` that ``adapt`` changes."""
+    paths = {name: path for name in peer.files if fs.exists(path := f"{peer.base}/{name}")}
+    old = {name: read_file(fs, path) for name, path in paths.items()}
+    for name, content in adapt(old)[0].items():
+        if content != old[name]:
+            replace_file(fs, paths[name], [content])
+
+
+def _with_settings(
+    files: Mapping[str, bytes], change: Callable[[ServiceJSON], Iterator[str]]
+) -> tuple[dict[str, bytes], list[str]]:
+    path = Path(_SERVICE)
+    service = ServiceJSON(path, parse_document(files[_SERVICE], path, Findings()))
+    notes = list(change(service))
+    return {**files, _SERVICE: text_of(service.document) if notes else files[_SERVICE]}, notes
+
+
+def _change_for_go(service: ServiceJSON) -> Iterator[str]:
+    if not service.has_informer():
+        for setting in DISK.settings:
+            service.set(DISK.path, setting.key, setting.default)
+        yield (
+            "service.json has no informer, and ipfs-cluster-service does not start without one. Its "
+            "default (disk, freespace) is added."
+        )
+    for api in (RESTAPI, PINSVCAPI):
+        table = service.table(api.path)
+        if not table.get(_LISTEN, True) and not table.get("basic_auth_credentials"):
+            del service.table(("api",))[api.path[1]]
+            yield (
+                f"{api.name} has no address, so ipfs-cluster-service would serve it on the default "
                 "port, without a password. The section is removed from service.json."
             )
-    return text_of(document) if notes else content, notes
+
+
+def _change_from_go(service: ServiceJSON) -> Iterator[str]:
+    for api in (RESTAPI, PINSVCAPI):
+        if not service.table(api.path).get(_LISTEN, True):
+            del service.table(api.path)[_LISTEN]
+            yield (
+                f"{api.name}.{_LISTEN} is empty, which means the default port in Go and no port here. "
+                "The key is removed from service.json, so that the API keeps its port."
+            )

@@ -38,20 +38,24 @@ def read_peer_folder(folder: Folder, environ: Mapping[str, str]) -> PeerFolder:
         raise FolderError(_why_no_identity(folder))
     config = load_config(folder, environ)
     identity = folder.load_identity()
+    service = ServiceJSON.read(folder.service_json)
+    peerstore = config.cluster.peerstore
+    name = peerstore.name if peerstore.parent == folder.path else folder.peerstore.name
     try:
         files = {"identity.json": read_limited(folder.identity_json)}
-        peerstore = config.cluster.peerstore
-        if peerstore.parent == folder.path and peerstore.exists():
-            files[peerstore.name] = read_limited(peerstore)
+        if peerstore.exists():
+            files[name] = read_limited(peerstore)
     except OSError as error:
         raise FolderError(str(error)) from error
-    document = ServiceJSON.read(folder.service_json).document
-    consensus = document.get("consensus")
-    raft = consensus.get("raft") if isinstance(consensus, dict) else None
-    if isinstance(raft, dict) and raft.get("data_folder"):
-        # A copy of the peer keeps its data in its own folder.
-        raft.pop("data_folder")
-    files["service.json"] = text_of(document)
+    # A copy of the peer has its data and its peerstore in its own folder, but not the certificates.
+    service.table(("consensus", "raft")).pop("data_folder", None)
+    if "peerstore_file" in service.table(("cluster",)):
+        service.set(("cluster",), "peerstore_file", name)
+    for api in service.table(("api",)):
+        for key in ("ssl_cert_file", "ssl_key_file"):
+            if (file := service.table(("api", api)).get(key)) and isinstance(file, str):
+                service.set(("api", api), key, str(folder.path / file))
+    files["service.json"] = text_of(service.document)
     return PeerFolder(
         base=str(folder.path),
         raft=str(config.data_folder.absolute()),

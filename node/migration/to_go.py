@@ -8,7 +8,7 @@ from pathlib import Path
 
 from node.config.folder import Folder
 from node.errors import FolderError
-from node.migration.go_settings import settings_for_go
+from node.migration.go_settings import adapt_in_place, files_for_go
 from node.migration.peer_folder import PeerFolder
 from node.migration.scratch import check_pinset_space
 from node.migration.steps import (
@@ -18,8 +18,6 @@ from node.migration.steps import (
     finish,
     parent_of,
     plan_migration,
-    read_file,
-    replace_file,
     staging,
 )
 from node.migration.summary import FolderSummary, summarise
@@ -65,7 +63,7 @@ def migrate_to_go(
             "folder with -c."
         )
     migration = plan_migration(fs, peer, "to-go", target, stamp)
-    service, notes = settings_for_go(peer.files["service.json"])
+    files, notes = files_for_go(peer.files)
     with _open(fs, peer, segment_bytes) as folder:
         if get_configuration(folder).suffrage(peer.peer_id) is Suffrage.NONVOTER:
             raise FolderError(
@@ -75,7 +73,7 @@ def migrate_to_go(
         check_pinset_space(
             fs, parent_of(migration.staged), stored_bytes(folder), "the converted folder"
         )
-        with staging(fs, migration, {**peer.files, "service.json": service}) as path:
+        with staging(fs, migration, files) as path:
             export_to_go(fs, folder, path)
             with (
                 GoFolder(fs, path) as go,
@@ -83,9 +81,8 @@ def migrate_to_go(
             ):
                 summary.notes.extend(notes)
             if not is_rehearsal:
-                if target is None and notes:
-                    own_file = f"{peer.base}/service.json"
-                    replace_file(fs, own_file, [settings_for_go(read_file(fs, own_file))[0]])
+                if target is None:
+                    adapt_in_place(fs, peer, files_for_go)
                 begin(fs, migration)
         if is_rehearsal:
             discard_staged(fs, migration)

@@ -145,17 +145,17 @@ class TestFromGo:
         assert before == look(tmp_path)
 
     @pytest.mark.parametrize("is_moved", [False, True])
-    def test_migrate_from_go_drops_and_names_addresses_without_tcp(
+    def test_migrate_from_go_keeps_the_addresses_that_only_go_uses(
         self, run: Run, go_peer: Path, tmp_path: Path, is_moved: bool
     ) -> None:
         tcp, quic = "/ip4/0.0.0.0/tcp/9096", "/ip4/0.0.0.0/udp/9096/quic"
         change_settings(go_peer, "cluster", listen_multiaddress=[tcp, quic])
-        known = data_of(go_peer / "peerstore")
-        (go_peer / "peerstore").write_bytes(f"{quic}-v1/p2p/{LEADER_ID}\n".encode() + known)
+        known = f"{quic}-v1/p2p/{LEADER_ID}\n".encode() + data_of(go_peer / "peerstore")
+        (go_peer / "peerstore").write_bytes(known)
         ours = tmp_path / "ours" if is_moved else go_peer
         ran = run("migrate", "from-go", str(go_peer), *(["-c", str(ours)] if is_moved else []))
         assert 0 == ran.code, ran.err
-        assert f"{quic}, {quic}-v1/p2p/{LEADER_ID}" in ran.err
+        assert quic in (ours / "service.json").read_text()
         assert (tcp,) == load_config(Folder(ours), {}).cluster.listen_multiaddrs
         assert known == data_of(ours / "peerstore")
 
@@ -327,12 +327,6 @@ class TestRefused:
     ) -> None:
         (go_peer / "identity.json").chmod(0o644)
         assert "chmod 600" in self.refused(run, go_peer)
-
-    def test_migrate_refuses_unsupported_settings(self, run: Run, go_peer: Path) -> None:
-        service = json.loads(data_of(go_peer / "service.json"))
-        service["cluster"]["follower_mode"] = True
-        (go_peer / "service.json").write_text(json.dumps(service))
-        assert "cluster.follower_mode" in self.refused(run, go_peer)
 
     def test_migrate_refuses_a_peer_that_listens_only_on_quic(
         self, run: Run, go_peer: Path
