@@ -179,7 +179,9 @@ def _identity_of_file(path: Path) -> Identity | str:
     except UnsafeFile as error:
         return str(error)
     try:
-        return _identity_of_json(content.decode("utf-8"))
+        return _identity_of_json(
+            content.decode(json.detect_encoding(content))
+        )  # It may have a BOM.
     except UnicodeDecodeError:
         return "is not JSON text"
 

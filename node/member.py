@@ -136,6 +136,7 @@ class Member:
             allocate_by=config.metrics.allocate_by,
             rank=allocator and OwnAllocator(allocator, self._monitor, self._directory.name_of).rank,
             scratch=config.folder.path,
+            is_follower=config.cluster.follower_mode,
         )
         self._condition_monitor = ConditionMonitor(
             consensus,

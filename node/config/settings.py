@@ -73,6 +73,10 @@ class ClusterConfig:
     """How often failed pins are retried."""
     disable_repinning: bool
     """Whether the pins of a peer that does not respond stay allocated to it."""
+    follower_mode: bool = False
+    """Whether this peer decides no change of the pinset."""
+    no_announce_multiaddrs: tuple[str, ...] = ()
+    """Addresses, and networks such as ``/ip4/10.0.0.0/ipcidr/8``, that this peer does not announce."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -285,11 +289,6 @@ def _contradictions(tables: _Tables) -> Iterator[tuple[str, str]]:
     own = tables["consensus", "raft_node"]
     replication_problem = _replication(cluster).problem()
     for is_wrong, key, problem in (
-        (
-            cluster["follower_mode"],
-            "cluster.follower_mode",
-            "is only for CRDT clusters; set it to false",
-        ),
         (not cluster["listen_multiaddress"], "cluster.listen_multiaddress", NO_ADDRESS),
         (replication_problem, "cluster.replication_factor_min", replication_problem),
         (
@@ -347,6 +346,8 @@ def _cluster_config(folder: Folder, table: _Values, own: _Values) -> ClusterConf
         previous_secret_hex=own["previous_secret"],
         listen_multiaddrs=table["listen_multiaddress"],
         announce_multiaddrs=table["announce_multiaddress"],
+        no_announce_multiaddrs=table["no_announce_multiaddress"],
+        follower_mode=table["follower_mode"],
         peer_addresses=table["peer_addresses"],
         peerstore=_peerstore_path(folder, table["peerstore_file"] or "peerstore"),
         dial_timeout_s=table["dial_peer_timeout"],

@@ -25,12 +25,12 @@ GUARDS: Final = PROTECTIONS | {
     "listen_multiaddress", "http_listen_multiaddress", "trusted_peers", "previous_secret",
 }  # fmt: skip
 
-_RETIRED: Final = frozenset({"api.restapi.listen_multiaddress"})
-"""Keys of old releases of IPFS Cluster that resemble a guard."""
+_RETIRED: Final = frozenset({"api.restapi.listen_multiaddress", "cluster.replication_factor"})
+"""Keys of old releases of IPFS Cluster that resemble a key of today."""
 _LONGEST_NAME_CHARS: Final = 40
 """Longer keys are not shown, since one could be a misplaced secret, which has 64 characters."""
 _MIN_SIMILARITY: Final = 0.8
-_MIN_PREFIX_CHARS: Final = 8
+_MIN_PREFIX_CHARS: Final = 7
 
 
 def shown_key(key: str) -> str:
@@ -94,4 +94,4 @@ def sets_a_guard(value: JSONValue, depth: int = 2) -> bool:
 
 
 def _letters(name: str) -> str:
-    return re.sub(r"[\W_]", "", name.lower())
+    return re.sub(r"[\W_]", "", name.lower()).replace("tls", "ssl")

@@ -20,6 +20,7 @@ from node import limits
 from node.content.allocation import CannotAllocate, Rank
 from node.content.clocks import Clocks
 from node.content.cluster_status import ClusterStatus
+from node.content.follower import FollowerMode
 from node.content.moves import Moves, has_surplus
 from node.content.replacing import marked, unmarked
 from node.content.shards import parts_of
@@ -61,7 +62,7 @@ class PinConflict(Exception):
 class ClusterPins(ClusterStatus):
     """The pins of the cluster, as any member can change and read them.
 
-    Operations that change the pinset raise the errors of ``Consensus.log_pin``, too.
+    Operations that change the pinset raise the errors of ``Consensus.log_pin``, too, and ``FollowerMode``.
     """
 
     def __init__(
@@ -77,13 +78,20 @@ class ClusterPins(ClusterStatus):
         rank: Rank | None = None,
         clock: Callable[[], int] = time.time_ns,
         scratch: Path | None = None,
+        is_follower: bool = False,
     ) -> None:
         """``allocate_by`` and ``rank`` are those of ``Moves``."""
         super().__init__(consensus, directory, client, tracker, ipfs, clock=clock, scratch=scratch)
         self.moves = Moves(consensus, monitor, self.holders, allocate_by, rank)
         self.clocks = Clocks(consensus, client, clock=clock)
+        self.is_follower = is_follower
         self._is_go_in_term: dict[int, bool] = {}
         self._turns: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
+
+    def check_may_write(self) -> None:
+        """Raise ``FollowerMode`` if this peer must not change the pinset."""
+        if self.is_follower:
+            raise FollowerMode
 
     def allocate(self, pin: Pin) -> tuple[bytes, ...]:
         """Return the allocations that ``pin`` would get now. Raises ``CannotAllocate``."""
@@ -100,6 +108,7 @@ class ClusterPins(ClusterStatus):
             CannotAllocate, PinConflict, NotPinned: nothing was committed.
 
         """
+        self.check_may_write()
         if pin.pin_update and pin.pin_update != pin.cid:
             return await self.update(pin.pin_update, pin, timeout_s=timeout_s)
         deadline = trio.current_time() + timeout_s
@@ -111,6 +120,7 @@ class ClusterPins(ClusterStatus):
 
     async def ensure(self, pin: Pin, *, timeout_s: float) -> Pin:
         """Return the stored pin of the CID of ``pin``. If there is none, do as :meth:`pin`."""
+        self.check_may_write()
         deadline = trio.current_time() + timeout_s
         if pin.expire_at:
             await self._check_clock(deadline)
@@ -136,6 +146,7 @@ class ClusterPins(ClusterStatus):
             PinConflict: ``old`` is sharded, or the new CID is pinned in another way.
 
         """
+        self.check_may_write()
         deadline = trio.current_time() + timeout_s
         if pin.expire_at:
             await self._check_clock(deadline)
@@ -168,6 +179,7 @@ class ClusterPins(ClusterStatus):
         shows neither to its clients. If the new CID is pinned already, it keeps its holders and its
         replication factors.
         """
+        self.check_may_write()
         deadline = trio.current_time() + timeout_s
         model = await self._model(old, deadline)
         model = (self.find(pin.cid) or model).replace(
@@ -194,6 +206,7 @@ class ClusterPins(ClusterStatus):
             IPFSError: the parts of a sharded file cannot be read.
 
         """
+        self.check_may_write()
         deadline = trio.current_time() + timeout_s
         if self.find(cid) is None:
             await self._sync(deadline)

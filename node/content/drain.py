@@ -59,6 +59,7 @@ class Drain:
 
         ``peer`` may be removed if the last progress ``is_done``. The arguments are as in ``Repair``.
         """
+        self._pins.check_may_write()
         size = len(await self._pins.latest_state(timeout_s=timeout_s))
         self._check_member(peer)
         progress = Progress(total=0, warning=await self._stop_intake(peer))

@@ -3,7 +3,7 @@
 Each pin has a responsible member: the live member that ``nearest_peers`` names first. It removes the
 pin when it expires. If re-pinning is enabled, it also replaces holders that do not respond or that
 were removed from the cluster. If it does not do this in time, the next nearest member does it instead.
-So a member that cannot do it, such as one with an earlier version, does not block anything.
+So a member that cannot do it, such as one in follower mode, does not block anything.
 The time is that of a majority (``Clocks``), and each write depends on the pin being unchanged.
 The indexes of the pinset find these pins, so a search takes no time in a healthy cluster.
 
@@ -80,11 +80,12 @@ class Duties:
     async def run(self) -> None:
         """Do all duties until cancelled."""
         async with trio.open_nursery() as nursery:
-            # Each of the two can take hours in a large pinset, so neither waits for the other.
-            nursery.start_soon(self._repeat, self._remove_expired)
-            if not self._config.disable_repinning:
-                nursery.start_soon(self._repeat, self._replace_lost)
-            nursery.start_soon(self._handovers.run)
+            if not self._pins.is_follower:
+                # Each of the two can take hours in a large pinset, so neither waits for the other.
+                nursery.start_soon(self._repeat, self._remove_expired)
+                if not self._config.disable_repinning:
+                    nursery.start_soon(self._repeat, self._replace_lost)
+                nursery.start_soon(self._handovers.run)
             nursery.start_soon(self._pins.clocks.run)
             nursery.start_soon(self._retry_pins)
             nursery.start_soon(self._connect_ipfs_daemons)
@@ -92,14 +93,14 @@ class Duties:
     async def vacate(self, peer: PeerID) -> None:
         """Add other holders to the pins of ``peer``, before it is removed from the cluster.
 
-        Does nothing if re-pinning is disabled. If this is cancelled or fails, the responsible members
-        do the rest after the removal.
+        Does nothing if re-pinning is disabled, or in follower mode. If this is cancelled or fails, the
+        responsible members do the rest after the removal.
 
         Raises:
             RaftError: the pinset could not be read, for example because there is no leader.
 
         """
-        if not self._config.disable_repinning:
+        if not (self._config.disable_repinning or self._pins.is_follower):
             await self._pins.latest_state()
             search = PinSearch(allocated_to=peer.multihash)
             await self._search(search, lambda _: True, leaving={peer.multihash})

@@ -81,6 +81,8 @@ class Repair:
         With ``retries``, holders that lack content are asked to fetch it now. ``timeout_s`` limits the
         wait for an up-to-date pinset.
         """
+        if not is_dry_run:
+            self._pins.check_may_write()
         state = await self._pins.latest_state(timeout_s=timeout_s)
         progress = Progress(total=len(state))
         async with aclosing(KnownCopies(self._consensus, self._pins)) as known:

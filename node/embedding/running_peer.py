@@ -122,7 +122,9 @@ async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> Asyn
     # Listen only now that every protocol is served: Go peers ask for the protocols once.
     await swarm.listen([Multiaddr(address) for address in config.cluster.listen_multiaddrs])
     running.addresses.own = own_addresses(
-        config.cluster.announce_multiaddrs, map(str, swarm.listen_addrs)
+        config.cluster.announce_multiaddrs,
+        map(str, swarm.listen_addrs),
+        config.cluster.no_announce_multiaddrs,
     )
     swarm.advertise(map(Multiaddr, running.addresses.own))
     async with trio.open_nursery() as background:

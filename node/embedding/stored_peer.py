@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
@@ -39,6 +39,7 @@ class StoredPeer:
         own = str(identity.peer_id)
         configured = Peerstore.of(config.cluster.peer_addresses, source=folder.service_json)
         stored = Peerstore.read(config.cluster.peerstore)
+        config = replace(config, without_effect=(*config.without_effect, *stored.skipped))
         check_for_loss(config, own, stored)
         # Without a configured address of this peer: only the log may set that one.
         return StoredPeer(config, identity, configured.without(own).merged(stored))

@@ -20,6 +20,7 @@ from starlette.responses import JSONResponse, Response
 from node.content.allocation import CannotAllocate, NotEnoughPeers
 from node.content.cluster_pins import NotPinned, PinConflict
 from node.content.delivery import TooFewCopies
+from node.content.follower import FollowerMode
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.multipart import BadUpload
 from raft_over_libp2p.errors import (
@@ -79,6 +80,7 @@ EXPECTED_ERRORS: Final = (
     CannotAllocate,
     NotPinned,
     PinConflict,
+    FollowerMode,
     IPFSError,
     RaftError,
 )
@@ -87,6 +89,7 @@ EXPECTED_ERRORS: Final = (
 _ANSWERS: Final[tuple[tuple[type[Exception], int, Outcome, dict[str, str] | None], ...]] = (
     # A subclass comes before its base class.
     (NotEnoughPeers, 500, "not-done", None),  # as IPFS Cluster
+    (FollowerMode, 500, "not-done", None),  # as IPFS Cluster
     (CannotAllocate, 400, "not-done", None),
     (BadUpload, 400, "not-done", None),
     (TooFewCopies, 502, "not-done", None),

@@ -258,17 +258,31 @@ class SwarmAddresses:
             self._swarm.set_addresses(PeerID.parse(peer), addresses)
 
 
-def own_addresses(announced: Sequence[str], listening: Iterable[str]) -> tuple[str, ...]:
+def own_addresses(
+    announced: Sequence[str], listening: Iterable[str], hidden: Sequence[str] = ()
+) -> tuple[str, ...]:
     """Return this peer's addresses for other peers, best first, without the peer ID.
 
     Announced addresses keep their order. Without them, the result is the addresses that this
     peer listens on: public ones, then private ones, then loopback. An address that stands for
     every interface is replaced by those of the default route, of the other interfaces, and loopback.
+
+    The ``hidden`` addresses and networks are left out. A peer needs an address to join and to report. So
+    if all are hidden, the result is the first port on loopback, which tells nothing about this machine.
     """
-    if announced:
-        return tuple(dict.fromkeys(map(without_peer_id, announced)))
-    found = dict.fromkeys(one for address in listening for one in _concrete(address))
-    return tuple(sorted(found, key=_rank))
+    found = list(dict.fromkeys(one for address in listening for one in _concrete(address)))
+    own = list(dict.fromkeys(map(without_peer_id, announced))) or sorted(found, key=_rank)
+    shown = [address for address in own if not any(_hides(each, address) for each in hidden)]
+    return tuple(shown or (f"/ip4/127.0.0.1/tcp/{one.partition('/tcp/')[2]}" for one in found[:1]))
+
+
+def _hides(hidden: str, address: str) -> bool:
+    """Tell whether ``hidden`` is ``address``, or a network such as ``/ip4/10.0.0.0/ipcidr/8`` with it."""
+    network, bits = _ip_of(hidden), hidden.partition("/ipcidr/")[2]
+    if network is None or not bits.isdigit() or int(bits) > network.max_prefixlen:
+        return hidden == address
+    ip = _ip_of(address)
+    return ip is not None and ip in ipaddress.ip_network((network, int(bits)), strict=False)
 
 
 def best_address(addresses: Sequence[str], *, towards: str = "") -> str | None:

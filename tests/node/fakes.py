@@ -301,6 +301,9 @@ class FakeClusterPins:
     """What a member reports about every CID, by its ID."""
     recovered: list[bytes] = field(default_factory=list)
 
+    def check_may_write(self) -> None:
+        pass
+
     async def pin(self, pin: Pin, *, timeout_s: float) -> Pin:
         if pin.pin_update:
             return await self.update(pin.pin_update, pin, timeout_s=timeout_s)

@@ -47,6 +47,13 @@ CLUSTER: Final = Component(
             "The addresses that other peers dial, for example behind NAT. By default they are "
             "those on which this peer listens.",
         ),
+        Setting(
+            "no_announce_multiaddress",
+            Kind.MULTIADDRS,
+            [],
+            "Addresses, and networks such as `/ip4/10.0.0.0/ipcidr/8`, that this peer does not "
+            "announce. If that leaves no address, it announces only its port on loopback.",
+        ),
         duration(
             "dial_peer_timeout", "3s", "Time limit of one attempt of Raft to connect to a member."
         ),
@@ -95,6 +102,12 @@ CLUSTER: Final = Component(
             "automatically.",
             when_absent=False,
         ),
+        flag(
+            "follower_mode",
+            "If true, this peer [refuses every change of the pinset](../migration.md#follower-mode). "
+            "It still votes and stores content.",
+            is_optional=True,
+        ),
         optional_text(
             "peerstore_file",
             "The file with the addresses of other peers, relative to the peer's folder. If it is "
@@ -119,9 +132,6 @@ CLUSTER: Final = Component(
             flag(
                 "leave_on_shutdown",
                 "A peer that stops removes itself from the cluster. Use `raft-node peers rm`.",
-            ),
-            Setting(
-                "no_announce_multiaddress", Kind.MULTIADDRS, [], "Addresses that are not announced."
             ),
             flag("enable_relay_hop", "The peer relays connections of other peers.", default=True),
             Setting(
@@ -157,10 +167,6 @@ CLUSTER: Final = Component(
             ),
             flag("pin_only_on_trusted_peers", "Only trusted peers become holders."),
             flag("pin_only_on_untrusted_peers", "Only untrusted peers become holders."),
-        ),
-        *with_effect(
-            Effect.REFUSED,
-            flag("follower_mode", "A peer of a CRDT cluster that cannot write.", is_optional=True),
         ),
     ),
 )

@@ -34,6 +34,7 @@ class PinImport:
 
     async def add(self, fields: JSONObject, timeout_s: float) -> None:
         """Add the pin of one line."""
+        self._pins.check_may_write()
         deadline = trio.current_time() + timeout_s
         pin = pin_of_json(fields, self._options, now_ns=time.time_ns())
         if self._keeps_options(fields):

@@ -47,6 +47,7 @@ class Uploader:
             backend.directory,
         )
         self._ipfs = backend.ipfs
+        self._pins = backend.pins
 
     async def store(
         self, request: UploadRequest, content_type: str, body: AsyncIterable[bytes]
@@ -56,6 +57,7 @@ class Uploader:
         A line has ``name``, ``cid``, ``size`` and ``allocations``, and that of a CAR has ``bytes``, too.
         A line of progress has ``name``, ``bytes`` and a null ``cid``. A number that is zero is omitted.
         """
+        self._pins.check_may_write()
         car, held = CarBlocks(self._ipfs), HeldLines[tuple[int, JSONObject]]()
         items: AsyncGenerator[Imported | Progress]
         if request.is_car:

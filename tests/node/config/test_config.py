@@ -232,7 +232,6 @@ def test_a_wrong_type_is_refused_naming_file_key_and_what_is_allowed(
         ("cluster.listen_multiaddress", "localhost:9096", "is not a multiaddr"),
         ("cluster.listen_multiaddress", [], "must contain at least one address"),
         ("cluster.replication_factor_min", 3, "must both be -1"),
-        ("cluster.follower_mode", True, "CRDT"),
         ("api.restapi.max_header_bytes", 100, "of at least 4096"),
         ("api.restapi.basic_auth_credentials", {}, "at least one entry"),
         ("api.restapi.ssl_cert_file", "cert.pem", "ssl_key_file must be set, too"),

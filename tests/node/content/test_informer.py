@@ -233,3 +233,14 @@ async def test_drained_member_lets_all_metrics_but_its_ping_expire(
         await trio.sleep(seconds)
         latest = {metric.name: metric.expires for metric in world.published}
         assert ["ping"] == [name for name, expires in latest.items() if expires > wall_clock()]
+
+
+@pytest.mark.parametrize(
+    ("informer", "metric"), [("disk", "freespace"), ("tags", "tag:group"), ("pinqueue", "pinqueue")]
+)
+async def test_only_configured_informers_publish(
+    autojump_clock, world: World, informer: str, metric: str
+) -> None:
+    await world.run(1, informers={informer})
+
+    assert ["ping", metric] == world.names()
