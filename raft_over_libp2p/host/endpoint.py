@@ -95,7 +95,7 @@ def _transport_name(address: str) -> str:
     if parts[:1] == ["unix"]:
         return "a Unix socket"
     for protocol, name in _UNSUPPORTED.items():
-        if protocol in parts[2:]:
+        if protocol in parts[:1] + parts[2:]:  # The second part is a host's name.
             return name
     if "tcp" in parts[2:-2]:
         return f"/{'/'.join(parts[parts.index('tcp', 2) + 2 :])} on TCP"

@@ -1,12 +1,21 @@
-"""Fuzz targets of libp2p connections: private network, muxer and protocol negotiation."""
+"""Fuzz targets of libp2p connections: /dnsaddr, WebSocket, private network, muxer and negotiation."""
 
 from __future__ import annotations
 
 import trio
+from libp2p.io.exceptions import ConnectionClosedError
 from libp2p.stream_muxer.exceptions import MuxedStreamError
 
 from raft_over_libp2p.host import limits
+from raft_over_libp2p.host.dnsaddr import parse_record
+from raft_over_libp2p.host.endpoint import (
+    Endpoint,
+    why_cannot_dial,
+    why_cannot_listen,
+    without_peer_id,
+)
 from raft_over_libp2p.host.private_network import NotInThisNetwork, PrivateConnection
+from raft_over_libp2p.host.websocket import WebSocketConnection
 from raft_over_libp2p.host.xsalsa20 import XSalsa20
 from raft_over_libp2p.host.yamux import (
     YAMUX_PROTOCOL,
@@ -17,6 +26,7 @@ from raft_over_libp2p.host.yamux import (
 from raft_over_libp2p.transport.negotiation import preamble
 from tests.fuzz.target import Target, cuts
 from tests.host.pipes import PlainSession, peer_id, pipe_pair
+from tests.host.test_websocket import UPGRADE
 from tests.pinstate.cluster_vectors import VECTORS
 
 _RAFT = "/raft/1.0.0/rpc"
@@ -137,10 +147,13 @@ def _proposals() -> list[bytes]:
 
 
 class _Wire:
-    """The connection below the private network, with given data."""
+    """The connection below the private network or WebSocket, with given data."""
 
     def __init__(self, pieces: list[bytes]) -> None:
         self._pieces = pieces
+
+    async def write(self, data: bytes) -> None:
+        pass
 
     async def read(self, n: int | None = None) -> bytes:
         if not self._pieces:
@@ -173,7 +186,77 @@ def _private() -> list[bytes]:
     return [bytes.fromhex(v["wire"]) for v in VECTORS["psk"]] + [nonce + sealed]
 
 
+async def _websocket_bytes(pieces: list[bytes]) -> bytes:
+    connection = WebSocketConnection(_Wire(pieces), is_dialled=False)  # type: ignore[arg-type]
+    found = b""
+    while piece := await connection.read(100):
+        found += piece
+    return found
+
+
+def websocket_frames(data: bytes) -> None:
+    """The bytes of the messages do not depend on how the stream is cut."""
+    whole = trio.run(_websocket_bytes, [UPGRADE + b"\r\n", data])
+    assert whole == trio.run(_websocket_bytes, [UPGRADE + b"\r\n", *cuts(data)])
+
+
+def _websocket_frames() -> list[bytes]:
+    mask = b"mask"
+    parts = b"\x02\x82" + mask + b"ab" + b"\x89\x81" + mask + b"p" + b"\x80\x81" + mask + b"c"
+    return [parts, b"\x82\xfe\x00\x80" + mask + bytes(128) + b"\x88\x80" + mask]
+
+
+def websocket_request(data: bytes) -> None:
+    """A request with an origin is never accepted."""
+    trio.run(_websocket_bytes, list(cuts(data)))
+    head = data.replace(b"\r", b"").partition(b"\n\n")[0]
+    assert b"\norigin:" not in head.lower()
+
+
+def websocket_answer(data: bytes) -> None:
+    """No given answer is accepted, because it cannot know the random key of the request."""
+    connection = WebSocketConnection(_Wire(list(cuts(data))), is_dialled=True)  # type: ignore[arg-type]
+    try:
+        trio.run(connection.upgrade, Endpoint("a.test", 1))
+    except ConnectionClosedError:
+        return
+    raise AssertionError("the answer was accepted")
+
+
+def _websocket_answers() -> list[bytes]:
+    return [
+        (
+            b"HTTP/1.1 101 OK\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+            b"Sec-WebSocket-Protocol: a\r\nSec-WebSocket-Accept: a\r\n\r\n"
+        ),
+        b"HTTP/1.1 404 No\r\nContent-Length: 2\r\n\r\nno",
+    ]
+
+
+def dnsaddr_record(data: bytes) -> None:
+    """An address has no peer ID at its end, can be printed, and can be dialled if it can be listened on."""
+    if parsed := parse_record(data):
+        address = parsed[0]
+        assert address == without_peer_id(address)
+        assert address.isprintable()
+        assert why_cannot_listen(address) or not why_cannot_dial(address)
+
+
+def _dnsaddr_records() -> list[bytes]:
+    addresses = ("/dnsaddr/a.test", "/ip6/::1/tcp/1/tls/sni/a.test/ws", "/dns/a/udp/1/quic-v1")
+    return [f"dnsaddr={address}/p2p/{peer_id(1)}".encode() for address in addresses]
+
+
 TARGETS = (
+    Target("dnsaddr-record", dnsaddr_record, _dnsaddr_records, ()),
+    Target("websocket-frames", websocket_frames, _websocket_frames, ()),
+    Target(
+        "websocket-request",
+        websocket_request,
+        lambda: [UPGRADE + b"\r\n", UPGRADE + b"Origins: a\r\nContent-Length: 0\r\n\r\n"],
+        (ConnectionClosedError,),
+    ),
+    Target("websocket-answer", websocket_answer, _websocket_answers, ()),
     Target("muxer", muxer, _frames, (ProtocolViolation,)),
     Target("accepting", accepting, _proposals, ()),
     Target("private-network", private_network, _private, (NotInThisNetwork,)),
