@@ -81,6 +81,14 @@ def why_cannot_listen(address: str) -> str | None:
     return None
 
 
+def is_same_port(one: str, other: str) -> bool:
+    """Tell whether the addresses name the same host and TCP port. Port 0 means any free port."""
+    first, second = endpoint_of(one), endpoint_of(other)
+    if first is None or second is None or first.port == 0:
+        return False
+    return (first.host, first.port) == (second.host, second.port)
+
+
 def without_peer_id(address: str) -> str:
     """Return ``address`` without the ``/p2p/<ID>`` or ``/ipfs/<ID>`` at its end, even if repeated."""
     while found := _PEER_ID.search(address):

@@ -30,7 +30,7 @@ from keys.peer_id import PeerID
 from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.host import limits
 from raft_over_libp2p.host.dialing import AddressBook, Dialler
-from raft_over_libp2p.host.endpoint import why_cannot_listen
+from raft_over_libp2p.host.endpoint import is_same_port, why_cannot_listen
 from raft_over_libp2p.host.errors import DialFailed, ListenFailed
 from raft_over_libp2p.host.key_pair import key_pair_of
 from raft_over_libp2p.host.record_layer import NoiseSecurity, TLSSecurity
@@ -135,6 +135,8 @@ class PeerSwarm:
         Register stream handlers first. A Go peer asks for the protocols once, when it has
         connected, and needs more steps to open a stream of a protocol that was not in the answer.
 
+        TCP and WebSocket cannot share a port. As in Go, the later address is skipped.
+
         Raises:
             ListenFailed: one address failed; the others were closed again.
 
@@ -142,6 +144,9 @@ class PeerSwarm:
         opened: list[Multiaddr] = []
         try:
             for address in multiaddrs:
+                if any(is_same_port(str(address), earlier) for earlier in self._swarm.listeners):
+                    _log.warning("not listening on %s: an earlier address has its port", address)
+                    continue
                 await _listen(self._swarm, self._transport, address)
                 opened.append(address)
         except ListenFailed:

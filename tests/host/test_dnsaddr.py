@@ -79,6 +79,7 @@ async def test_look_ups_and_addresses_are_limited() -> None:
     [
         (f"dnsaddr=/ip4/127.0.0.1/tcp/1/ipfs/{A}", ("/ip4/127.0.0.1/tcp/1", A)),
         (f"dnsaddr={AT_A}/p2p/{A}", ("/ip4/127.0.0.1/tcp/1", A)),
+        (f"dnsaddr={AT_A}/", ("/ip4/127.0.0.1/tcp/1", A)),
         ("dnsaddr=/dnsaddr/a", ("/dnsaddr/a", None)),
         (f"dnslink={AT_A}", None),
         (f"dnsaddr=/p2p/{A}", None),

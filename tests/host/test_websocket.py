@@ -22,6 +22,7 @@ from raft_over_libp2p.host.errors import DialFailed, ListenFailed
 from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 from raft_over_libp2p.host.websocket import WebSocketConnection
 from tests.host.pipes import Pipe, pipe_pair
+from tests.host.test_dialing import refusing
 from tests.node.certificates import self_signed
 
 WEBSOCKET = Multiaddr("/ip4/127.0.0.1/tcp/0/ws")
@@ -85,6 +86,14 @@ async def test_listening_with_tls_is_refused_with_advice() -> None:
     with pytest.raises(ListenFailed, match="listen on /ws behind a proxy"):
         async with open_swarm(Identity.generate(), None, [Multiaddr("/ip4/127.0.0.1/tcp/0/wss")]):
             pass
+
+
+async def test_a_second_address_with_the_same_port_is_skipped(caplog) -> None:
+    first = refusing()
+    async with open_swarm(Identity.generate(), None, [first, Multiaddr(f"{first}/ws")]) as swarm:
+        assert (first,) == swarm.listen_addrs
+
+    assert f"not listening on {first}/ws" in caplog.text
 
 
 @dataclass
