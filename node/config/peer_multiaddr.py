@@ -61,7 +61,7 @@ def dialable_peer_address(text: str) -> str:
 def with_one_peer_id(normal: str) -> str:
     """Return the multiaddr ``normal`` with only the last of the peer IDs at its end.
 
-    A Go peer appends its ID even to an announced address that ends in it.
+    Other programs may append their ID to an announced address that already ends in it.
     """
     address = without_peer_id(normal)
     return normal if address == normal else f"{address}/p2p/{normal.rpartition('/')[2]}"

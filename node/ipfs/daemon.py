@@ -21,6 +21,7 @@ from multiaddr.exceptions import Error as MultiaddrError
 
 from keys.peer_id import PeerID
 from node import limits
+from node.config.peer_multiaddr import with_one_peer_id
 from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import BlockCommands, RemovedBlock, RepoStat
@@ -337,7 +338,7 @@ def _read_identity(answer: dict[str, Any]) -> IPFSDescription:
     known = []
     for address in answer["Addresses"] or ():
         with suppress(MultiaddrError, ValueError):  # A protocol that other peers may not know, too.
-            known.append(str(Multiaddr(address)))
+            known.append(with_one_peer_id(str(Multiaddr(address))))
     return IPFSDescription(id=str(PeerID.parse(answer["ID"])), addresses=tuple(known))
 
 

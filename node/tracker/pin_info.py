@@ -11,6 +11,7 @@ from itertools import chain
 from typing import Final
 
 from keys.peer_id import PeerID
+from node.config.peer_multiaddr import with_one_peer_id
 from node.rpc.limits import MAX_IPFS_ADDRESSES
 from node.rpc.pin_status import encode_field, encode_status, pack_strings
 from node.rpc.wire import read_text
@@ -109,4 +110,4 @@ def _read_addresses(addresses: tuple[bytes, ...]) -> tuple[str, ...]:
         raise ValueError(f"over {MAX_IPFS_ADDRESSES} IPFS addresses")
     for address in addresses:
         check_multiaddr(address)
-    return tuple(str(parse_multiaddr(address)) for address in addresses)
+    return tuple(with_one_peer_id(str(parse_multiaddr(address))) for address in addresses)

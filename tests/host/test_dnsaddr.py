@@ -83,7 +83,7 @@ async def test_look_ups_and_addresses_are_limited() -> None:
         ("dnsaddr=/dnsaddr/a", ("/dnsaddr/a", None)),
         (f"dnslink={AT_A}", None),
         (f"dnsaddr=/p2p/{A}", None),
-        (f"dnsaddr=/unix/\x1b[2J/p2p/{A}", None),
+        (f"dnsaddr=/ip6zone/\x1b[2J/ip6/::1/tcp/1/p2p/{A}", None),
         (f"dnsaddr=/ip4/127.0.0.1/tcp/1/p2p/{'z' * 700}", None),
     ],
 )

@@ -12,10 +12,12 @@ from keys.peer_id import PeerID
 from node.config import Folder
 from node.config.settings import load_config
 from node.errors import ConfigError
+from node.ipfs.daemon import _read_identity
 from node.maintenance.folder_setup import NewPeer, create_folder
 from node.rpc.peer_description import PeerDescription, decode_description, encode_description
 from node.swarm.addresses import Peerstore, SwarmAddresses, own_addresses
 from node.swarm.cluster_names import with_peer_ids
+from node.tracker.pin_info import _read_addresses
 from raft_over_libp2p.host.host import open_swarm
 from tests.host.zone import Zone
 from tests.node.fakes import A, B, FakeConsensus, api_client
@@ -36,13 +38,20 @@ async def test_an_address_has_its_peer_id_once(tmp_path: Path, ending: str) -> N
     assert (HERE,) == own_addresses([HERE + ending, HERE], [])
 
 
-def test_the_description_of_a_go_peer_has_its_id_once() -> None:
+def test_a_received_description_has_its_id_once() -> None:
     twice = (f"{HERE}/p2p/{A}/p2p/{A}",)
     sent = PeerDescription(id=str(A), addresses=twice, cluster_peers_addresses=twice)
 
     received = decode_description(encode_description(sent))
 
     assert (f"{HERE}/p2p/{A}",) == received.addresses == received.cluster_peers_addresses
+
+
+def test_the_address_of_an_ipfs_daemon_has_its_id_once() -> None:
+    twice, once = f"{QUIC}/p2p/{A}/p2p/{A}", (f"{QUIC}/p2p/{A}",)
+
+    assert once == _read_identity({"ID": str(A), "Addresses": [twice]}).addresses
+    assert once == _read_addresses((Multiaddr(twice).to_bytes(),))
 
 
 async def test_peers_add_refuses_an_unsupported_address_by_name(tmp_path: Path) -> None:
