@@ -5,6 +5,10 @@ name resolves to this peer's address; the Host header shows that name. With CSRF
 whose answers it cannot read; Origin and Sec-Fetch-Site show where they come from. Pages cannot change
 these headers.
 
+A request with a valid password may use any name: a browser keeps passwords by name, so it has none for
+the attacker's. For the same reason, a request to an unknown name never gets the header that makes a
+browser ask its user for the password. The health probes tell little, and may use any name, too.
+
 ``ipfs-cluster-ctl`` can also send requests over libp2p. That takes the cluster's secret, which is no
 permission to use the API.
 """
@@ -91,10 +95,11 @@ class _AccessControl:
             if scope["scheme"] == "libp2p":
                 self._check_is_open()
             else:
+                self._check_name(scope, headers)
                 self._check_origin(scope["method"], headers)
             is_free = scope["path"] in _WITHOUT_PASSWORD or scope["method"] == "OPTIONS"
             if self._has_users and not is_free:
-                self._check_password(headers.get(b"authorization", b""))
+                self._check_password(headers.get(b"authorization", b""), _CHALLENGE)
         except APIError as error:
             await self._error_response(Failure.of(error))(scope, receive, send)
             return
@@ -110,36 +115,56 @@ class _AccessControl:
                 "consensus.raft_node.api_without_password",
             )
 
-    def _check_origin(self, method: str, headers: dict[bytes, bytes]) -> None:
+    def _check_name(self, scope: Scope, headers: dict[bytes, bytes]) -> None:
         host = headers.get(b"host", b"localhost")  # Every browser sends one.
-        if not self._hosts.fullmatch(host):
-            raise APIError(
-                403,
-                f"{_shown(host)} is not a known name of this peer: use its IP address, or add the name "
-                "to consensus.raft_node.api_host_names in service.json",
-            )
-        if method not in _READS and self._is_cross_site(method, host, headers):
+        if self._hosts.fullmatch(host) or self._may_use_any_name(scope, headers):
+            return
+        listening_at, _ = scope.get("server") or ("", None)
+        if listening_at.startswith("/") and b"." not in host:
+            # Clients of a Unix socket invent a name, such as "restapi". No public name lacks a dot.
+            return
+        if self._has_users and b"authorization" in headers:
+            self._check_password(headers[b"authorization"], {})
+            return
+        password = "send the password, " if self._has_users else ""
+        raise APIError(
+            403,
+            f"{_shown(host)} is not a known name of this peer: {password}use its IP address, or add "
+            "the name to consensus.raft_node.api_host_names in service.json",
+        )
+
+    def _may_use_any_name(self, scope: Scope, headers: dict[bytes, bytes]) -> bool:
+        """Tell whether this is a health probe, or the preflight of an allowed page with a password."""
+        if scope["method"] != "OPTIONS":
+            return scope["method"] in _READS and scope["path"] in _WITHOUT_PASSWORD
+        origin = headers.get(b"origin")
+        is_preflight = origin and b"access-control-request-method" in headers
+        return bool(self._has_users and is_preflight and self._origins.fullmatch(origin or b""))
+
+    def _check_origin(self, method: str, headers: dict[bytes, bytes]) -> None:
+        if method not in _READS and self._is_cross_site(method, headers):
             raise APIError(
                 403,
                 f"web pages of {_shown(headers.get(b'origin', b'another site'))} may not change "
                 f"the cluster: see {self._section}.cors_allowed_origins in service.json",
             )
 
-    def _is_cross_site(self, method: str, host: bytes, headers: dict[bytes, bytes]) -> bool:
+    def _is_cross_site(self, method: str, headers: dict[bytes, bytes]) -> bool:
         """Decide like Go's ``http.CrossOriginProtection``."""
         site, origin = headers.get(b"sec-fetch-site"), headers.get(b"origin")
         if site in {b"same-origin", b"none"}:
             return False
+        host = headers.get(b"host", b"localhost")
         if site is None and (origin is None or origin.partition(b"://")[2] == host):
             return False
         is_allowed = origin and self._origins.fullmatch(origin) and method in self._page_methods
         return not is_allowed
 
-    def _check_password(self, authorization: bytes) -> None:
+    def _check_password(self, authorization: bytes, challenge: dict[str, str]) -> None:
         if not authorization:
-            raise APIError(401, "unauthorized: no auth provided", headers=_CHALLENGE)
+            raise APIError(401, "unauthorized: no auth provided", headers=challenge)
         if self._credentials.user_of(authorization) is None:
-            raise APIError(401, "unauthorized: access denied", headers=_CHALLENGE)
+            raise APIError(401, "unauthorized: access denied", headers=challenge)
 
 
 class _ExtraHeaders:

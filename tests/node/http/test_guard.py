@@ -61,6 +61,69 @@ async def test_refused_host_name_is_reported_with_the_setting_that_allows_it(
     assert "consensus.raft_node.api_host_names" in answer.json()["message"]
 
 
+_NAMED = {"host": "cluster0:9094"}
+_USERS = {"basic_auth": {"ann": "hunter2"}}
+
+
+@pytest.mark.parametrize("request_line", ["GET /id", f"POST {_PIN}"])
+@pytest.mark.parametrize(
+    ("authorization", "status"),
+    [
+        ("Basic YW5uOmh1bnRlcjI=", 200),
+        (f"Bearer {bearer_token('ann', 'hunter2')}", 200),
+        ("Bearer ann:wrong", 401),
+        ("", 401),
+    ],
+)
+async def test_valid_credentials_allow_any_name(
+    tmp_path: Path, request_line: str, authorization: str, status: int
+) -> None:
+    headers = _NAMED | {"authorization": authorization}
+
+    assert status == await _status(tmp_path, request_line, headers, **_USERS)
+    assert 403 == await _status(tmp_path, request_line, headers)  # An API without users has none.
+
+
+@pytest.mark.parametrize("headers", [{}, {"authorization": "Bearer ann:wrong"}])
+@pytest.mark.parametrize("method", ["GET", "OPTIONS"])
+async def test_browser_is_not_told_to_ask_for_the_password_under_an_unknown_name(
+    tmp_path: Path, method: str, headers: dict[str, str]
+) -> None:
+    async with api_client(FakeConsensus(), tmp_path, **_USERS) as client:
+        answer = await client.request(method, "/id", headers=_NAMED | headers)
+
+    assert (401 if headers else 403) == answer.status_code
+    assert "www-authenticate" not in answer.headers
+
+
+@pytest.mark.parametrize("users", [{}, _USERS])
+@pytest.mark.parametrize("path", ["/health", "/health/live", "/health/ready"])
+async def test_health_probes_may_use_any_name(
+    tmp_path: Path, path: str, users: dict[str, object]
+) -> None:
+    assert await _status(tmp_path, f"GET {path}", _NAMED, **users) in {200, 204}
+    assert 403 == await _status(tmp_path, "GET /health/graph", _NAMED, **users)
+
+
+async def test_password_does_not_let_a_foreign_page_add_a_pin(tmp_path: Path) -> None:
+    headers = _NAMED | {"authorization": "Bearer ann:hunter2", "origin": _FOREIGN}
+
+    assert 403 == await _status(tmp_path, f"POST {_PIN}", headers, **_USERS)
+
+
+@pytest.mark.parametrize(
+    ("origin", "users", "status"),
+    [(_FOREIGN, _USERS, 200), ("https://example.com", _USERS, 403), (_FOREIGN, {}, 403)],
+)
+async def test_allowed_page_may_ask_under_any_name_before_it_sends_the_password(
+    tmp_path: Path, origin: str, users: dict[str, object], status: int
+) -> None:
+    headers = _NAMED | {"origin": origin, "access-control-request-method": "GET"}
+    cors = {"cors_allowed_origins": (_FOREIGN,)}
+
+    assert status == await _status(tmp_path, "OPTIONS /id", headers, **cors, **users)
+
+
 # -- foreign web pages (CSRF)
 
 
