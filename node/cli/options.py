@@ -75,7 +75,7 @@ class Options:
             for anywhere, here in (("/ip4/0.0.0.0/", "/ip4/127.0.0.1/"), ("/ip6/::/", "/ip6/::1/")):
                 hosts = hosts.replace(anywhere, here)
             credentials = credentials or next(iter((api.basic_auth or {}).items()), None)
-        urls, timeout_s = _urls(hosts), self._timeout_s()
+        urls, timeout_s = _urls(hosts, is_list=self.host is not None), self._timeout_s()
         if is_local and len(urls) > 1:
             raise click.UsageError("--host: this command concerns one peer; give one address")
         daemons = Daemons(
@@ -233,10 +233,13 @@ def _with(command: _Command, *options: _Decorator) -> _Command:
     return combined(*options)(run)
 
 
-def _urls(hosts: str) -> list[str]:
+def _urls(hosts: str, *, is_list: bool) -> list[str]:
     from node.client.addresses import base_url
 
-    if "@" in hosts:  # Checked first, because a password may contain a comma.
+    if not is_list:  # The path of a socket may contain a comma.
+        return [base_url(hosts)]
+    # Checked first, because a password may contain a comma.
+    if "@" in hosts and not hosts.startswith(("/unix/", "unix://")):
         raise click.UsageError(
             "--host: user and password belong in --basic-auth, not in the address"
         )

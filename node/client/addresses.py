@@ -11,6 +11,7 @@ import httpx
 
 from node.api.errors import InvalidRequest
 
+_UNIX_SCHEME: Final = "unix://"
 _API_PORT: Final = 9094
 _MAX_PORT: Final = 65535
 _END_OF_CERTIFICATE: Final = "-----END CERTIFICATE-----\n"
@@ -19,10 +20,14 @@ _END_OF_CERTIFICATE: Final = "-----END CERTIFICATE-----\n"
 def base_url(host: str) -> str:
     """Return the URL of ``host``, which is a URL, ``host[:port]`` or a multiaddr.
 
+    The URL of a Unix socket is ``unix://`` and its path.
+
     Raises:
         InvalidRequest: ``host`` is malformed, or contains a password.
 
     """
+    if host.startswith(("/unix/", _UNIX_SCHEME)):
+        return _url_of_multiaddr("/unix" + host.removeprefix("/unix").removeprefix(_UNIX_SCHEME))
     if "@" in host:
         raise InvalidRequest("user and password belong in basic_auth, not in the address")
     if host.startswith("/"):
@@ -44,12 +49,24 @@ def base_url(host: str) -> str:
 
 
 def _url_of_multiaddr(text: str) -> str:
-    match text.strip("/").removesuffix("/http").split("/"):
-        case ["ip6", address, "tcp", port] if port.isdigit():
-            return f"http://[{address}]:{port}"
-        case ["ip4" | "dns" | "dns4" | "dns6", name, "tcp", port] if port.isdigit():
-            return f"http://{name}:{port}"
-    raise InvalidRequest(f"{text!r} is not a multiaddr such as /ip4/127.0.0.1/tcp/9094")
+    # The package takes long to import, and a client with URLs does not need it.
+    from node.config.endpoint import UnixEndpoint, parse_endpoint
+
+    try:
+        endpoint = parse_endpoint(text)
+    except ValueError as error:
+        raise InvalidRequest(str(error)) from error
+    if isinstance(endpoint, UnixEndpoint):
+        return _UNIX_SCHEME + endpoint.path
+    if "/p2p/" in text:
+        raise InvalidRequest(f"{text!r} is not a multiaddr of an HTTP API, but that of a peer")
+    host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
+    return f"{'https' if endpoint.tls_name else 'http'}://{host}:{endpoint.port}"
+
+
+def socket_path(url: str) -> str | None:
+    """Return the path in a result of :func:`base_url`, or None if that is no Unix socket."""
+    return url.removeprefix(_UNIX_SCHEME) if url.startswith(_UNIX_SCHEME) else None
 
 
 def trust_only(certificate: str | os.PathLike[str]) -> ssl.SSLContext:

@@ -11,7 +11,7 @@ import anyio
 import httpx
 
 from node import limits
-from node.client.transport import POOL_LIMITS, Exchange
+from node.client.transport import Exchange, Pools
 
 _T = TypeVar("_T")
 
@@ -20,14 +20,14 @@ class AsyncTransport:
     """A transport for the event loop in which it is first used."""
 
     def __init__(self, *, verify: ssl.SSLContext | bool) -> None:
-        self._http = httpx.AsyncHTTPTransport(verify=verify, limits=POOL_LIMITS, trust_env=False)
+        self._pools = Pools(httpx.AsyncHTTPTransport, verify=verify)
 
     @asynccontextmanager
     async def send(self, request: httpx.Request, wait_s: float) -> AsyncIterator[Exchange]:
         try:
             # The timeouts in the request come first: they tell whether anything was sent.
             with anyio.fail_after(wait_s + limits.CLIENT_SLACK_S):
-                response = await self._http.handle_async_request(request)
+                response = await self._pools.of(request).handle_async_request(request)
         except TimeoutError as error:
             raise httpx.ReadTimeout("timed out") from error
         chunks = response.aiter_raw()
@@ -52,4 +52,5 @@ class AsyncTransport:
         return await anyio.to_thread.run_sync(call, abandon_on_cancel=True)
 
     async def aclose(self) -> None:
-        await self._http.aclose()
+        for pool in self._pools.all():
+            await pool.aclose()

@@ -23,7 +23,8 @@ class ClusterClient(BlockingCluster):
 
     Args:
         addresses: The HTTP APIs of Python or Go daemons of one cluster, as URLs, ``host:port`` or
-            multiaddrs. The default is ``127.0.0.1:9094``.
+            multiaddrs such as ``/unix/run/cluster.sock``. The default is
+            ``127.0.0.1:9094``.
         basic_auth: User and password.
         certificate: The file with the only certificate to trust, or an ``ssl.SSLContext``. All
             addresses then use HTTPS. By default, an ``https`` URL needs a certificate of an authority

@@ -18,6 +18,7 @@ The failover keeps these invariants:
 from __future__ import annotations
 
 import base64
+import re
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing
@@ -36,8 +37,9 @@ from node.api.errors import (
     Unavailable,
     Unsupported,
 )
+from node.client.addresses import socket_path
 from node.client.answers import CONNECTION_ERRORS, Answer, Unreachable, reason
-from node.client.transport import Transport
+from node.client.transport import SOCKET_PATH, Transport
 
 if TYPE_CHECKING:
     from node.api.upload import Upload
@@ -102,7 +104,8 @@ class Daemons:
     ) -> None:
         """With ``trust``, all URLs use HTTPS. ``advice`` ends the message if all daemons fail."""
         if trust:
-            urls = [f"https:{url.partition(':')[2]}" for url in urls]
+            urls = [re.sub("^http:", "https:", url) for url in urls]
+        self._socket_url = "https://localhost" if trust else "http://localhost"
         self.urls = list(dict.fromkeys(urls))
         # Without HTTPS, do not load the system's certificates, which takes 40 ms.
         has_https = any(url.startswith("https:") for url in self.urls)
@@ -224,9 +227,15 @@ class Daemons:
         if call.daemon_s:
             query["timeout"] = f"{max(min(call.daemon_s, share_s), _MIN_ATTEMPT_S):f}s"
         headers = self._headers | ({"Content-Type": call.content_type} if call.content_type else {})
+        path = socket_path(url)
         try:
             return httpx.Request(
-                call.method, url + call.path, params=query, headers=headers, content=call.body
+                call.method,
+                (self._socket_url if path else url) + call.path,
+                params=query,
+                headers=headers,
+                content=call.body,
+                extensions={SOCKET_PATH: path},
             )
         except (httpx.InvalidURL, UnicodeError) as error:
             raise InvalidRequest(f"the arguments do not fit into a URL: {error}") from error

@@ -6,18 +6,38 @@ import ssl
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import Final, Protocol, TypeAlias, TypeVar
+from functools import partial
+from typing import Final, Generic, Protocol, TypeAlias, TypeVar
 
 import httpx
 
 from node import limits
 
 _T = TypeVar("_T")
+_PoolT = TypeVar("_PoolT", httpx.HTTPTransport, httpx.AsyncHTTPTransport)
 
 Exchange: TypeAlias = tuple[httpx.Response, AsyncIterator[bytes]]
 """The head of a response, and its body."""
 
-POOL_LIMITS: Final = httpx.Limits(max_connections=limits.MAX_CLIENT_CONNECTIONS)
+SOCKET_PATH: Final = "socket_path"
+"""The extension of a request that names its Unix socket, if it goes to one."""
+
+
+class Pools(Generic[_PoolT]):
+    """The connections to all TCP ports, and those to each Unix socket. httpx keeps them apart."""
+
+    def __init__(self, kind: type[_PoolT], *, verify: ssl.SSLContext | bool) -> None:
+        most = httpx.Limits(max_connections=limits.MAX_CLIENT_CONNECTIONS)
+        self._create: partial[_PoolT] = partial(kind, verify=verify, limits=most, trust_env=False)
+        self._pools: dict[str | None, _PoolT] = {None: self._create()}
+
+    def of(self, request: httpx.Request) -> _PoolT:
+        """Return the pool for ``request``. Several threads may call this at once."""
+        path = request.extensions.get(SOCKET_PATH)
+        return self._pools.get(path) or self._pools.setdefault(path, self._create(uds=path))
+
+    def all(self) -> list[_PoolT]:
+        return list(self._pools.values())
 
 
 class Transport(Protocol):
@@ -45,12 +65,12 @@ class BlockingTransport:
     """A transport whose coroutines block the thread instead of suspending."""
 
     def __init__(self, *, verify: ssl.SSLContext | bool) -> None:
-        self._http = httpx.HTTPTransport(verify=verify, limits=POOL_LIMITS, trust_env=False)
+        self._pools = Pools(httpx.HTTPTransport, verify=verify)
 
     @asynccontextmanager
     async def send(self, request: httpx.Request, wait_s: float) -> AsyncIterator[Exchange]:  # noqa: ARG002
         """Only the timeouts in ``request`` apply, because nothing can interrupt the thread."""
-        response = self._http.handle_request(request)
+        response = self._pools.of(request).handle_request(request)
 
         async def read() -> AsyncGenerator[bytes, None]:
             for chunk in response.iter_raw():
@@ -73,7 +93,8 @@ class BlockingTransport:
         return call()
 
     async def aclose(self) -> None:
-        self._http.close()
+        for pool in self._pools.all():
+            pool.close()
 
 
 def run_now(awaitable: Awaitable[_T]) -> _T:

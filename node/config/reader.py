@@ -60,11 +60,11 @@ class SettingsReader:
         self.findings.ignored += self._variables
         return tables
 
-    def read_flag(self, flag: str, addresses: tuple[str, ...]) -> tuple[str, ...]:
+    def read_flag(self, flag: str, kind: Kind, addresses: tuple[str, ...]) -> tuple[str, ...]:
         """Check and return the ``addresses`` that were given with the option ``flag``."""
         usable = tuple(self._usable(flag, list(addresses)))
         with self.findings.checking("command line", flag):
-            check(Setting(flag, Kind.MULTIADDRS, []), list(usable))
+            check(Setting(flag, kind, []), list(usable))
             if addresses and not usable:
                 raise ValueError(NO_ADDRESS)
         return tuple(map(str, usable))

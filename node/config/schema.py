@@ -26,6 +26,7 @@ from node.config.sections.content import (
     STATELESS,
     TAGS,
 )
+from node.config.sections.observations import METRICS
 from node.config.sections.setting import Component, Effect, JSONValue, Kind, Setting
 
 __all__ = [
@@ -35,7 +36,7 @@ __all__ = [
 
 COMPONENTS: Final = (
     CLUSTER, RAFT, RAFT_NODE, RESTAPI, PINSVCAPI, IPFSHTTP, STATELESS, PUBSUBMON, BALANCED,
-    DISK, PINQUEUE, TAGS,
+    DISK, PINQUEUE, TAGS, METRICS,
 )  # fmt: skip
 """The components that this program uses."""
 

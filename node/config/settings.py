@@ -15,7 +15,7 @@ from node.config.deprecated import DeprecatedSettings
 from node.config.folder import Folder
 from node.config.peer_multiaddr import split_peer_addresses
 from node.config.reader import NO_ADDRESS, SettingsReader
-from node.config.schema import BALANCED, INFORMERS, JSONValue
+from node.config.schema import BALANCED, INFORMERS, JSONValue, Kind
 from node.config.service_json import ServiceJSON
 from node.consensus_config import ConsensusConfig
 from raft_over_libp2p.config import RaftConfig
@@ -92,6 +92,8 @@ class IPFSConfig:
     repogc_timeout_s: float
     unpin_disable: bool = False
     """Whether this peer never removes a pin from the daemon."""
+    counts_blocks: bool = False
+    """Whether the blocks of added files are counted for the metrics port."""
 
     @property
     def summary(self) -> str:
@@ -167,6 +169,8 @@ class APIConfig:
     """Time limit of a write or a linearisable read without ``?timeout=``."""
     is_enabled: bool = True
     """False if the section is absent. The API then has no addresses, and is not served over libp2p."""
+    listen_key: str = "http_listen_multiaddress"
+    """The name of its addresses in the section, for error messages."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -180,6 +184,8 @@ class NodeConfig(DeprecatedSettings):
     ipfs: IPFSConfig
     tracker: TrackerConfig
     metrics: MetricsConfig
+    metrics_multiaddr: str = ""
+    """Where the port for Prometheus listens; empty if it is closed."""
     data_folder: Path
     """Contains the log, the vote and the snapshots."""
     init_peerset: tuple[str, ...]
@@ -237,9 +243,9 @@ def load_config(
     reader = SettingsReader(service, environ)
     tables, findings = reader.read_all(), reader.findings
     cluster, raft = tables["cluster",], tables["consensus", "raft"]
-    own = tables["consensus", "raft_node"]
-    api_listening = reader.read_flag("--api-listen", api_listen_multiaddrs)
-    listening = reader.read_flag("--listen", listen_multiaddrs)
+    own, stats = tables["consensus", "raft_node"], tables["observations", "metrics"]
+    api_listening = reader.read_flag("--api-listen", Kind.HTTP_ADDRESSES, api_listen_multiaddrs)
+    listening = reader.read_flag("--listen", Kind.MULTIADDRS, listen_multiaddrs)
     for key, problem in _contradictions(tables):
         reader.refuse_combination(key, problem)
     with findings.checking(service.path, "consensus.raft"):
@@ -250,9 +256,10 @@ def load_config(
         cluster=_cluster_config(folder, cluster, own),
         api=_api_config("restapi", folder, service, tables),
         pinning_service=_api_config("pinsvcapi", folder, service, tables),
-        ipfs=_ipfs_config(tables["ipfs_connector", "ipfshttp"]),
+        ipfs=_ipfs_config(tables["ipfs_connector", "ipfshttp"], stats),
         tracker=TrackerConfig(**_same_names(TrackerConfig, tables["pin_tracker", "stateless"])),
         metrics=_metrics_config(service, tables),
+        metrics_multiaddr=stats["prometheus_endpoint"] if stats["enable_stats"] else "",
         data_folder=folder.path / (raft["data_folder"] or "raft"),
         init_peerset=raft["init_peerset"],
         is_bootstrapped=own["bootstrap"],
@@ -366,8 +373,12 @@ def _peerstore_path(folder: Folder, name: str) -> Path:
     return of_go if os.path.exists(of_go) else folder.path / name  # noqa: PTH110 - raises no error
 
 
-def _ipfs_config(table: _Values) -> IPFSConfig:
-    return IPFSConfig(**_same_names(IPFSConfig, table), node_multiaddr=table["node_multiaddress"])
+def _ipfs_config(table: _Values, stats: _Values) -> IPFSConfig:
+    return IPFSConfig(
+        **_same_names(IPFSConfig, table),
+        node_multiaddr=table["node_multiaddress"],
+        counts_blocks=stats["enable_stats"],
+    )
 
 
 def _metrics_config(service: ServiceJSON, tables: _Tables) -> MetricsConfig:

@@ -9,6 +9,7 @@ from typing import Final
 from keys.errors import InvalidPeerID
 from keys.peer_id import PeerID
 from node.config.durations import parse_duration
+from node.config.endpoint import parse_endpoint
 from node.config.schema import JSONValue, Kind, Setting
 from pinstate.multiaddr_check import parse_multiaddr
 
@@ -94,6 +95,8 @@ _FROM_ENVIRONMENT: Final[dict[Kind, Callable[[str], JSONValue]]] = {
     Kind.TEXTS: _list_from_text,
     Kind.MULTIADDRS: _list_from_text,
     Kind.OPTIONAL_MULTIADDR: str,
+    Kind.HTTP_ADDRESS: str,
+    Kind.HTTP_ADDRESSES: _list_from_text,
     Kind.DISK_METRIC: str,
     Kind.LOG_LEVEL: str,
     Kind.TAGS: _pairs_from_text,
@@ -160,10 +163,22 @@ def _multiaddrs(setting: Setting, value: JSONValue) -> tuple[str, ...]:
     return tuple(map(_multiaddr, _texts(setting, value)))
 
 
-def _optional_multiaddr(setting: Setting, value: JSONValue) -> str:
+def _http_address(setting: Setting, value: JSONValue) -> str:
     if not isinstance(value, str):
         raise _not_allowed(setting, value)
-    return _multiaddr(value) if value else ""
+    parse_endpoint(value)
+    return value
+
+
+def _http_addresses(setting: Setting, value: JSONValue) -> tuple[str, ...]:
+    return tuple(_http_address(setting, text) for text in _texts(setting, value))
+
+
+def _daemon_address(setting: Setting, value: JSONValue) -> str:
+    address = "" if value == "" else _http_address(setting, value)
+    if address and getattr(parse_endpoint(address), "port", None) == 0:
+        raise ValueError("no daemon can listen on port 0; write the port that it reports")
+    return address
 
 
 def _disk_metric(setting: Setting, value: JSONValue) -> str:
@@ -243,7 +258,9 @@ _CHECKS: Final[dict[Kind, Callable[[Setting, JSONValue], object]]] = {
     Kind.PRIVATE_KEY: _check_type,
     Kind.TEXTS: _texts,
     Kind.MULTIADDRS: _multiaddrs,
-    Kind.OPTIONAL_MULTIADDR: _optional_multiaddr,
+    Kind.OPTIONAL_MULTIADDR: _daemon_address,
+    Kind.HTTP_ADDRESS: _http_address,
+    Kind.HTTP_ADDRESSES: _http_addresses,
     Kind.PEER_IDS: _peer_ids,
     Kind.OPTIONAL_PEER_IDS: _optional_peer_ids,
     Kind.FLAG: _check_type,

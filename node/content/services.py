@@ -122,11 +122,13 @@ class ContentServices:
         self, _caller: PeerID, arguments: AsyncIterator[bytes]
     ) -> AsyncIterator[bytes]:
         """Store the blocks of content that is added at another peer."""
-        async for argument in arguments:
-            fields = read_map(decode_object(argument))
-            cid = go_msgpack.read_bytes(fields.get("c"))
-            check_cid_bytes(cid)
-            await self._ipfs.put_block(cid, go_msgpack.read_bytes(fields.get("d")))
+        with self._ipfs.activity.putting():
+            async for argument in arguments:
+                fields = read_map(decode_object(argument))
+                cid, data = (go_msgpack.read_bytes(fields.get(key)) for key in "cd")
+                check_cid_bytes(cid)
+                await self._ipfs.put_block(cid, data)
+                self._ipfs.activity.stored(1, len(data))
         return
         yield  # The method has no replies, but has to be an async generator.
 

@@ -24,6 +24,7 @@ from node.errors import ConfigError, FolderError
 from node.maintenance.folder_setup import NewPeer, create_folder, is_fresh
 
 _SOURCE: Final = "ClusterPeer.open"
+_DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 _IPFS: Final = "ipfs_connector.ipfshttp.node_multiaddress"
 _API: Final = "api.restapi.http_listen_multiaddress"
 _PINNING_API: Final = "api.pinsvcapi.http_listen_multiaddress"
@@ -116,11 +117,17 @@ def _ipfs_multiaddr(address: str) -> str:
     """Return ``address`` as a multiaddr if it is a plain URL, and "" for "none"."""
     with suppress(ValueError):  # The check of the setting reports it.
         url = urlsplit(address)
-        if url.scheme == "http" and url.hostname and url.path in {"", "/"} and not url.username:
+        if (
+            url.scheme in _DEFAULT_PORTS
+            and url.hostname
+            and url.path in {"", "/"}
+            and not url.username
+        ):
             kind = "dns"
             with suppress(ValueError):
                 kind = f"ip{ipaddress.ip_address(url.hostname).version}"
-            return f"/{kind}/{url.hostname}/tcp/{url.port or 80}"
+            suffix = "/https" if url.scheme == "https" else ""
+            return f"/{kind}/{url.hostname}/tcp/{url.port or _DEFAULT_PORTS[url.scheme]}{suffix}"
     return "" if address == "none" else address
 
 

@@ -11,6 +11,7 @@ from starlette.types import ASGIApp
 
 from node import limits
 from node.config.settings import APIConfig, NodeConfig
+from node.http import metrics_port
 from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
@@ -41,6 +42,9 @@ SERVICES: Final = (
         "pin API",
         lambda config: config.pinning_service,
         lambda backend, config: build_pinning_service(backend.pins, config.pinning_service),
+    ),
+    Service(
+        "metrics", metrics_port.server_config, metrics_port.build, metrics_port.MAX_CONNECTIONS
     ),
 )
 

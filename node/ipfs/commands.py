@@ -15,6 +15,7 @@ from node import limits
 from node.config.endpoint import parse_endpoint
 from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.activity import Activity
 from node.ipfs.dialer import Dialer
 from node.ipfs.http_client import HTTPClient, Query
 
@@ -31,6 +32,7 @@ class Commands:
     """
 
     def __init__(self, http: HTTPClient, config: IPFSConfig) -> None:
+        self.activity = Activity()
         self._http = http
         self._config = config
         self._request_timeout_s = config.ipfs_request_timeout_s

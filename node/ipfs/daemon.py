@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import re
 from collections.abc import (
@@ -45,6 +46,9 @@ __all__ = [
     "short_question",
 ]
 
+_log = logging.getLogger(__name__)
+
+_ROOTS_PER_COUNT: Final = 256
 _FIRST_KUBO_WITH_NAMES: Final = 38
 """Since 0.38, ``pin/ls`` tells the name of a single pin."""
 _MAX_ORIGINS: Final = 10
@@ -132,6 +136,7 @@ class IPFSDaemon(BlockCommands):
             IPFSError: the content cannot be pinned.
 
         """
+        mode = PinMode.RECURSIVE if max_depth else PinMode.DIRECT
         query = {"arg": cid_text(cid), "recursive": "true" if max_depth else "false"}
         query |= {"name": name} if name else {}
         query |= {"offline": "true"} if is_offline else {}
@@ -142,8 +147,12 @@ class IPFSDaemon(BlockCommands):
             for origin in origins[:_MAX_ORIGINS]:
                 nursery.start_soon(self._try_to_connect, origin)
             try:
-                if update is None or not max_depth or not await self._update_pin(update, cid):
-                    await self._add_pin(cid, query | {"progress": "true"}, progress)
+                if update is not None and max_depth and await self._update_pin(update, cid):
+                    self.activity.pins[mode] += 1
+                else:
+                    with self.activity.pinning(mode):
+                        await self._add_pin(cid, query | {"progress": "true"}, progress)
+                    self._pin_counts[mode] += 1
             except IPFSError as error:
                 failure = error
             nursery.cancel_scope.cancel()
@@ -191,7 +200,6 @@ class IPFSDaemon(BlockCommands):
             )
         if not is_pinned:
             raise IPFSError("the IPFS daemon ended the pin without a result")
-        self._pin_counts[PinMode.RECURSIVE if query["recursive"] == "true" else PinMode.DIRECT] += 1
 
     async def pin_present(self, cids: Sequence[bytes], *, name: str) -> list[bytes]:
         """Pin ``cids`` recursively in one call, and return those that the daemon's answer names.
@@ -201,7 +209,15 @@ class IPFSDaemon(BlockCommands):
         """
         texts = dict(zip(cid_texts(cids), cids, strict=True))
         query = {"arg": list(texts), "recursive": "true", "name": name, "offline": "true"}
-        named = await self._ask("pin/add", query, lambda answer: set(answer.get("Pins") or ()))
+        try:
+            named = await self._ask("pin/add", query, lambda answer: set(answer.get("Pins") or ()))
+        except (
+            IPFSError
+        ) as error:  # It names the missing root, which is then pinned and counted alone.
+            places = (place for place, text in enumerate(texts) if text in str(error))
+            self.activity.pinned_at_once(next(places, 0))
+            raise
+        self.activity.pinned_at_once(len(named))
         self._pin_counts[PinMode.RECURSIVE] += len(named)
         return [cid for text, cid in texts.items() if text in named]
 
@@ -232,6 +248,8 @@ class IPFSDaemon(BlockCommands):
         except IPFSError as error:
             if not _says_not_pinned(error):
                 raise
+        else:
+            self.activity.unpinned()
 
     async def held(self, cid: bytes) -> HeldPin | None:
         """Return the pin of ``cid``; None if it is not pinned, or only as a part of other content."""
@@ -307,9 +325,23 @@ class IPFSDaemon(BlockCommands):
                     await trio.lowlevel.checkpoint()
                 if len(answers) < LIST_PAGE_PINS < count:
                     await trio.sleep(_LIST_PAUSE_S)
-        self._pin_counts[mode] = count
+        self._pin_counts[mode] = self.activity.pins[mode] = count
 
     # -- the daemon itself
+
+    async def count_added(self, roots: Sequence[bytes]) -> None:
+        """Count the blocks of added files, if the metrics port is open. This never fails.
+
+        The command ``add`` does not tell their number, so the daemon has to read them again.
+        """
+        for start in range(0, len(roots) if self._config.counts_blocks else 0, _ROOTS_PER_COUNT):
+            texts = cid_texts(roots[start : start + _ROOTS_PER_COUNT])
+            query = {"arg": texts, "progress": "false", "offline": "true"}
+            try:
+                self.activity.stored(*await self._ask("dag/stat", query, _read_sizes))
+            except IPFSError as error:
+                _log.warning("the metrics lack the blocks of an upload: %s", error)
+                return
 
     async def identity(self) -> IPFSDescription:
         """Return the peer ID and the addresses of the daemon."""
@@ -327,6 +359,11 @@ def _parse_cids(texts: Sequence[str]) -> list[bytes]:
     data = base32.decode("".join([f"{text[1:]}aaaaaa" for text in usual]).encode())
     decoded = {text: data[40 * i : 40 * i + 36] for i, text in enumerate(usual)}
     return [decoded.get(text) or parse_cid(text) for text in texts]
+
+
+def _read_sizes(answer: dict[str, Any]) -> tuple[int, int]:
+    dags = answer["DagStats"]
+    return sum(int(dag["NumBlocks"]) for dag in dags), sum(int(dag.get("Size", 0)) for dag in dags)
 
 
 def _read_name(answer: dict[str, Any]) -> str | None:

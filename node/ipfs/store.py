@@ -117,13 +117,15 @@ class StoreConnector(IPFSDaemon):
     async def pin(
         self, cid: bytes, *, progress: Callable[[int], None] = lambda _blocks: None, **_: object
     ) -> None:
-        with trio.move_on_after(self.pin_timeout_s):
-            return await self._change(cid, is_pin=True, tick=lambda: progress(0))
-        raise NoProviderError(await self.why_stalled())
+        with self.activity.pinning(PinMode.RECURSIVE):
+            with trio.move_on_after(self.pin_timeout_s):
+                return await self._change(cid, is_pin=True, tick=lambda: progress(0))
+            raise NoProviderError(await self.why_stalled())
 
     async def unpin(self, cid: bytes) -> None:
         with trio.move_on_after(self._config.unpin_timeout_s):
-            return await self._change(cid, is_pin=False, tick=lambda: None)
+            await self._change(cid, is_pin=False, tick=lambda: None)
+            return self.activity.unpinned()
         raise IPFSError(f"the store has not unpinned it in {self._config.unpin_timeout_s:g} s")
 
     def is_changing(self, cid: bytes) -> bool:
@@ -187,16 +189,18 @@ class StoreConnector(IPFSDaemon):
             return
         # A task reads the list, so that no cancel scope spans a ``yield``.
         send, pages = trio.open_memory_channel[list[str] | IPFSError](1)
-        reading = trio.CancelScope()
+        reading, count = trio.CancelScope(), 0
         with self._changed_meanwhile() as unsure, pages:
             self._calls.start_soon(self._send_list, send, reading)
             try:
                 while (page := await self._answer(pages.receive)) != []:
                     if isinstance(page, IPFSError):
                         raise page
+                    count += len(page)
                     yield [(c, "") for c in map(_cid_or_none, page) if c and c not in unsure]
             finally:
                 reading.cancel()
+        self.activity.pins[mode] = count
 
     async def _send_list(
         self, send: trio.MemorySendChannel[list[str] | IPFSError], reading: trio.CancelScope

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.fuzz import (
+    endpoint_targets,
     node_targets,
     own_targets,
     pin_targets,
@@ -21,6 +22,7 @@ TARGETS: dict[str, Target] = {
         storage_targets,
         node_targets,
         swarm_targets,
+        endpoint_targets,
     )
     for target in module.TARGETS
 }

@@ -47,7 +47,7 @@ def serving(
     tracker: FakeTracker | None = None,
     **changes: object,
 ) -> Iterator[str]:
-    config = api_config(folder, listen_multiaddrs=("/ip4/127.0.0.1/tcp/0",), **changes)
+    config = api_config(folder, **{"listen_multiaddrs": ("/ip4/127.0.0.1/tcp/0",)} | changes)
     server = APIServer.bind(config)
     parts = {"directory": directory or FakeDirectory(), "tracker": tracker or FakeTracker()}
     app = build_app(fake_backend(consensus, config, pins=SyncedPins(consensus), **parts))

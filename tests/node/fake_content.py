@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.content.services import ContentServices
+from node.ipfs.activity import Activity
 from node.ipfs.daemon import RemovedBlock, RepoStat
 from node.rpc.peer_description import PeerDescription, encode_description
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -19,6 +20,7 @@ OWN = Identity(bytes([2]) * 32).peer_id
 class FakeContent:
     """Answers with what its fields say."""
 
+    activity: Activity = field(default_factory=Activity)
     statuses: list[PinInfo] = field(default_factory=list)
     descriptions: list[PeerDescription] = field(
         default_factory=lambda: [PeerDescription(id=str(OWN))]

@@ -200,7 +200,7 @@ class FakeIPFS:
         if mode is PinMode.DIRECT and self.pinned.get(cid) is PinMode.RECURSIVE:
             raise Refused(f"{cid_text(cid)} already pinned recursively")
         if "offline" in query and (self.pin_s or cid in self.missing - self.incomplete):
-            raise Refused("block was not found locally (offline)")
+            raise Refused(f"block was not found locally (offline): could not find {cid_text(cid)}")
         self.pinning.append(cid)
         try:
             async with aclosing(self._fetch(cid)) as fetched:

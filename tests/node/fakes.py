@@ -26,6 +26,7 @@ from node.content.unusual import report_of
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.rest.app import build_app
+from node.ipfs.activity import Activity
 from node.ipfs.daemon import RemovedBlock
 from node.ipfs.repo_info import PeerGarbage
 from node.monitoring.content_overview import ContentSources
@@ -408,6 +409,7 @@ class FakeIPFS:
     error: IPFSError | None = None
     added: Sequence[dict[str, object]] = ()
     is_configured = True
+    activity: Activity = field(default_factory=Activity)
     resolved: dict[str, bytes] = field(default_factory=dict)
     uploads: list[tuple[bytes, str, Mapping[str, str]]] = field(default_factory=list)
     """The body, content type and options of each ``add``."""
@@ -433,6 +435,9 @@ class FakeIPFS:
         self.uploads.append((b"".join([piece async for piece in body]), content_type, options))
         for line in self.added:
             yield line
+
+    async def count_added(self, roots: Sequence[bytes]) -> None:
+        pass
 
     def _raise_error(self) -> None:
         if self.error is not None:

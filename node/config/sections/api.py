@@ -26,10 +26,10 @@ def _http_api(name: str, port: int, meaning: str) -> Component:
         (
             Setting(
                 "http_listen_multiaddress",
-                Kind.MULTIADDRS,
+                Kind.HTTP_ADDRESSES,
                 [f"/ip4/127.0.0.1/tcp/{port}"],
-                "Where the API listens. An address other than loopback needs `basic_auth_credentials` "
-                "or `api_without_password`.",
+                "Where the API listens: TCP ports, or Unix sockets such as `/unix/run/api.sock`. A TCP "
+                "address other than loopback needs `basic_auth_credentials` or `api_without_password`.",
             ),
             *with_effect(
                 Effect.RELOADED,

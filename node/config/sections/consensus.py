@@ -180,7 +180,8 @@ RAFT_NODE: Final = Component(
                 "api_host_names",
                 Kind.TEXTS,
                 [],
-                "Names by which clients may call the HTTP APIs, besides IP addresses and `localhost`.",
+                "Names by which clients may call the HTTP APIs, besides IP addresses and `localhost`. "
+                "Requests with a valid password, and the health probes, may use any name.",
             ),
             flag(
                 "api_without_password",

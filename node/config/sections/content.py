@@ -24,7 +24,8 @@ IPFSHTTP: Final = Component(
             "node_multiaddress",
             Kind.OPTIONAL_MULTIADDR,
             "/ip4/127.0.0.1/tcp/5001",
-            'The HTTP API of the daemon. With `""`, this peer holds no content.',
+            "The HTTP API of the daemon: a TCP port, followed by `/https` for TLS, or a Unix socket such "
+            'as `/unix/run/ipfs.sock`. With `""`, this peer holds no content.',
         ),
         duration(
             "ipfs_request_timeout",

@@ -18,6 +18,10 @@ class Kind(Enum):
     TEXTS = "a string or a list of strings"
     MULTIADDRS = "a multiaddr such as /ip4/127.0.0.1/tcp/9094, or a list of them"
     OPTIONAL_MULTIADDR = 'a multiaddr such as /ip4/127.0.0.1/tcp/5001, or "" for none'
+    HTTP_ADDRESS = "a multiaddr such as /ip4/127.0.0.1/tcp/8888 or /unix/run/metrics.sock"
+    HTTP_ADDRESSES = (
+        "a multiaddr such as /ip4/127.0.0.1/tcp/9094 or /unix/run/api.sock, or a list of them"
+    )
     PEER_IDS = "a list of peer IDs such as 12D3Koo..."
     OPTIONAL_PEER_IDS = "null, or a list of peer IDs such as 12D3Koo..."
     FLAG = "true or false"

@@ -71,6 +71,10 @@ class MetricsHandlers:
         ]
 
     async def _metrics(self, _: Request) -> Response:
+        return metrics_response(self.text())
+
+    def text(self) -> bytes:
+        """Return all metrics with their current values, in Prometheus' text format."""
         pins = _pins(self._consensus, self._tracker)
         status = self._consensus.status()
         families = _Families(
@@ -83,9 +87,12 @@ class MetricsHandlers:
                 *self._process.collect(),
             ]
         )
-        return Response(
-            generate_latest(families), headers={"content-type": CONTENT_TYPE_PLAIN_0_0_4}
-        )
+        return generate_latest(families)
+
+
+def metrics_response(text: bytes) -> Response:
+    """Return the answer to Prometheus."""
+    return Response(text, headers={"content-type": CONTENT_TYPE_PLAIN_0_0_4})
 
 
 class _Families(Collector):

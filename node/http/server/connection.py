@@ -13,6 +13,7 @@ from starlette.types import ASGIApp, Message
 from node import limits
 from node.config.settings import APIConfig
 from node.http.errors import APIError
+from node.http.server.binding import Address
 from node.http.server.request import IncomingRequest
 from node.http.server.response import ResponseWriter
 from raft_over_libp2p.host import sockets
@@ -28,9 +29,15 @@ class Connection:
     """Serves HTTP/1.1 and 1.0 on any stream, with the time limits of Go's ``net/http``."""
 
     def __init__(
-        self, client: ClientStream, app: ASGIApp, config: APIConfig, scheme: Scheme
+        self,
+        client: ClientStream,
+        app: ASGIApp,
+        config: APIConfig,
+        scheme: Scheme,
+        address: Address | None = None,
     ) -> None:
-        """``app`` answers the requests of ``client``."""
+        """``app`` answers the requests of ``client``, who connected to the socket at ``address``."""
+        self._address = address
         self._scheme = scheme
         self._client = client
         self._app = app
@@ -63,7 +70,7 @@ class Connection:
             if not await self._read_head(request, exchange, idle_s):
                 return False
             self._request = request
-            request.scope["scheme"] = self._scheme
+            request.scope.update(scheme=self._scheme, server=self._address)
             await self._app(request.scope, exchange.receive, exchange.send)
             await exchange.skip_body()
         except APIError as error:

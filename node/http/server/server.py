@@ -5,30 +5,29 @@ The sockets are bound before the daemon starts anything else, so a busy port is 
 
 from __future__ import annotations
 
-import ipaddress
 import logging
-import socket
 import ssl
 from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
+from errno import EADDRINUSE
 from functools import partial
-from typing import Final, Self
+from typing import Self
 
 import trio
 from starlette.types import ASGIApp, Receive, Scope, Send
 from trio import TaskStatus
 
 from node import limits
+from node.config.endpoint import TCPEndpoint, parse_endpoint
 from node.config.settings import APIConfig
 from node.errors import ConfigError, ExitCode, NodeError
 from node.http.errors import RETRY_SOON, APIError
+from node.http.server.binding import Address, Binding, is_local
 from node.http.server.connection import ClientStream, Connection, Scheme
 from node.http.server.listener import BatchListener
 
 _log = logging.getLogger(__name__)
-
-_BACKLOG: Final = 256
 
 
 @dataclass(slots=True)
@@ -36,7 +35,7 @@ class APIServer:
     """The listening sockets and their connections."""
 
     config: APIConfig
-    sockets: list[socket.socket]
+    bindings: list[Binding]
     tls: ssl.SSLContext | None
     max_connections: int
     _app: ASGIApp = field(init=False)
@@ -61,7 +60,7 @@ class APIServer:
         with ExitStack() as undo:
             bound = []
             for multiaddr in config.listen_multiaddrs:
-                bound.append(_listen(multiaddr, config.section))
+                bound.append(_listen(multiaddr, config))
                 undo.callback(bound[-1].close)
                 _check_access(config, multiaddr, bound[-1])
             undo.pop_all()
@@ -71,7 +70,7 @@ class APIServer:
     def urls(self) -> list[str]:
         """The URLs of the API."""
         scheme = "https" if self.tls else "http"
-        return [_url(bound, scheme) for bound in self.sockets]
+        return [bound.url(scheme) for bound in self.bindings]
 
     def prepare(self, config: APIConfig) -> Callable[[ASGIApp], None]:
         """Check new settings. The returned function makes them and an application for them effective.
@@ -84,7 +83,7 @@ class APIServer:
 
         """
         tls = _tls_context(config)
-        for multiaddr, bound in zip(self.config.listen_multiaddrs, self.sockets, strict=True):
+        for multiaddr, bound in zip(self.config.listen_multiaddrs, self.bindings, strict=True):
             _check_access(config, multiaddr, bound)
 
         def use(app: ASGIApp) -> None:
@@ -96,7 +95,7 @@ class APIServer:
 
     def close(self) -> None:
         """Close the listening sockets."""
-        for bound in self.sockets:
+        for bound in self.bindings:
             bound.close()
 
     async def run(
@@ -108,17 +107,18 @@ class APIServer:
     ) -> None:
         """Serve ``app`` until ``stop`` is set. Current requests then have ``API_GRACE_S`` to finish."""
         self._app = app
-        listeners = [BatchListener(bound, self._accept_batch_size) for bound in self.sockets]
         async with trio.open_nursery() as connections:
-            self._accept_stream = partial(connections.start_soon, partial(self._serve, "libp2p"))
+            self._accept_stream = partial(
+                connections.start_soon, partial(self._serve, "libp2p", None)
+            )
             async with trio.open_nursery() as accepting:
-                for listener in listeners:
+                for bound in self.bindings:
                     # If the process has no free file descriptor, trio waits and tries again.
                     await accepting.start(
                         partial(
                             trio.serve_listeners,
-                            self._serve_socket,
-                            [listener],
+                            partial(self._serve_socket, bound.address),
+                            [BatchListener(bound.socket, self._accept_batch_size)],
                             handler_nursery=connections,
                         )
                     )
@@ -144,14 +144,16 @@ class APIServer:
         """Return a small part of the free connections, because new ones are counted with a delay."""
         return (self.max_connections - len(self._connections)) // 16
 
-    async def _serve_socket(self, stream: trio.SocketStream) -> None:
+    async def _serve_socket(self, address: Address, stream: trio.SocketStream) -> None:
         if self.tls is None:
-            await self._serve("http", stream)
+            await self._serve("http", address, stream)
         else:
             secured = trio.SSLStream(stream, self.tls, server_side=True, https_compatible=True)
-            await self._serve("https", secured)
+            await self._serve("https", address, secured)
 
-    async def _serve(self, scheme: Scheme, stream: trio.abc.Stream) -> None:
+    async def _serve(
+        self, scheme: Scheme, address: Address | None, stream: trio.abc.Stream
+    ) -> None:
         app: ASGIApp = self._answer
         if len(self._connections) >= self.max_connections:
             if self._waiting:
@@ -160,7 +162,8 @@ class APIServer:
                 longest_idle.drop()
             else:
                 app = APIError(503, "too many requests at once", headers=RETRY_SOON).response()
-        connection = Connection(ClientStream(stream, self._waiting), app, self.config, scheme)
+        client = ClientStream(stream, self._waiting)
+        connection = Connection(client, app, self.config, scheme, address)
         self._connections.add(connection)
         try:
             await connection.run()
@@ -173,8 +176,8 @@ class APIServer:
         await self._app(scope, receive, send)
 
 
-def _check_access(config: APIConfig, multiaddr: str, bound: socket.socket) -> None:
-    if config.basic_auth or config.is_open or _is_loopback(bound):
+def _check_access(config: APIConfig, multiaddr: str, bound: Binding) -> None:
+    if config.basic_auth or config.is_open or is_local(bound.address):
         return
     raise ConfigError(
         config.section,
@@ -197,45 +200,23 @@ def _tls_context(config: APIConfig) -> ssl.SSLContext | None:
     return context
 
 
-def _listen(multiaddr: str, section: str) -> socket.socket:
-    """Listen on an address such as ``/ip4/127.0.0.1/tcp/9094``. Port 0 means any free port."""
-    family, host, port = _split_multiaddr(multiaddr, section)
-    bound = socket.socket(family, socket.SOCK_STREAM)
+def _listen(multiaddr: str, config: APIConfig) -> Binding:
     try:
-        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        bound.bind((host, port))
-        bound.listen(_BACKLOG)
+        endpoint = parse_endpoint(multiaddr)
+    except ValueError as error:
+        raise ConfigError(config.section, config.listen_key, str(error)) from error
+    if isinstance(endpoint, TCPEndpoint) and endpoint.tls_name and config.ssl_cert_file is None:
+        problem = f"{multiaddr} asks for TLS, but there is no certificate for this port"
+        raise ConfigError(config.section, config.listen_key, problem)
+    try:
+        return Binding.listen(endpoint)
     except OSError as error:
-        bound.close()
-        option = "--api-listen or " if section == "api.restapi" else ""
+        remedy = (
+            "Stop the program that uses it, or choose" if error.errno == EADDRINUSE else "Choose"
+        )
+        option = "--api-listen or " if config.section == "api.restapi" else ""
         raise NodeError(
-            f"the API cannot listen on {multiaddr}: {error.strerror}. Stop the program that uses "
-            f"it, or choose another address with {option}{section}.http_listen_multiaddress in "
-            "service.json.",
+            f"the API cannot listen on {multiaddr}: {error.strerror}. {remedy} another address with "
+            f"{option}{config.section}.{config.listen_key} in service.json.",
             ExitCode.USAGE,
         ) from error
-    return bound
-
-
-def _is_loopback(bound: socket.socket) -> bool:
-    """Return whether only this machine can connect to ``bound``."""
-    return ipaddress.ip_address(bound.getsockname()[0]).is_loopback
-
-
-def _url(bound: socket.socket, scheme: str) -> str:
-    host, port = bound.getsockname()[:2]
-    return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
-
-
-def _split_multiaddr(multiaddr: str, section: str) -> tuple[socket.AddressFamily, str, int]:
-    match multiaddr.split("/"):
-        case ["", "ip4" | "dns" | "dns4", host, "tcp", port]:
-            return socket.AF_INET, host, int(port)
-        case ["", "ip6" | "dns6", host, "tcp", port]:
-            return socket.AF_INET6, host, int(port)
-        case _:
-            raise ConfigError(
-                section,
-                "http_listen_multiaddress",
-                f"{multiaddr} is not an address such as /ip4/127.0.0.1/tcp/9094",
-            )

@@ -66,16 +66,19 @@ class Uploader:
             items = import_files(self._ipfs, body, content_type, request.importing)
         roots: list[bytes] = []
         async with aclosing(car), aclosing(held), aclosing(items):
-            item = await self._first_of(items)
-            while item is not None:
-                if isinstance(item, Progress) and request.is_streamed:
-                    yield [_to_json(item)]
-                else:
-                    await held.add((len(roots), _to_json(item)))
-                if isinstance(item, Imported) and item.is_root:
-                    roots.append(item.cid)
-                item = await anext(items, None)
+            with self._ipfs.activity.putting():
+                item = await self._first_of(items)
+                while item is not None:
+                    if isinstance(item, Progress) and request.is_streamed:
+                        yield [_to_json(item)]
+                    else:
+                        await held.add((len(roots), _to_json(item)))
+                    if isinstance(item, Imported) and item.is_root:
+                        roots.append(item.cid)
+                    item = await anext(items, None)
             holders = await self._distribute(request, roots, car if request.is_car else None)
+            if not request.is_car:
+                await self._ipfs.count_added(roots)
             async with aclosing(held.pages()) as pages:
                 async for page in pages:
                     for root, line in page:

@@ -194,7 +194,7 @@ def test_cancelled_list_frees_its_connection(daemon: FakeDaemon, backend: str, c
                     async for _ in pins:
                         scope.cancel()
                         await anyio.sleep_forever()
-            assert [] == client._daemons.transport._http._pool.connections
+            assert [] == client._daemons.transport._pools.all()[0]._pool.connections
 
     daemon.answers["GET /allocations"] = lambda _: Answer(endless())
     anyio.run(main, backend=backend)

@@ -49,11 +49,9 @@ def test_a_failed_bind_releases_the_ports_bound_before_it(tmp_path: Path) -> Non
     socket.create_server(("127.0.0.1", first)).close()
 
 
-@pytest.mark.parametrize(
-    "address", ["/ip4/127.0.0.1/udp/9094", "/ip4/127.0.0.1", "/unix/tmp/x", "9094"]
-)
+@pytest.mark.parametrize("address", ["/ip4/127.0.0.1/udp/9094", "/ip4/127.0.0.1", "9094"])
 def test_an_address_that_is_not_tcp_is_refused(tmp_path: Path, address: str) -> None:
-    with pytest.raises(ConfigError, match="is not an address such as"):
+    with pytest.raises(ConfigError, match="is not a multiaddr of a TCP port"):
         APIServer.bind(api_config(tmp_path, listen_multiaddrs=(address,)))
 
 

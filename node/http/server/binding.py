@@ -1,0 +1,66 @@
+"""Opens, describes and closes the listening sockets of an HTTP server."""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Self, TypeAlias
+
+from node.config.endpoint import Endpoint, UnixEndpoint
+from node.http.server import unix_socket
+
+Address: TypeAlias = tuple[str, int | None]
+"""An IP address and a port, or a path and None, as ``server`` in ASGI's scope."""
+
+_BACKLOG: Final = 256
+
+
+@dataclass(frozen=True, slots=True)
+class Binding:
+    """A listening socket."""
+
+    socket: socket.socket
+    address: Address
+
+    @classmethod
+    def listen(cls, endpoint: Endpoint) -> Self:
+        """Listen at ``endpoint``, or raise OSError. Port 0 means any free port."""
+        if isinstance(endpoint, UnixEndpoint):
+            family = socket.AF_UNIX
+        else:
+            family = socket.AF_INET6 if endpoint.is_ipv6 else socket.AF_INET
+        bound = socket.socket(family, socket.SOCK_STREAM)
+        try:
+            if isinstance(endpoint, UnixEndpoint):
+                unix_socket.listen_at(bound, Path(endpoint.path), _BACKLOG)
+                return cls(bound, (endpoint.path, None))
+            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            # A tuple of host and port would lose the zone of an IPv6 address.
+            bound.bind(socket.getaddrinfo(endpoint.host, endpoint.port, family)[0][4])
+            bound.listen(_BACKLOG)
+        except OSError:
+            bound.close()
+            raise
+        return cls(bound, bound.getsockname()[:2])
+
+    def url(self, scheme: str) -> str:
+        """Return the URL for clients. That of a Unix socket does not show the ``scheme``."""
+        host, port = self.address
+        if port is None:
+            return f"unix://{host}"
+        return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
+
+    def close(self) -> None:
+        """Close the socket, and remove its file if it has one."""
+        self.socket.close()
+        path, port = self.address
+        if port is None:
+            unix_socket.remove_closed(Path(path))
+
+
+def is_local(address: Address) -> bool:
+    """Tell whether only this machine can connect to a socket that listens at ``address``."""
+    host, port = address
+    return port is None or ipaddress.ip_address(host).is_loopback

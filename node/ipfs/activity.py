@@ -1,0 +1,61 @@
+"""Counts what this peer has asked of its IPFS daemon, as IPFS Cluster's connector does for its metrics."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+from node.errors import IPFSError
+from pinstate.pin import PinMode
+
+
+@dataclass(slots=True)
+class Activity:
+    """The numbers since the start of the peer."""
+
+    pins: Counter[PinMode] = field(default_factory=Counter)
+    """The daemon's pins in its latest list, with the changes of this peer since then."""
+    pin_adds: int = 0
+    pin_add_errors: int = 0
+    puts: int = 0
+    """Uploads, and streams of blocks from other members."""
+    put_errors: int = 0
+    blocks: int = 0
+    block_bytes: int = 0
+
+    @contextmanager
+    def pinning(self, mode: PinMode) -> Iterator[None]:
+        """Count an attempt to pin one CID. A cancelled attempt is no error."""
+        self.pin_adds += 1
+        try:
+            yield
+        except IPFSError:
+            self.pin_add_errors += 1
+            raise
+        self.pins[mode] += 1
+
+    def pinned_at_once(self, count: int) -> None:
+        """Count the recursive pins that one call has made."""
+        self.pin_adds += count
+        self.pins[PinMode.RECURSIVE] += count
+
+    def unpinned(self) -> None:
+        """Count a removed pin. Only the sum over the modes is shown, so its mode does not matter."""
+        self.pins[PinMode.RECURSIVE] -= 1
+
+    @contextmanager
+    def putting(self) -> Iterator[None]:
+        """Count an upload or a stream of blocks."""
+        self.puts += 1
+        try:
+            yield
+        except Exception:
+            self.put_errors += 1
+            raise
+
+    def stored(self, blocks: int, size_bytes: int) -> None:
+        """Count blocks that the daemon has taken."""
+        self.blocks += blocks
+        self.block_bytes += size_bytes
