@@ -27,6 +27,7 @@ from node.config.sections.content import (
     TAGS,
 )
 from node.config.sections.observations import METRICS
+from node.config.sections.proxy import IPFSPROXY
 from node.config.sections.setting import Component, Effect, JSONValue, Kind, Setting
 
 __all__ = [
@@ -35,8 +36,8 @@ __all__ = [
 ]  # fmt: skip
 
 COMPONENTS: Final = (
-    CLUSTER, RAFT, RAFT_NODE, RESTAPI, PINSVCAPI, IPFSHTTP, STATELESS, PUBSUBMON, BALANCED,
-    DISK, PINQUEUE, TAGS, METRICS,
+    CLUSTER, RAFT, RAFT_NODE, RESTAPI, PINSVCAPI, IPFSPROXY, IPFSHTTP, STATELESS, PUBSUBMON,
+    BALANCED, DISK, PINQUEUE, TAGS, METRICS,
 )  # fmt: skip
 """The components that this program uses."""
 

@@ -11,6 +11,7 @@ from keys.private_file import replace_private_file
 from node.config.document import read_document
 from node.config.findings import Findings
 from node.config.schema import BALANCED, COMPONENTS, INFORMERS, Component, JSONValue
+from node.config.sections.proxy import IPFSPROXY
 from node.config.unknown_keys import probably_meant
 from node.config.values import check
 
@@ -29,7 +30,8 @@ class ServiceJSON:
         """Return a file with all defaults, except for the keys that Go omits when they are empty."""
         service = ServiceJSON(path, {})
         for component in COMPONENTS:
-            service._add_defaults(component)
+            if component is not IPFSPROXY:  # It opens all of Kubo's API, so an operator must ask.
+                service._add_defaults(component)
         return service
 
     @staticmethod
@@ -105,6 +107,8 @@ class ServiceJSON:
 
     def keep_api_access(self, earlier: ServiceJSON) -> None:
         """Take the passwords of the APIs from ``earlier``, and keep off what was off there."""
+        if earlier.table(IPFSPROXY.path).get("basic_auth_credentials"):
+            self._object_at(IPFSPROXY.path).update(earlier.table(IPFSPROXY.path))
         for name in list(self.table(("api",))):
             path = ("api", name)
             old = earlier.table(path)

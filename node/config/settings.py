@@ -7,7 +7,6 @@ import os
 import socket
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields, replace
-from itertools import permutations
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
@@ -16,6 +15,7 @@ from node.config.folder import Folder
 from node.config.peer_multiaddr import split_peer_addresses
 from node.config.reader import NO_ADDRESS, SettingsReader
 from node.config.schema import BALANCED, INFORMERS, JSONValue, Kind
+from node.config.sections.proxy import ProxyTarget, as_api_table, proxy_contradictions, proxy_target
 from node.config.service_json import ServiceJSON
 from node.consensus_config import ConsensusConfig
 from raft_over_libp2p.config import RaftConfig
@@ -181,6 +181,8 @@ class NodeConfig(DeprecatedSettings):
     cluster: ClusterConfig
     api: APIConfig
     pinning_service: APIConfig
+    proxy: APIConfig
+    proxy_target: ProxyTarget
     ipfs: IPFSConfig
     tracker: TrackerConfig
     metrics: MetricsConfig
@@ -208,14 +210,15 @@ class NodeConfig(DeprecatedSettings):
         return tuple(name for name in self.values if self.values[name] != later.values[name])
 
     def password_warning(self) -> str:
-        """Return a warning if one API has a password and the other listens without one, else ""."""
-        for guarded, other in permutations((self.api, self.pinning_service)):
-            if guarded.basic_auth and other.listen_multiaddrs and not other.basic_auth:
-                return (
-                    f"{guarded.section} has a password, but {other.section} changes pins without "
-                    f"one. Set {other.section}.basic_auth_credentials, or remove that section"
-                )
-        return ""
+        """Return a warning if one API has a password and another listens without one, else ""."""
+        apis = (self.api, self.pinning_service, self.proxy)
+        guarded = next((api for api in apis if api.basic_auth and api.is_enabled), None)
+        return ". ".join(
+            f"{guarded.section} has a password, but {other.section} changes pins without one. Set "
+            f"{other.section}.basic_auth_credentials, or remove that section"
+            for other in apis
+            if guarded and other.listen_multiaddrs and not other.basic_auth
+        )
 
 
 def load_config(
@@ -248,6 +251,9 @@ def load_config(
     listening = reader.read_flag("--listen", Kind.MULTIADDRS, listen_multiaddrs)
     for key, problem in _contradictions(tables):
         reader.refuse_combination(key, problem)
+    if service.has_api("ipfsproxy"):
+        for key, problem in proxy_contradictions(tables):
+            reader.refuse_combination(key, problem)
     with findings.checking(service.path, "consensus.raft"):
         raft_config = _raft_config(raft, own)
     findings.raise_refusals()
@@ -256,6 +262,8 @@ def load_config(
         cluster=_cluster_config(folder, cluster, own),
         api=_api_config("restapi", folder, service, tables),
         pinning_service=_api_config("pinsvcapi", folder, service, tables),
+        proxy=_api_config("ipfsproxy", folder, service, tables),
+        proxy_target=proxy_target(tables),
         ipfs=_ipfs_config(tables["ipfs_connector", "ipfshttp"], stats),
         tracker=TrackerConfig(**_same_names(TrackerConfig, tables["pin_tracker", "stateless"])),
         metrics=_metrics_config(service, tables),
@@ -400,6 +408,7 @@ def _metrics_config(service: ServiceJSON, tables: _Tables) -> MetricsConfig:
 
 def _api_config(name: str, folder: Folder, service: ServiceJSON, tables: _Tables) -> APIConfig:
     table, own, cluster = tables["api", name], tables["consensus", "raft_node"], tables["cluster",]
+    table = as_api_table(table) if name == "ipfsproxy" else table
     is_enabled = service.has_api(name)
     read_timeout_s = table["read_timeout"] or math.inf
     values = _same_names(APIConfig, table) | {

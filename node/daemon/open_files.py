@@ -24,10 +24,10 @@ class ConnectionLimits:
 
     swarm: int
     api: int
-    """For each of the two HTTP APIs."""
+    """For each HTTP API."""
 
 
-def allow_connections() -> ConnectionLimits:
+def allow_connections(*, has_proxy: bool = False) -> ConnectionLimits:
     """Raise the soft limit of open files to the hard limit, as Go does, and divide it.
 
     Raises:
@@ -38,7 +38,10 @@ def allow_connections() -> ConnectionLimits:
     with suppress(ValueError, OSError):  # macOS rejects its own hard limit.
         resource.setrlimit(_NOFILE, (hard, hard))
         soft = hard
-    most = limits.RESERVED_FILES + swarm_limits.MAX_CONNECTIONS + 2 * limits.MAX_API_CONNECTIONS
+    shares = 4 if has_proxy else 2  # A client of the proxy needs a connection to Kubo, too.
+    most = (
+        limits.RESERVED_FILES + swarm_limits.MAX_CONNECTIONS + shares * limits.MAX_API_CONNECTIONS
+    )
     files = most if soft == resource.RLIM_INFINITY else min(soft, most)
     if files < limits.MIN_OPEN_FILES:
         raise NodeError(
@@ -47,4 +50,4 @@ def allow_connections() -> ConnectionLimits:
             ExitCode.USAGE,
         )
     swarm = min((files - limits.RESERVED_FILES) // 2, swarm_limits.MAX_CONNECTIONS)
-    return ConnectionLimits(swarm=swarm, api=(files - limits.RESERVED_FILES - swarm) // 2)
+    return ConnectionLimits(swarm=swarm, api=(files - limits.RESERVED_FILES - swarm) // shares)

@@ -81,7 +81,7 @@ def run_daemon(daemon: Daemon) -> None:
     config = daemon.read_config()
     daemon.log.set_levels(daemon.log_levels, config.log_level)
     peer = StoredPeer.read(config)
-    connections = allow_connections()
+    connections = allow_connections(has_proxy=config.proxy.is_enabled)
     sort_in(daemon.folder.path, daemon.environ)
     try:
         with single_error():

@@ -50,6 +50,7 @@ class ClusterPeer(LocalCluster):
         name: str | None = None,
         api: str | None = None,
         pinning_api: str | None = None,
+        proxy: str | None = None,
         store: ContentStore | AsyncContentStore | None = None,
         allocator: Allocator | None = None,
         settings: Mapping[str, Any] | None = None,
@@ -71,6 +72,7 @@ class ClusterPeer(LocalCluster):
             name: The name for people. The default is the machine's name.
             api: Serve the HTTP API and the web page at this multiaddr.
             pinning_api: Serve the pinning service at this multiaddr.
+            proxy: Serve the IPFS proxy at this multiaddr.
             store: Holds this member's content instead of Kubo.
             allocator: Chooses the holders whenever this peer allocates a pin.
             settings: Other values of service.json by their full names, such as
@@ -98,6 +100,7 @@ class ClusterPeer(LocalCluster):
             name=name,
             api=api,
             pinning_api=pinning_api,
+            proxy=proxy,
             settings=settings or {},
             has_store=store is not None,
         )

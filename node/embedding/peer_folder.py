@@ -18,6 +18,7 @@ from keys.cluster_secret import ClusterSecret
 from keys.errors import InvalidClusterSecret
 from node.config import Folder, NodeConfig, ServiceJSON, load_config
 from node.config.schema import JSONValue
+from node.config.sections.proxy import PROXY_LISTEN
 from node.config.settings import NON_VOTER, APIConfig
 from node.embedding.stored_peer import StoredPeer, check_not_running
 from node.errors import ConfigError, FolderError
@@ -36,6 +37,7 @@ _ARGUMENTS: Final = {
     _IPFS: "ipfs",
     _API: "api",
     _PINNING_API: "pinning_api",
+    PROXY_LISTEN: "proxy",
     _JOIN: "join",
     NON_VOTER: "non_voter",
 }
@@ -54,6 +56,7 @@ class PeerArguments:
     name: str | None
     api: str | None
     pinning_api: str | None
+    proxy: str | None = None
     settings: Mapping[str, Any] = field(repr=False)
     has_store: bool
 
@@ -77,7 +80,8 @@ def open_folder(folder: Folder, arguments: PeerArguments) -> StoredPeer:
     api = config.api if _API in settings else _switched_off(config.api)
     pinning = config.pinning_service
     pinning = pinning if _PINNING_API in settings else _switched_off(pinning)
-    return StoredPeer.read(replace(config, api=api, pinning_service=pinning))
+    proxy = config.proxy if PROXY_LISTEN in settings else _switched_off(config.proxy)
+    return StoredPeer.read(replace(config, api=api, pinning_service=pinning, proxy=proxy))
 
 
 def _settings_of(arguments: PeerArguments) -> dict[str, JSONValue]:
@@ -88,6 +92,7 @@ def _settings_of(arguments: PeerArguments) -> dict[str, JSONValue]:
         _IPFS: None if arguments.ipfs is None else _ipfs_multiaddr(str(arguments.ipfs)),
         _API: _texts(arguments.api),
         _PINNING_API: _texts(arguments.pinning_api),
+        PROXY_LISTEN: _texts(arguments.proxy),
         _JOIN: _texts(arguments.join),
         NON_VOTER: arguments.non_voter or None,
     }

@@ -14,6 +14,7 @@ from node.config.settings import APIConfig, NodeConfig
 from node.http import metrics_port
 from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
+from node.http.proxy.app import build_proxy
 from node.http.rest.app import build_app
 from node.http.server.server import APIServer
 
@@ -42,6 +43,11 @@ SERVICES: Final = (
         "pin API",
         lambda config: config.pinning_service,
         lambda backend, config: build_pinning_service(backend.pins, config.pinning_service),
+    ),
+    Service(
+        "proxy",
+        lambda config: config.proxy,
+        lambda backend, config: build_proxy(backend, config.proxy, config.proxy_target),
     ),
     Service(
         "metrics", metrics_port.server_config, metrics_port.build, metrics_port.MAX_CONNECTIONS

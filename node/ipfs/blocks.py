@@ -166,6 +166,26 @@ class BlockCommands(Commands):
                     link = parse_cid(answer["Ref"])
                 yield link
 
+    def upload(
+        self,
+        command: str,
+        body: AsyncIterable[bytes],
+        content_type: str,
+        options: Mapping[str, str],
+    ) -> AsyncIterator[dict[str, Any]]:
+        """Run a ``command`` such as ``dag/put`` with a multipart ``body``, and yield its answers."""
+        return self._http.upload(
+            command, options, body, content_type, timeout_s=self._request_timeout_s
+        )
+
+    async def fetch_dag(self, root: bytes, *, timeout_s: float) -> None:
+        """Fetch the missing blocks below ``root``, without a pin. Each may take ``timeout_s``."""
+        query = {"arg": cid_text(root), "recursive": "true", "unique": "true"}
+        async with self._http.post("refs", query, timeout_s=timeout_s) as answers:
+            async for answer in answers:
+                if answer.get("Err"):
+                    raise IPFSError(str(answer["Err"]))
+
     async def resolve(self, path: str) -> bytes:
         """Return the CID that ``path`` leads to, such as ``/ipfs/<cid>/a/b`` or ``/ipns/<name>``.
 

@@ -69,7 +69,7 @@ async def import_files(
     """
     boundary = boundary_of(content_type)
     checked = checked_body(body, boundary)
-    answers = ipfs.add(checked, f'multipart/form-data; boundary="{boundary}"', _query_of(options))
+    answers = ipfs.add(checked, f'multipart/form-data; boundary="{boundary}"', query_of(options))
     roots, is_complete = 0, False
     folders, parents = Folders(ipfs), set[int]()
     async with aclosing(checked), closing(answers):
@@ -93,7 +93,7 @@ async def import_files(
         raise BadUpload(NO_FILE)
 
 
-def _query_of(options: ImportOptions) -> dict[str, str]:
+def query_of(options: ImportOptions) -> dict[str, str]:
     """Name every option, because the daemon takes the others from its ``Import`` settings."""
     flags = {
         "pin": False,

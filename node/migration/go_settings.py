@@ -10,7 +10,8 @@ from node.config import ServiceJSON
 from node.config.document import decode_text, parse_document
 from node.config.findings import Findings
 from node.config.sections.api import PINSVCAPI, RESTAPI
-from node.config.sections.content import DISK
+from node.config.sections.content import DISK, IPFSHTTP
+from node.config.sections.proxy import IPFSPROXY
 from node.migration.peer_folder import PeerFolder, text_of
 from node.migration.steps import read_file, replace_file
 from raft_over_libp2p.storage.filesystem import FileSystem
@@ -19,7 +20,12 @@ Adapt: TypeAlias = Callable[[Mapping[str, bytes]], tuple[dict[str, bytes], list[
 """Takes ``PeerFolder.files``. Returns them for the other program, and a note for each change."""
 
 _SERVICE: Final = "service.json"
-_LISTEN: Final = "http_listen_multiaddress"
+_NODE: Final = "node_multiaddress"
+_LISTEN_KEYS: Final = (
+    (RESTAPI, "http_listen_multiaddress"),
+    (PINSVCAPI, "http_listen_multiaddress"),
+    (IPFSPROXY, "listen_multiaddress"),
+)
 
 
 def files_for_go(files: Mapping[str, bytes]) -> tuple[dict[str, bytes], list[str]]:
@@ -63,9 +69,10 @@ def _change_for_go(service: ServiceJSON) -> Iterator[str]:
             "service.json has no informer, and ipfs-cluster-service does not start without one. Its "
             "default (disk, freespace) is added."
         )
-    for api in (RESTAPI, PINSVCAPI):
+    yield from _change_proxy_for_go(service)
+    for api, key in _LISTEN_KEYS:
         table = service.table(api.path)
-        if not table.get(_LISTEN, True) and not table.get("basic_auth_credentials"):
+        if not table.get(key, True) and not table.get("basic_auth_credentials"):
             del service.table(("api",))[api.path[1]]
             yield (
                 f"{api.name} has no address, so ipfs-cluster-service would serve it on the default "
@@ -73,11 +80,24 @@ def _change_for_go(service: ServiceJSON) -> Iterator[str]:
             )
 
 
+def _change_proxy_for_go(service: ServiceJSON) -> Iterator[str]:
+    table, address = service.table(IPFSPROXY.path), service.table(IPFSHTTP.path).get(_NODE)
+    if table.get("basic_auth_credentials") or table.get("ssl_cert_file"):
+        del service.table(("api",))["ipfsproxy"]
+        yield (
+            "ipfs-cluster-service would serve api.ipfsproxy without a password and without HTTPS. The "
+            "section is removed from service.json."
+        )
+    elif service.has(IPFSPROXY.path) and address and not table.get(_NODE):
+        table[_NODE] = address
+        yield "api.ipfsproxy gets the address of the IPFS daemon, because Go's proxy needs its own."
+
+
 def _change_from_go(service: ServiceJSON) -> Iterator[str]:
-    for api in (RESTAPI, PINSVCAPI):
-        if not service.table(api.path).get(_LISTEN, True):
-            del service.table(api.path)[_LISTEN]
+    for api, key in _LISTEN_KEYS:
+        if not service.table(api.path).get(key, True):
+            del service.table(api.path)[key]
             yield (
-                f"{api.name}.{_LISTEN} is empty, which means the default port in Go and no port here. "
+                f"{api.name}.{key} is empty, which means the default port in Go and no port here. "
                 "The key is removed from service.json, so that the API keeps its port."
             )

@@ -62,8 +62,23 @@ def _warnings(config: NodeConfig) -> Iterator[str]:
         yield "the HTTP API has no password: whoever can connect to it may change the cluster"
     if pinning.is_open and pinning.listen_multiaddrs and not pinning.basic_auth:
         yield "the pinning service has no password: whoever can connect to it may change pins"
+    yield from _proxy_warnings(config)
     if warning := config.password_warning():
         yield warning
+
+
+def _proxy_warnings(config: NodeConfig) -> Iterator[str]:
+    proxy, target = config.proxy, config.proxy_target.node_multiaddr
+    if proxy.is_open and proxy.listen_multiaddrs and not proxy.basic_auth:
+        yield (
+            "the IPFS proxy has no password: whoever can connect to it may change pins, and controls "
+            "the IPFS daemon"
+        )
+    if proxy.listen_multiaddrs and not target.startswith(config.ipfs.node_multiaddr):
+        yield (
+            f"the IPFS proxy passes commands such as cat to {target}, but this peer stores content "
+            f"at {config.ipfs.node_multiaddr}. If that is a mistake, remove api.ipfsproxy.node_multiaddress"
+        )
 
 
 def _report_how_to_join(addresses: SwarmAddresses, report: Report, secret_location: str) -> None:

@@ -176,14 +176,14 @@ def test_default_settings_cause_no_warning(tmp_path: Path) -> None:
 def test_changed_settings_without_effect_are_reported(tmp_path: Path) -> None:
     service = {
         "cluster": {"peer_watch_interval": "1s", "peername": "ann"},
-        "api": {"ipfsproxy": {}},
+        "api": {"grpc": {}},
     }
     folder = _folder(tmp_path, json.dumps(service))
 
     found = load_config(folder, {"CLUSTER_IPFSPROXY_NODEMULTIADDRESS": "", "HOME": "/"})
 
     assert found.without_effect == (
-        "cluster.peer_watch_interval", "api.ipfsproxy", "CLUSTER_IPFSPROXY_NODEMULTIADDRESS",
+        "cluster.peer_watch_interval", "api.grpc", "CLUSTER_IPFSPROXY_NODEMULTIADDRESS",
     )  # fmt: skip
 
 

@@ -1,0 +1,156 @@
+"""The section ``api.ipfsproxy`` of service.json."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Any, Final, TypeAlias
+
+from node.config.endpoint import Endpoint, TCPEndpoint, parse_endpoint
+from node.config.sections.api import RESTAPI
+from node.config.sections.content import IPFSHTTP
+from node.config.sections.setting import Component, Effect, Kind, Setting, duration, flag
+
+_Tables: TypeAlias = Mapping[tuple[str, ...], Mapping[str, Any]]
+"""The checked values of each component, by its path."""
+
+PROXY_LISTEN: Final = "api.ipfsproxy.listen_multiaddress"
+_NODE: Final = "api.ipfsproxy.node_multiaddress"
+_CONNECTOR: Final = "ipfs_connector.ipfshttp.node_multiaddress"
+_THIS_MACHINE: Final = frozenset({"0.0.0.0", "::", "127.0.0.1", "::1", "localhost"})  # noqa: S104
+_OF_REST_API: Final = {setting.key: setting for setting in RESTAPI.settings}
+
+
+def _own(key: str) -> Setting:
+    """Return a setting of the REST API that the proxy of IPFS Cluster lacks."""
+    setting = _OF_REST_API[key]
+    return replace(setting, meaning=f"{setting.meaning} Not in IPFS Cluster.", is_optional=True)
+
+
+IPFSPROXY: Final = Component(
+    ("api", "ipfsproxy"),
+    "CLUSTER_IPFSPROXY",
+    "The [IPFS proxy](../proxy.md), which Kubo's clients use. It is off if this section is absent or "
+    "`null`. `raft-node init --proxy-listen` writes it. Switching it on or off needs a restart.",
+    (
+        replace(
+            _OF_REST_API["http_listen_multiaddress"],
+            key="listen_multiaddress",
+            default=["/ip4/127.0.0.1/tcp/9095"],
+        ),
+        Setting(
+            "node_multiaddress",
+            Kind.OPTIONAL_MULTIADDR,
+            "",
+            "The IPFS daemon that gets the commands which the cluster does not run itself. With "
+            f'`""`, it is that of `{_CONNECTOR}`.',
+        ),
+        flag("node_https", "Whether that daemon speaks HTTPS.", is_optional=True),
+        *map(_own, ("basic_auth_credentials", "ssl_cert_file", "ssl_key_file")),
+        _own("cors_allowed_origins"),
+        *(_OF_REST_API[key] for key in ("read_timeout", "read_header_timeout", "write_timeout")),
+        replace(_OF_REST_API["idle_timeout"], default="1m0s"),
+        _OF_REST_API["max_header_bytes"],
+        Setting(
+            "extract_headers_extra",
+            Kind.TEXTS,
+            [],
+            "Headers of the IPFS daemon that the proxy adds to its own responses.",
+            is_optional=True,
+        ),
+        Setting(
+            "extract_headers_path",
+            Kind.TEXT,
+            "/api/v0/version",
+            "The path at which the proxy asks for these headers.",
+            is_unset_when_zero=True,
+            is_optional=True,
+        ),
+        replace(
+            duration(
+                "extract_headers_ttl",
+                "5m0s",
+                'How long the proxy keeps these headers. `"0s"` means for ever.',
+                minimum=0,
+            ),
+            is_optional=True,
+        ),
+        Setting("log_file", Kind.TEXT, "", "A file for the log of requests.", Effect.IGNORED),
+    ),
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ProxyTarget:
+    """The IPFS daemon behind the proxy."""
+
+    node_multiaddr: str
+    """Empty if there is none."""
+    setting: str
+    """The name of the setting with that address, for error messages."""
+    extract_headers_extra: tuple[str, ...]
+    extract_headers_path: str
+    extract_headers_ttl_s: float
+
+
+def proxy_target(tables: _Tables) -> ProxyTarget:
+    """Return the daemon that the settings name."""
+    table = tables[IPFSPROXY.path]
+    address = table["node_multiaddress"] or tables[IPFSHTTP.path]["node_multiaddress"]
+    if table["node_https"] and address and not address.startswith("/unix/"):
+        address += "/https"
+    return ProxyTarget(
+        node_multiaddr=address,
+        setting=_NODE if table["node_multiaddress"] else _CONNECTOR,
+        extract_headers_extra=table["extract_headers_extra"],
+        extract_headers_path=table["extract_headers_path"],
+        extract_headers_ttl_s=table["extract_headers_ttl"],
+    )
+
+
+def as_api_table(table: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the values of the section with the keys of ``api.restapi``.
+
+    A web page that may use Kubo's API needs POST, and the headers of its streams.
+    """
+    return {
+        **table,
+        "http_listen_multiaddress": table["listen_multiaddress"],
+        "listen_key": "listen_multiaddress",
+        "headers": {},
+        "cors_allowed_methods": ("GET", "POST"),
+        "cors_allowed_headers": ("*",),
+        "cors_exposed_headers": ("X-Stream-Output", "X-Chunked-Output", "X-Content-Length"),
+        "cors_allow_credentials": False,
+        "cors_max_age": 0.0,
+    }
+
+
+def proxy_contradictions(tables: _Tables) -> Iterator[tuple[str, str]]:
+    """Yield the settings with which the proxy cannot run, each with the reason.
+
+    A peer that took its own proxy for its IPFS daemon would report each pin as stored.
+    """
+    table = tables[IPFSPROXY.path]
+    if bool(table["ssl_cert_file"]) != bool(table["ssl_key_file"]):
+        yield "api.ipfsproxy.ssl_cert_file", "ssl_key_file must be set, too"
+    if not table["extract_headers_path"].startswith("/"):
+        yield "api.ipfsproxy.extract_headers_path", "must begin with /"
+    listening = set()
+    for address in table["listen_multiaddress"]:
+        with suppress(ValueError):  # The check of the setting reports it.
+            listening.add(_place(address))
+    for key, section in ((_NODE, table), (_CONNECTOR, tables[IPFSHTTP.path])):
+        address = section["node_multiaddress"]
+        with suppress(ValueError):
+            if _place(address) in listening:
+                yield key, f"{address} is the IPFS proxy of this peer; name the API of Kubo instead"
+
+
+def _place(address: str) -> Endpoint:
+    """Return one value for the usual spellings of a port of this machine."""
+    endpoint = parse_endpoint(address)
+    if not isinstance(endpoint, TCPEndpoint):
+        return endpoint
+    return TCPEndpoint("" if endpoint.host in _THIS_MACHINE else endpoint.host, endpoint.port)

@@ -1,0 +1,159 @@
+"""``pin/add``, ``pin/rm``, ``pin/update`` and ``pin/ls``, which act on the cluster's pinset.
+
+These commands never change a pin of the IPFS daemon themselves. The tracker does that, so a user's own
+pin on the daemon stays. All paths of a command are resolved before the first change.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+import trio
+from starlette.requests import Request
+from starlette.types import ASGIApp
+
+from node.consensus.interface import pinset_of
+from node.content.cluster_pins import NotPinned, wait_for_change
+from node.http.backend import Backend
+from node.http.body import read_body
+from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
+from node.http.json_objects import json_response
+from node.http.pin_options import pin_options
+from node.http.proxy.command import Command, with_lines_of
+from node.http.proxy.limits import MAX_ARGUMENTS_BYTES, REPLACED_PIN_S
+from node.http.proxy.listing import Listing, type_of
+from node.http.proxy.replies import streamed
+from pinstate.cid import cid_text, cid_texts, parse_cid
+from pinstate.pin import Pin
+
+_NAMESPACES: Final = frozenset({"ipfs", "ipns", "ipld"})
+_NOT_PINNED: Final = "not pinned or pinned indirectly"
+"""The text of Kubo, which programs look for."""
+
+
+class PinCommands:
+    """The commands below ``pin``."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._consensus = backend.consensus
+        self._pins = backend.pins
+        self._ipfs = backend.ipfs
+        self._timeout_s = backend.config.operation_timeout_s
+        self._replication = backend.config.replication
+
+    async def add(self, command: Command, request: Request) -> ASGIApp:
+        """Commit a pin for each argument. Like ``POST /pins``, this does not wait for the content."""
+        mode = command.text("type") or command.text("mode") or "recursive"
+        if not command.flag("recursive", "r", default=True):
+            mode = "direct"
+        named = command.changed({"mode": mode, "name": command.text("name", "n")})
+        options, timeout_s = self._options(named), command.timeout_s(self._timeout_s)
+        cids = await self._required_cids(command, request)
+
+        async def pin(cid: bytes) -> None:
+            await self._pins.pin(options.replace(cid=cid), timeout_s=timeout_s)
+
+        last = await _change_each(cids, pin, "pinned")
+        await wait_for_change(self._pins.find, last, None)
+        return json_response({"Pins": cid_texts(cids)})
+
+    async def remove(self, command: Command, request: Request) -> ASGIApp:
+        """Remove the pin of each argument from the pinset."""
+        is_recursive = command.flag("recursive", "r", default=True)
+        timeout_s = command.timeout_s(self._timeout_s)
+        cids = await self._required_cids(command, request)
+        removed: dict[bytes, Pin] = {}
+
+        async def unpin(cid: bytes) -> None:
+            if not is_recursive:
+                pin = (await self._pins.latest_state(timeout_s=timeout_s)).get(cid)
+                if pin and type_of(pin) != "direct":
+                    raise APIError(500, f"{cid_text(cid)} is pinned recursively")
+            try:
+                removed[cid] = await self._pins.unpin(cid, timeout_s=timeout_s)
+            except NotPinned:
+                raise APIError(500, _NOT_PINNED) from None
+
+        last = await _change_each(cids, unpin, "unpinned")
+        await wait_for_change(self._pins.find, last, removed[last])
+        return json_response({"Pins": cid_texts(cids)})
+
+    async def update(self, command: Command, _request: Request) -> ASGIApp:
+        """Pin the second argument with the options of the first, which goes when the second is stored."""
+        if len(command.arguments) != 2:  # noqa: PLR2004 - the old and the new path
+            raise APIError(400, 'the two arguments "from-path" and "to-path" are required')
+        is_unpinned, timeout_s = (
+            command.flag("unpin", default=True),
+            command.timeout_s(self._timeout_s),
+        )
+        options = self._options(command)
+        old, new = [await self._resolve(path) for path in command.arguments]
+        model = (await self._pins.latest_state(timeout_s=timeout_s)).get(old)
+        if model is None or type_of(model) != "recursive":
+            raise APIError(500, "'from' cid was not recursively pinned already")  # the text of Kubo
+        if new != old:
+            pin = options.replace(cid=new, expire_at=options.expire_at or model.expire_at)
+            change = self._pins.replace if is_unpinned else self._pins.update
+            await change(old, pin, timeout_s=timeout_s)
+            await wait_for_change(self._pins.find, new, None)
+            with trio.move_on_after(REPLACED_PIN_S):
+                while is_unpinned and (stored := self._pins.find(old)):
+                    await wait_for_change(self._pins.find, old, stored)
+        return json_response({"Pins": cid_texts([old, new])})
+
+    async def ls(self, command: Command, _request: Request) -> ASGIApp:
+        """List this peer's copy of the pinset, or the pins of the arguments."""
+        listing = Listing.of(command)
+        cids = {await self._resolve(path): path for path in command.arguments}
+        state = pinset_of(self._consensus)
+        return streamed(listing.lines(state, cids))
+
+    def _options(self, command: Command) -> Pin:
+        return pin_options(command.query, defaults=self._replication, now_ns=time.time_ns())
+
+    async def _required_cids(self, command: Command, request: Request) -> Sequence[bytes]:
+        """Return the CIDs of the arguments in the URL and in the body."""
+        content_type = request.headers.get("content-type", "")
+        if content_type.lower().startswith("multipart/"):
+            request.state.max_body_bytes = MAX_ARGUMENTS_BYTES  # The server reads this value.
+            if body := await read_body(request):
+                command = with_lines_of(command, body, content_type)
+        if not command.arguments:
+            raise APIError(400, 'argument "ipfs-path" is required')  # the text of Kubo
+        return [await self._resolve(path) for path in command.arguments]
+
+    async def _resolve(self, path: str) -> bytes:
+        """Return the CID of ``path``: a CID, ``<CID>/a/b``, ``/ipfs/<CID>/a/b`` or ``/ipns/<name>``."""
+        parts = path.strip("/").split("/")
+        if parts[0] not in _NAMESPACES:
+            parts.insert(0, "ipfs")
+        with bad_request(f"invalid path {path[:200]!r}"):
+            if len(parts) == 1:
+                raise ValueError("it has only a namespace")
+            if parts[0] != "ipns":
+                root = parse_cid(parts[1])
+                if not parts[2:]:
+                    return root  # This works without an IPFS daemon.
+        return await self._ipfs.resolve("/" + "/".join(parts))
+
+
+async def _change_each(
+    cids: Sequence[bytes], change: Callable[[bytes], Awaitable[None]], done: str
+) -> bytes:
+    """Change the pins in their order, and return the last CID. An error says how many were ``done``."""
+    unique = [*dict.fromkeys(cids)]
+    for count, cid in enumerate(unique):
+        try:
+            await change(cid)
+        except EXPECTED_ERRORS as error:
+            if not count:
+                raise
+            failure = Failure.of(error)
+            raise APIError(
+                failure.status,
+                f"{cid_text(cid)}: {failure.message}; the first {count} of {len(unique)} CIDs were {done}",
+                outcome="unknown",
+            ) from error
+    return unique[-1]

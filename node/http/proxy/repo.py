@@ -1,0 +1,101 @@
+"""``repo/stat`` and ``repo/gc``, which act on the IPFS daemons of all members."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from contextlib import suppress
+from typing import Final
+
+import trio
+from starlette.requests import Request
+from starlette.types import ASGIApp
+
+from keys.peer_id import PeerID
+from node import limits
+from node.content.pin_survey import CALL_FAILED
+from node.http.backend import Backend
+from node.http.concurrent import call_each
+from node.http.errors import APIError
+from node.http.json_objects import JSONObject, Lines, in_batches, json_response
+from node.http.proxy.command import Command
+from node.http.proxy.replies import streamed
+from node.ipfs.daemon import RepoStat
+from node.ipfs.repo_info import decode_repo_stat
+from node.rpc.methods import REPO_STAT
+from node.rpc.wire import EMPTY_STRUCT
+from pinstate.cid import cid_text
+
+_UNLISTED: Final = " more blocks are not listed"
+"""The end of a note in ``removed_blocks``, which is no failure."""
+
+
+class RepoCommands:
+    """The commands below ``repo``."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+
+    async def stat(self, _command: Command, _request: Request) -> ASGIApp:
+        """Add the sizes of the repositories that answer. A daemon that members share counts once."""
+        members = self._backend.consensus.peers()
+        stats = await call_each(self._stat_of, members)
+        daemons = {
+            self._daemon_of(peer): stat for peer, stat in zip(members, stats, strict=True) if stat
+        }
+        if not daemons:
+            raise APIError(502, "the IPFS daemon of no member answers")
+        answered = len(stats) - stats.count(None)
+        return json_response(
+            {
+                "RepoSize": sum(stat.size_bytes for stat in daemons.values()),
+                "StorageMax": sum(stat.max_bytes for stat in daemons.values()),
+                # Kubo's command line shows this field, so its user sees that a sum is partial.
+                "RepoPath": f"the cluster: {answered} of {len(members)} members answered",
+            }
+        )
+
+    async def _stat_of(self, peer: PeerID) -> RepoStat | None:
+        backend = self._backend
+        with trio.move_on_after(limits.IPFS_ANSWER_S), suppress(*CALL_FAILED):
+            if peer == backend.consensus.peer_id:
+                return await backend.ipfs.repo_stat()
+            return decode_repo_stat(
+                await backend.rpc.call(
+                    peer, REPO_STAT, EMPTY_STRUCT, timeout_s=limits.IPFS_ANSWER_S
+                )
+            )
+        return None
+
+    def _daemon_of(self, peer: PeerID) -> str:
+        ipfs = self._backend.directory.latest(peer).ipfs
+        return (ipfs and ipfs.id) or str(peer)
+
+    async def gc(self, command: Command, _request: Request) -> ASGIApp:
+        """Collect the garbage of all members. The command fails if one of them failed."""
+        is_silent, lists_errors = command.flag("silent"), command.flag("stream-errors")
+        return streamed(self._collect(is_silent=is_silent, lists_errors=lists_errors))
+
+    async def _collect(self, *, is_silent: bool, lists_errors: bool) -> AsyncGenerator[Lines]:
+        members = await self._backend.pins.collect_garbage()
+        failed: list[str] = []
+        for garbage in members:
+            name = garbage.peername or str(garbage.peer)
+            notes = filter(None, [garbage.error, *(block.error for block in garbage.removed)])
+            errors = [f"{name}: {note}" for note in notes if not note.endswith(_UNLISTED)]
+            failed += errors[:1]
+            lines: list[JSONObject] = [
+                {"Key": {"/": cid_text(block.cid)}}
+                for block in garbage.removed
+                if not (is_silent or block.error)
+            ]
+            if lists_errors:
+                lines += ({"Error": error} for error in errors)
+            for batch in in_batches(lines):
+                yield batch
+        if failed:
+            raise APIError(
+                502,
+                f"garbage collection failed on {len(failed)} of {len(members)} members: "
+                + "; ".join(failed)[:2000],
+                outcome="unknown",
+            )

@@ -1,0 +1,243 @@
+"""Passes requests to the IPFS daemon, and its responses back.
+
+Invariants:
+
+1. Each direction holds one piece of a body at a time. Both directions run at once, because the daemon
+   stops reading a large upload until its output is read.
+2. Each request has a connection of its own, and the proxy writes the framing itself. So the daemon
+   cannot take a part of a body for a second request.
+3. An incomplete body stays incomplete: the proxy then closes the connection without the last chunk.
+4. The daemon may take any time, as ``ipfs log tail`` does. A client that disconnects closes the
+   connection to the daemon, which cancels the command.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import asynccontextmanager, suppress
+from typing import Final, TypeAlias, TypeVar
+
+import trio
+from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
+from starlette.requests import Request
+from starlette.types import Message, Send
+
+from node import limits
+from node.errors import IPFSUnavailable
+from node.http.body import BodyStream
+from node.http.errors import APIError
+from node.http.proxy.limits import MAX_FRAMING_BYTES
+from raft_over_libp2p.raft.single_error import single_error
+
+Headers: TypeAlias = list[tuple[bytes, bytes]]
+"""The names are in lower case."""
+
+_ResultT = TypeVar("_ResultT")
+
+_log = logging.getLogger(__name__)
+
+_READ_BYTES: Final = 64 * 1024
+_OK: Final = 200
+_HOP_BY_HOP: Final = frozenset(
+    {
+        b"connection", b"keep-alive", b"proxy-authenticate", b"proxy-authorization",
+        b"proxy-connection", b"te", b"transfer-encoding", b"upgrade",
+    }
+)  # fmt: skip
+_NOT_FOR_DAEMON: Final = frozenset({b"host", b"expect", b"content-length", b"trailer"})
+_NOT_FOR_CLIENT: Final = frozenset(
+    {b"date", b"access-control-allow-origin", b"access-control-allow-credentials"}
+)
+"""The server adds the date, and only the settings of the proxy say which web pages may read."""
+
+
+class Upstream:
+    """The IPFS daemon behind the proxy."""
+
+    def __init__(
+        self, connect: Callable[[], Awaitable[trio.abc.Stream]], host: str, *, has_password: bool
+    ) -> None:
+        """``connect`` raises ``IPFSUnavailable``. The daemon does not get the proxy's password."""
+        self._connect = connect
+        self._host = host.encode("ascii")
+        self._withheld = _NOT_FOR_DAEMON | ({b"authorization"} if has_password else set())
+
+    async def forward(self, request: Request, target: bytes, send: Send) -> None:
+        """Send ``request`` to the path and query ``target``, and pass the response to ``send``.
+
+        Raises:
+            APIError: there is no response, and nothing was sent to the client.
+
+        """
+        body = BodyStream(request)
+        # This may send "100 Continue", which must not collide with the response.
+        first = await anext(body, b"")
+        is_chunked = "transfer-encoding" in request.headers
+        headers = _end_to_end(request.scope["headers"], self._withheld)
+        if is_chunked:
+            headers.append((b"transfer-encoding", b"chunked"))
+        else:
+            headers.append(
+                (b"content-length", b"%d" % int(request.headers.get("content-length", 0)))
+            )
+        head = self._head(request.method, target, headers)
+        async with self._connection() as stream:
+            response = _Response(stream, has_body=request.method != "HEAD")
+            try:
+                with single_error():
+                    async with trio.open_nursery() as nursery:
+                        nursery.start_soon(_send_request, stream, head, first, body, is_chunked)
+                        await _relay(response, send)
+                        nursery.cancel_scope.cancel()
+            except APIError as error:
+                if not response.is_relayed:
+                    raise
+                _log.debug("a response of the IPFS daemon was cut off: %s", error)
+
+    async def headers_at(self, path: bytes) -> Headers:
+        """Return the headers with which the daemon answers a POST to ``path``, or raise ``APIError``."""
+        async with self._connection() as stream:
+            with suppress(trio.BrokenResourceError):  # Reading the response reports it.
+                await stream.send_all(self._head("POST", path, [(b"content-length", b"0")]))
+            response = _Response(stream, has_body=False)
+            await response.read_head()
+            return _end_to_end(response.headers, _NOT_FOR_CLIENT)
+
+    def _head(self, method: str, target: bytes, headers: Headers) -> bytes:
+        lines = [(b"host", self._host), (b"connection", b"close"), *headers]
+        fields = b"".join(b"%b: %b\r\n" % line for line in lines)
+        return b"%b %b HTTP/1.1\r\n%b\r\n" % (method.encode("ascii"), target, fields)
+
+    @asynccontextmanager
+    async def _connection(self) -> AsyncIterator[trio.abc.Stream]:
+        try:
+            with trio.fail_after(limits.IPFS_CONNECT_S):
+                stream = await self._connect()
+        except trio.TooSlowError:
+            raise APIError(502, "the IPFS daemon accepts no connection in time") from None
+        except IPFSUnavailable as error:
+            raise APIError(502, str(error)) from error
+        try:
+            yield stream
+        finally:
+            await trio.aclose_forcefully(stream)
+
+
+async def _send_request(
+    stream: trio.abc.Stream,
+    head: bytes,
+    first: bytes,
+    others: AsyncIterable[bytes],
+    is_chunked: bool,  # noqa: FBT001 - start_soon takes no keywords
+) -> None:
+    def framed(piece: bytes) -> bytes:
+        return b"%x\r\n%b\r\n" % (len(piece), piece) if is_chunked and piece else piece
+
+    pieces = aiter(others)
+    # A daemon that stops reading says why in its response.
+    with suppress(trio.BrokenResourceError):
+        await stream.send_all(head + framed(first))
+        while piece := await _in_time(anext(pieces, b"")):
+            await stream.send_all(framed(piece))
+        if is_chunked:
+            await stream.send_all(b"0\r\n\r\n")
+
+
+async def _relay(response: _Response, send: Send) -> None:
+    async def to_client(message: Message) -> None:
+        await _in_time(send(message))
+
+    await response.read_head()
+    response.is_relayed = True
+    headers = _end_to_end(response.headers, _NOT_FOR_CLIENT)
+    start = {"status": response.status, "headers": headers, "trailers": True}
+    await to_client({"type": "http.response.start", **start})
+    while True:
+        await to_client({"type": "http.response.body", "body": response.take(), "more_body": True})
+        if response.is_complete:
+            break
+        await response.receive()
+    await to_client({"type": "http.response.body"})
+    await to_client({"type": "http.response.trailers", "headers": response.trailers})
+
+
+async def _in_time(step: Awaitable[_ResultT]) -> _ResultT:
+    """Limit a wait for the client. The server's own limit covers only one direction at a time."""
+    with trio.move_on_after(limits.STALLED_CLIENT_S):
+        return await step
+    raise APIError(408, "the client has stalled", outcome="unknown")
+
+
+def _end_to_end(headers: Headers, withheld: Iterable[bytes]) -> Headers:
+    """Return ``headers`` without ``withheld``, and without those that concern only one connection."""
+    named = (value.lower().split(b",") for name, value in headers if name == b"connection")
+    dropped = {*_HOP_BY_HOP, *withheld, *(name.strip() for names in named for name in names)}
+    return [pair for pair in headers if pair[0] not in dropped]
+
+
+class _Response:
+    """The response on one connection. Methods raise ``APIError`` if it is malformed or cut off."""
+
+    def __init__(self, stream: trio.abc.ReceiveStream, *, has_body: bool) -> None:
+        self.status = 0
+        """0 until the head is complete."""
+        self.headers: Headers = []
+        self.trailers: Headers = []
+        self.is_complete = False
+        self.is_relayed = False
+        """Whether the client may have a part of this response."""
+        self._stream = stream
+        self._has_body = has_body
+        self._parser = HttpResponseParser(self)
+        self._body: list[bytes] = []
+        self._framing_bytes = 0
+        """Received since the last byte of the body."""
+
+    async def read_head(self) -> None:
+        while not self.status:
+            await self.receive()
+
+    def take(self) -> bytes:
+        """Remove and return the part of the body that has arrived."""
+        pieces, self._body = self._body, []
+        return b"".join(pieces)
+
+    async def receive(self) -> None:
+        try:
+            data = await self._stream.receive_some(_READ_BYTES)
+            self._framing_bytes += len(data)
+            self._parser.feed_data(data)
+        except (trio.BrokenResourceError, HttpParserError, HttpParserUpgrade) as error:
+            raise _broken(str(error)) from error
+        if self._framing_bytes > MAX_FRAMING_BYTES:
+            raise _broken(f"its headers have over {MAX_FRAMING_BYTES} bytes")
+        if not data:
+            framing = {b"content-length", b"transfer-encoding"}
+            if not self.status or any(name in framing for name, _ in self.headers):
+                raise _broken("it closed the connection")
+            self.is_complete = True
+
+    # httptools calls these methods.
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        (self.trailers if self.status else self.headers).append((name.lower(), value))
+
+    def on_headers_complete(self) -> None:
+        if self.is_complete:
+            raise ValueError("a second response")
+        if (status := self._parser.get_status_code()) < _OK:
+            self.headers.clear()  # An interim response.
+        else:
+            self.status, self.is_complete = status, not self._has_body
+
+    def on_body(self, body: bytes) -> None:
+        self._body.append(body)
+        self._framing_bytes = 0
+
+    def on_message_complete(self) -> None:
+        self.is_complete = bool(self.status)
+
+
+def _broken(reason: str) -> APIError:
+    return APIError(502, f"the IPFS daemon gave no answer: {reason}", outcome="unknown")
