@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from node.cli.console import print_fields, print_json, warn
+from node.cli.from_crdt import from_crdt_command
 from node.cli.options import Options, folder_options
 
 if TYPE_CHECKING:
@@ -25,6 +26,9 @@ def migrate_command() -> None:
 
     The peer must be stopped. It keeps its ID, its vote and its log. The old data is kept as a backup.
     """
+
+
+migrate_command.add_command(from_crdt_command)
 
 
 @migrate_command.command("from-go", short_help="Convert a Go peer for this program.")

@@ -168,7 +168,7 @@ class SettingsReader:
             problem = "a configuration at a URL is not supported; copy it into this file"
             self.findings.refuse(self._path, "source", problem)
         if service.has(("consensus", "crdt")) and not service.has(("consensus", "raft")):
-            problem = "only Raft is supported; add a consensus.raft section"
+            problem = "only Raft is supported; convert this peer with `raft-node migrate from-crdt`"
             self.findings.refuse(self._path, "consensus.crdt", problem)
         for name, section in service.document.items():
             if name not in TOP_LEVEL:

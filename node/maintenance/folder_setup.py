@@ -76,7 +76,7 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
         raise ConfigError("init", "--peers", "starts a cluster, but --join or --wait joins one")
     founders = Peerstore.of(peer.peers, source="--peers").without(own)
     to_join = Peerstore.of(peer.join, source="--join")
-    _check_to_join(to_join, own)
+    check_to_join(to_join, own)
     _check_supported(peer, founders, to_join)
     members = [] if peer.join or peer.is_waiting else [own, *founders.addresses]
     try:
@@ -129,7 +129,7 @@ def is_fresh(folder: Folder, path: Path) -> bool:
         raise FolderError(f"{error} Nothing was changed.") from error
 
 
-def _check_to_join(to_join: Peerstore, own: str) -> None:
+def check_to_join(to_join: Peerstore, own: str) -> None:
     """Reject addresses that this peer cannot connect to."""
     for line in to_join.lines():
         if line.startswith(("/ip4/0.0.0.0/", "/ip6/::/")):

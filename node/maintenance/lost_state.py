@@ -50,7 +50,8 @@ def check_for_loss(config: NodeConfig, own: str, stored: Peerstore) -> None:
             f"this peer has lost its Raft state: {data} is empty, but {config.cluster.peerstore} says "
             f"that it was a member of a cluster. If the path or a mount is wrong, correct it. "
             f"{member_file_of(config, own).advice} If the old cluster is gone for good, found a new one "
-            "with `raft-node snapshot restore FILE`, or an empty one with `raft-node init --force`."
+            "with `raft-node snapshot restore FILE`, or an empty one with `raft-node init --force`. "
+            "`raft-node state cleanup --forget-cluster` does the latter, and keeps the settings."
         )
     with suppress(OSError):  # The library warns if it cannot write there.
         config.folder.member_file.touch(0o600)

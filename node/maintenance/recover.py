@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from pinstate.log_op import OpCodec
 from pinstate.pin import Pin
 from pinstate.pin_protobuf import decode_pin, read_outline
 from pinstate.snapshot import read_records
+from pinstate.state import PinState
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.ready import SnapshotMeta
 from raft_over_libp2p.errors import CorruptSnapshot, ProposalRefused
@@ -69,7 +70,7 @@ def recover(folder: Folder, peers_json: str, *, is_rehearsal: bool) -> Recovery:
         StorageError: the peer is running, its data is damaged, or the disk lacks the space.
 
     """
-    peer_id, config = _read_stopped_peer(folder)
+    peer_id, config = read_stopped_peer(folder)
     if not config.data_folder.is_dir():
         raise FolderError(f"{config.data_folder} does not exist, so there is nothing to recover.")
     try:
@@ -82,18 +83,25 @@ def recover(folder: Folder, peers_json: str, *, is_rehearsal: bool) -> Recovery:
                 f"voters. Nothing was changed. Recover only the voters. Then move {config.data_folder} "
                 "away and start this peer: it gets the log from the leader."
             )
-        with _open_data(config, peer_id) as stores:
-            size_bytes = stored_bytes(stores)
-            check_pinset_space(RealFileSystem(), stores.path, size_bytes, "a new snapshot")
-            with empty_pinset(config.data_folder / "scratch.tmp", size_bytes) as pins:
-                recovered = recover_cluster(
-                    stores, OpFSM(pins, OpCodec()), configuration, is_rehearsal=is_rehearsal
-                )
+        with (
+            open_data(config, peer_id) as stores,
+            replayed(stores, configuration, is_rehearsal=is_rehearsal) as (recovered, _),
+        ):
+            return Recovery(peer_id=peer_id, data_folder=stores.path, recovered=recovered)
     except ProposalRefused as error:
         raise FolderError(f"{error}. Nothing was changed.") from error
-    return Recovery(
-        peer_id=peer_id, data_folder=str(config.data_folder.absolute()), recovered=recovered
-    )
+
+
+@contextmanager
+def replayed(
+    stores: DataFolder, configuration: Configuration, *, is_rehearsal: bool
+) -> Iterator[tuple[RecoveredCluster, PinState]]:
+    """Run ``recover_cluster``. Yield its result, and the pinset after all entries of the log."""
+    size_bytes = stored_bytes(stores)
+    check_pinset_space(RealFileSystem(), stores.path, size_bytes, "a copy of the pinset")
+    with empty_pinset(Path(stores.path, "scratch.tmp"), size_bytes) as empty:
+        fsm = OpFSM(empty, OpCodec())
+        yield recover_cluster(stores, fsm, configuration, is_rehearsal=is_rehearsal), fsm.state
 
 
 def restore(folder: Folder, saved: Path) -> RestoredPeer:
@@ -108,14 +116,8 @@ def restore(folder: Folder, saved: Path) -> RestoredPeer:
             disk lacks the space.
 
     """
-    peer_id, config = _read_stopped_peer(folder)
-    others = sorted(set(config.init_peerset) - {peer_id})
-    if others:
-        raise FolderError(
-            f"{folder.service_json} starts a cluster with {', '.join(others)}, which would not have "
-            "the snapshot. Nothing was changed. Create the folder with `raft-node init` without "
-            "--peers, and add the other peers when this one is running."
-        )
+    peer_id, config = read_stopped_peer(folder)
+    check_no_other_founders(config, peer_id)
     with closing(open_snapshot(saved)) as reader:
         info, data = reader.info, config.data_folder.absolute()
         disk = next(path for path in (data, *data.parents) if path.exists())
@@ -127,7 +129,7 @@ def restore(folder: Folder, saved: Path) -> RestoredPeer:
     with closing(open_snapshot(saved)) as reader:
         if reader.info != info:
             raise CorruptSnapshot(f"{saved} was replaced while it was read. Nothing was changed.")
-        with _open_data(config, peer_id) as stores:
+        with open_data(config, peer_id) as stores:
             restore_chunks(stores, snapshot_chunks(reader, "copying"), info.meta)
     return RestoredPeer(
         peer_id=peer_id,
@@ -136,6 +138,16 @@ def restore(folder: Folder, saved: Path) -> RestoredPeer:
         pins=pins,
         pins_with_expiry=pins_with_expiry,
     )
+
+
+def check_no_other_founders(config: NodeConfig, peer_id: ServerID) -> None:
+    """Raise ``FolderError`` if other peers are to found the cluster with this one."""
+    if others := sorted(set(config.init_peerset) - {peer_id}):
+        raise FolderError(
+            f"{config.folder.service_json} starts a cluster with {', '.join(others)}, which would "
+            "not have the snapshot. Nothing was changed. Create the folder with `raft-node init` "
+            "without --peers, and add the other peers when this one is running."
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -193,7 +205,7 @@ def _records(reader: SnapshotReader) -> Iterator[tuple[bytes, bytes]]:
             ) from error
 
 
-def _read_stopped_peer(folder: Folder) -> tuple[ServerID, NodeConfig]:
+def read_stopped_peer(folder: Folder) -> tuple[ServerID, NodeConfig]:
     """Return the ID and configuration of the peer in ``folder``.
 
     Opening its data folder then fails if the peer is running.
@@ -204,7 +216,8 @@ def _read_stopped_peer(folder: Folder) -> tuple[ServerID, NodeConfig]:
     return peer_id, config
 
 
-def _open_data(config: NodeConfig, peer_id: ServerID) -> DataFolder:
+def open_data(config: NodeConfig, peer_id: ServerID) -> DataFolder:
+    """Open the Raft folder of a stopped peer, or create it."""
     member_file = MemberFile(str(config.folder.member_file))
     return DataFolder.open(config.data_folder, peer_id, member_file=member_file)
 

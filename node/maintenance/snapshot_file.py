@@ -12,19 +12,16 @@ The archive is not compressed, because it contains mostly hashes, which do not g
 from __future__ import annotations
 
 import json
-import os
 import tarfile
-import tempfile
 from collections.abc import Iterable
-from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from fastcrc import crc64
 
 from node.errors import NodeError
+from node.maintenance.whole_file import write_whole_file
 from raft_over_libp2p.errors import CorruptSnapshot, RemoteProtocolError, StorageError
-from raft_over_libp2p.limits import SNAPSHOT_SYNC_BYTES
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.storage.interface import SnapshotInfo, SnapshotReader
 from raft_over_libp2p.storage.progress import snapshot_chunks
@@ -59,30 +56,9 @@ def write_snapshot_file(path: Path, parts: Iterable[bytes], size_bytes: int) -> 
     """
     check_free_space(RealFileSystem(), str(path.absolute().parent), size_bytes, "the backup")
     try:
-        file = tempfile.NamedTemporaryFile(  # noqa: SIM115 - it is closed before it gets its name
-            dir=path.parent, prefix=f".{path.name}.", delete=False
-        )
+        write_whole_file(path, parts, verify=lambda written: open_snapshot(written).close())
     except OSError as error:
-        raise _cannot_write(path, error) from error
-    temporary = Path(file.name)
-    try:
-        with file:
-            synced_bytes = 0
-            for part in parts:
-                file.write(part)
-                if file.tell() - synced_bytes >= SNAPSHOT_SYNC_BYTES:  # A peer may share the disk.
-                    os.fsync(file.fileno())
-                    synced_bytes = file.tell()
-            file.flush()
-            os.fsync(file.fileno())
-        open_snapshot(temporary).close()
-        temporary.replace(path)
-        RealFileSystem().sync_directory(str(path.absolute().parent))
-    except OSError as error:
-        raise _cannot_write(path, error) from error
-    finally:
-        with suppress(FileNotFoundError):
-            temporary.unlink()
+        raise NodeError(f"cannot write {path}: {error.strerror}. No snapshot was saved.") from error
 
 
 def open_snapshot(path: Path) -> SnapshotReader:
@@ -181,7 +157,3 @@ def _header(info: SnapshotInfo, name: str, size: int) -> bytes:
 
 def _padding(size: int) -> bytes:
     return bytes(-size % _BLOCK)
-
-
-def _cannot_write(path: Path, error: OSError) -> NodeError:
-    return NodeError(f"cannot write {path}: {error.strerror}. No snapshot was saved.")

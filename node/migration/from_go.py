@@ -83,7 +83,7 @@ def migrate_from_go(
     ):
         files, notes = files_from_go(peer.files)
         summary.notes.extend(notes)
-        pinned = _held_cids(pinset, PeerID.parse(peer.peer_id).multihash)
+        pinned = held_cids(pinset, PeerID.parse(peer.peer_id).multihash)
         with staging(fs, migration, files) as path:
             import_go_folder(fs, go, path, peer.peer_id, segment_bytes=segment_bytes)
             if target is None:
@@ -103,7 +103,7 @@ def _summarise(
     return summarise(go, peer.peer_id, migration.scratch)
 
 
-def _held_cids(pinset: PinState, own: bytes) -> Iterator[bytes]:
+def held_cids(pinset: PinState, own: bytes) -> Iterator[bytes]:
     """Yield the CIDs of the pins that the peer ``own`` holds, as lines of text."""
     progress = Progress(f"writing {PINNED_BY_GO}")
     for page in pinset.pages():

@@ -16,6 +16,7 @@ from uuid import uuid4
 
 import httpx
 
+from keys.identity import Identity
 from tests.interop.go_build import build_cluster_ctl, build_cluster_daemon, build_ipfs
 from tests.interop.kubo import Kubo
 from tests.system.daemons import Daemon, made_peers
@@ -79,6 +80,17 @@ class Member:
             text=True,
             timeout=PATIENCE_S,
         )
+
+    def service(self, *arguments: str) -> str:
+        """Run ``ipfs-cluster-service`` in the folder of this peer, and return its output."""
+        done = subprocess.run(
+            [str(build_cluster_daemon()), "-c", str(self.daemon.folder), *arguments],
+            capture_output=True,
+            text=True,
+            timeout=PATIENCE_S,
+        )
+        assert 0 == done.returncode, done.stderr
+        return done.stdout
 
     def get(self, path: str) -> list[Any]:
         """Return the values in the answer to ``GET path``; none if the peer does not respond."""
@@ -168,6 +180,7 @@ def open_cluster(
     *,
     founders: int | None = None,
     environment: Mapping[str, str] | None = None,
+    keys: tuple[Identity, ...] = (),
 ) -> Iterator[Cluster]:
     """Make a cluster such as "python go go". With ``founders``, the other peers are not members."""
     names = languages.split()
@@ -179,7 +192,7 @@ def open_cluster(
         connect(kubos)
         ipfs = tuple(kubo.api_multiaddr for kubo in kubos)
         daemons = running.enter_context(
-            made_peers(folder, len(names), address=ADDRESS, ipfs=ipfs, founders=founders)
+            made_peers(folder, len(names), address=ADDRESS, ipfs=ipfs, founders=founders, keys=keys)
         )
         cluster = Cluster()
         for daemon, kubo, language in zip(daemons, kubos, names, strict=True):
@@ -188,7 +201,8 @@ def open_cluster(
             cluster.members[-1].set_language(language)
         for member in cluster.members[:founders]:
             member.daemon.start()
-        cluster.wait_until_ready(*cluster.members[:founders])
+        if founders != 0:
+            cluster.wait_until_ready(*cluster.members[:founders])
         yield cluster
 
 

@@ -8,7 +8,16 @@ from pathlib import Path
 
 _HERE = Path(__file__).parent
 _DOCS = _HERE.parents[1] / "docs"
-_PAGES = ("members.md", "content.md", "access.md", "backup.md", "lost-folders.md", "migration.md")
+_PAGES = (
+    "members.md",
+    "content.md",
+    "access.md",
+    "backup.md",
+    "lost-folders.md",
+    "migration.md",
+    "state.md",
+    "from-crdt.md",
+)
 _PROCEDURES_OF_OTHER_PAGES = {
     "deployment.md": {"Settings", "Wide networks"},
     "monitoring.md": {"Status and web page"},

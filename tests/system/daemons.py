@@ -163,15 +163,18 @@ def made_peers(
     founders: int | None = None,
     address: str = "127.0.0.1",
     ipfs: tuple[str, ...] = (),
+    keys: tuple[Identity, ...] = (),
 ) -> Iterator[list[Daemon]]:
     """Make folders of ``count`` peers that know of one another; ends what is left running.
 
     With ``founders`` the peers beyond so many wait to be added to the cluster. ``ipfs`` has the API
-    of each peer's IPFS daemon. The peers are sorted by their IDs.
+    of each peer's IPFS daemon. The peers are sorted by their IDs, unless ``keys`` are given.
     """
     founding = count if founders is None else founders
     ports = free_ports(2 * count)
-    identities = sorted((Identity.generate() for _ in range(count)), key=lambda i: str(i.peer_id))
+    identities = keys or sorted(
+        (Identity.generate() for _ in range(count)), key=lambda i: str(i.peer_id)
+    )
     listens = [f"/ip4/{address}/tcp/{port}" for port in ports[:count]]
     peers = tuple(f"{a}/p2p/{i.peer_id}" for a, i in zip(listens, identities, strict=True))
     shared = ClusterSecret.generate().reveal_hex()

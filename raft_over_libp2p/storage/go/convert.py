@@ -78,7 +78,7 @@ def import_go_folder(
             folder.log.reset(state.first_index)
         for batch in _batches(reported_entries(go.entries(), "copying the log")):
             folder.log.write(None, batch)
-    _prevent_go_from_starting(fs, path)
+    prevent_go_from_starting(fs, path)
     with DataFolder.open(
         path, server_id, fs=fs, lock_path=lock_path, segment_bytes=segment_bytes
     ) as folder:
@@ -174,7 +174,7 @@ def _batches(entries: Iterable[LogEntry]) -> Iterator[list[LogEntry]]:
         yield batch
 
 
-def _prevent_go_from_starting(fs: FileSystem, path: str) -> None:
+def prevent_go_from_starting(fs: FileSystem, path: str) -> None:
     """Create a directory where a Go peer would create its database file."""
     directory = f"{path}/{GO_STORE_NAME}"
     fs.mkdir(directory)

@@ -1,0 +1,81 @@
+"""Reads the pins of an export as they are to be stored: with their allocations, parts and timestamps."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import BinaryIO, Final
+
+from node.config.settings import ClusterConfig
+from node.errors import NodeError
+from node.pinlist.reader import PinList, seekable
+from node.pinlist.records import Dialect, Form, PinListError
+from pinstate.limits import KIB, MAX_RECORD_BYTES
+from pinstate.pin import Pin
+from pinstate.pin_protobuf import encode_pin
+
+_MAX_PIN_BYTES: Final = MAX_RECORD_BYTES - 4 * KIB
+"""A record of a snapshot also has the CID in base32."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Overrides:
+    """Values that all pins get. With 0 or without peers, the pins keep theirs."""
+
+    replication_min: int = 0
+    replication_max: int = 0
+    allocations: tuple[bytes, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class ExportFile:
+    """An open export, or another list of pins."""
+
+    file: BinaryIO
+    report: Callable[[str], None]
+    """Is told how a list was read that is not a current export."""
+    overrides: Overrides = Overrides()
+
+    @property
+    def name(self) -> str:
+        return str(getattr(self.file, "name", "<stdin>"))
+
+    def pins(self, defaults: ClusterConfig) -> Iterator[Pin]:
+        """Yield all pins, also expired ones. Raises ``NodeError`` at the first one that is malformed."""
+        try:
+            with seekable(self.file) as file:
+                pin_list = PinList(file, Dialect())
+                for entry in pin_list:
+                    try:
+                        yield self._completed(entry.pin, defaults)
+                    except ValueError as error:
+                        raise PinListError(entry.line, error) from None
+        except PinListError as error:
+            raise NodeError(f"{self.name}: {error}") from error  # Go's exit code is 1, too.
+        except OSError as error:
+            raise NodeError(f"cannot read {self.name}: {error}. Nothing was changed.") from error
+        if set(pin_list.forms) != {Form.JSON}:
+            self.report(f"{self.name}: {'; '.join(pin_list.summary())}")
+
+    def _completed(self, pin: Pin, defaults: ClusterConfig) -> Pin:
+        if not pin.cid:
+            raise ValueError("a stopped peer cannot resolve a path. Use `raft-node pin import`")
+        given = self.overrides
+        least = given.replication_min or pin.replication_factor_min
+        most = given.replication_max or pin.replication_factor_max
+        least = least or defaults.replication_factor_min
+        most = most or defaults.replication_factor_max
+        if not (0 < least <= most or least == most == -1):
+            raise ValueError(
+                f"the pin would have the replication factors {least} and {most}. They must both be -1, "
+                "or a minimum from 1 and a maximum. Give both --replication-min and --replication-max"
+            )
+        kept = () if given.replication_min < 0 else pin.allocations
+        pin = pin.replace(
+            replication_factor_min=least,
+            replication_factor_max=most,
+            allocations=given.allocations or kept,
+        )
+        if len(encode_pin(pin)) > _MAX_PIN_BYTES:
+            raise ValueError(f"the pin takes more than {_MAX_PIN_BYTES} bytes")
+        return pin

@@ -1,0 +1,136 @@
+"""Converts the folder of a stopped Go peer of a CRDT cluster, in place, into that of a Raft peer.
+
+The pins come from exports, because only Go can read the CRDT store. Invariants:
+
+1. The CRDT store and identity.json are not touched. service.json and the peerstore are copied first.
+2. Replacing service.json is the last step. Before it, only Go can start, and the conversion can be
+   repeated. After it, only this program can start.
+3. The pins that Go made on the IPFS daemon are recorded as those of an earlier history. So a pin that
+   the new cluster lacks becomes a leftover, and its content stays.
+4. Re-pinning is off. Otherwise the first peer would take over the pins of all that have not joined yet.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from node.config import Folder, NodeConfig, ServiceJSON, load_config
+from node.config.folder import read_limited
+from node.config.schema import JSONValue
+from node.errors import FolderError
+from node.maintenance import raft_folder
+from node.maintenance.export_files import ExportFile
+from node.maintenance.folder_setup import check_to_join
+from node.maintenance.imported_pins import PinTally, collected
+from node.maintenance.state_reset import install, take_over_pins_of_go
+from node.migration.steps import replace_file
+from node.swarm.addresses import Peerstore
+from raft_over_libp2p.storage.filesystem import RealFileSystem
+from raft_over_libp2p.types import ServerID
+
+COPY_SUFFIX: Final = ".crdt"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Role:
+    """The place of a converted peer in the new cluster."""
+
+    join: tuple[str, ...] = ()
+    """Full multiaddrs of members. Without any, the peer founds the cluster."""
+    is_non_voter: bool = False
+    trusts_all: bool = False
+    """Whether the operator accepts that every peer with the secret can change the pins."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Conversion:
+    """The result of a conversion, or of its rehearsal."""
+
+    peer_id: ServerID
+    tally: PinTally
+    config: NodeConfig
+    was_repinning: bool
+
+
+def convert(
+    folder: Folder, exports: Sequence[ExportFile], role: Role, *, is_rehearsal: bool
+) -> Conversion:
+    """Convert the CRDT peer in ``folder``. A founder gets all pins that are in one of ``exports``.
+
+    Raises:
+        NodeError: the folder, a setting or an export cannot be used; Go can still start.
+        StorageError: the Go peer is running, or the disk is full or failed.
+
+    """
+    folder.check_initialised()
+    service = ServiceJSON.read(folder.service_json)
+    _check_crdt(service, role)
+    settings: dict[str, JSONValue] = {
+        "consensus.raft.init_peerset": [],
+        "consensus.raft_node.bootstrap": not role.join,
+        "consensus.raft_node.join_multiaddresses": [*role.join],
+        "consensus.raft_node.non_voter": role.is_non_voter,
+    }
+    own = ServerID(str(folder.load_identity().peer_id))
+    check_to_join(Peerstore.of(role.join, source="--join"), own)
+    was_repinning = not load_config(folder, {}, settings=settings).cluster.disable_repinning
+    settings["cluster.disable_repinning"] = True
+    config = load_config(folder, os.environ, settings=settings)
+    if not config.cluster.disable_repinning:
+        raise FolderError(
+            "CLUSTER_DISABLEREPINNING would move the pins of peers that have not joined yet. Nothing "
+            "was changed. Unset it until all peers have joined."
+        )
+    Peerstore.read(config.cluster.peerstore)  # The daemon would refuse a malformed one.
+    data = config.data_folder.absolute()
+    raft_folder.check_movable(data)
+    with (
+        raft_folder.locked(config),
+        raft_folder.workspace(data) as workspace,
+        collected(workspace, [export.pins(config.cluster) for export in exports]) as (pins, tally),
+    ):
+        if not is_rehearsal:
+            new = raft_folder.build(workspace, own, None if role.join else pins)
+            service.update(settings)
+            try:
+                _keep_copies(config)
+                take_over_pins_of_go(folder, own, pins)
+                install(config, new)
+                _write_without_crdt(service)
+            except OSError as error:
+                raise FolderError(f"{error}. Fix that, then run the same command again.") from error
+    return Conversion(peer_id=own, tally=tally, config=config, was_repinning=was_repinning)
+
+
+def _check_crdt(service: ServiceJSON, role: Role) -> None:
+    crdt = service.table(("consensus", "crdt"))
+    if not service.has(("consensus", "crdt")) or service.has(("consensus", "raft")):
+        raise FolderError(
+            f"{service.path} is not that of a CRDT peer; it may be converted already. Nothing was "
+            "changed. For a Go peer with Raft, use `raft-node migrate from-go`."
+        )
+    trusted = crdt.get("trusted_peers")
+    if variable := os.environ.get("CLUSTER_CRDT_TRUSTEDPEERS"):
+        trusted = [*variable.split(",")]
+    if not (role.trusts_all or (isinstance(trusted, list) and "*" in trusted)):
+        raise FolderError(
+            "consensus.crdt.trusted_peers lets only some peers change the pins. Under Raft, every peer "
+            "with the cluster's secret can join and change them. Nothing was changed. If others know the "
+            "secret, change cluster.secret on all peers. Then repeat this with --trust-all."
+        )
+
+
+def _keep_copies(config: NodeConfig) -> None:
+    """Copy the files that this program rewrites, for the way back."""
+    for file in (config.folder.service_json, config.cluster.peerstore):
+        content = read_limited(file) if file.exists() else b""
+        replace_file(RealFileSystem(), f"{file}{COPY_SUFFIX}", [content])
+
+
+def _write_without_crdt(service: ServiceJSON) -> None:
+    del service.table(("consensus",))["crdt"]
+    service.document.pop("datastore", None)
+    service.write()

@@ -1,0 +1,116 @@
+"""Locks the Raft folder of a stopped peer, builds a new one beside it, and keeps the old one as a backup."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from typing import Final
+
+from node.config import NodeConfig
+from node.errors import FolderError
+from node.migration.scratch import check_pinset_space
+from pinstate.state import PinState
+from raft_over_libp2p.core.ready import SnapshotMeta
+from raft_over_libp2p.raft.recover_cluster import restore_chunks
+from raft_over_libp2p.storage.data_folder import DataFolder
+from raft_over_libp2p.storage.filesystem import RealFileSystem
+from raft_over_libp2p.storage.go.convert import prevent_go_from_starting
+from raft_over_libp2p.storage.go.folder import GO_STORE_NAME
+from raft_over_libp2p.types import Configuration, Index, ServerID, Term
+
+_FIRST_INDEX: Final = Index(2)
+_FIRST_TERM: Final = Term(1)
+"""Where the snapshot of an import ends, as in Go. No leader has the term 1, so no log has this entry."""
+
+
+def has_files(data: Path) -> bool:
+    """Tell whether ``data`` is a folder that is not empty."""
+    fs = RealFileSystem()
+    return data.is_dir() and bool(fs.listdir(str(data)))
+
+
+def is_of_go(data: Path) -> bool:
+    """Tell whether ``data`` is the Raft folder of a Go peer."""
+    return (data / GO_STORE_NAME).is_file()
+
+
+@contextmanager
+def locked(config: NodeConfig) -> Iterator[None]:
+    """Keep Python and Go peers from running on the folder of ``config``. Raises ``DataDirLocked``."""
+    fs, own_lock = RealFileSystem(), config.data_folder / "LOCK"
+    with ExitStack() as held:
+        # Only LOCK detects a peer in this process. Closing cluster.lock would release that peer's lock.
+        if own_lock.exists():
+            held.enter_context(closing(fs.lock(str(own_lock))))
+        held.enter_context(
+            closing(fs.lock(f"{config.folder.path}/cluster.lock", across_programs=True))
+        )
+        yield
+
+
+def check_movable(data: Path) -> None:
+    """Raise ``FolderError`` unless ``data`` is absent, or a folder that can be renamed."""
+    if data.is_symlink() or data.is_mount() or data.is_file():
+        raise FolderError(
+            f"{data} is a link, a mount point or a file, so it cannot be renamed to a backup. Nothing "
+            "was changed. Move the data into a folder, and name that in consensus.raft.data_folder."
+        )
+
+
+@contextmanager
+def workspace(data: Path) -> Iterator[Path]:
+    """Yield an empty folder beside ``data``, and delete it afterwards.
+
+    The caller holds the locks, so an existing folder is that of a killed command.
+    """
+    path = data.with_name(f"{data.name}.importing.tmp")
+    shutil.rmtree(path, ignore_errors=True)
+    RealFileSystem().mkdir(str(path))
+    try:
+        yield path
+    finally:
+        shutil.rmtree(path, ignore_errors=True)
+
+
+def build(parent: Path, own: ServerID, pinset: PinState | None) -> Path:
+    """Create a durable Raft folder in ``parent``, on which Go cannot start, and return its path.
+
+    With a ``pinset``, the peer ``own`` is the only member of a new cluster. Otherwise it is in none.
+    """
+    fs, path = RealFileSystem(), parent / "raft"
+    with DataFolder.open(path, own) as stores:
+        if pinset is not None:
+            size_bytes = sum(len(cid + value) for page in pinset.pages() for cid, value in page)
+            check_pinset_space(fs, str(parent), size_bytes, "the snapshot")
+            meta = SnapshotMeta(
+                index=_FIRST_INDEX,
+                term=_FIRST_TERM,
+                configuration=Configuration.of_voters(own),
+                configuration_index=Index(1),
+            )
+            restore_chunks(stores, pinset.snapshot_chunks(), meta)
+    prevent_go_from_starting(fs, str(path))
+    return path
+
+
+def set_aside(data: Path) -> Path | None:
+    """Rename ``data`` to a backup with a new name, and return that. None if ``data`` has no files."""
+    if not has_files(data):
+        return None
+    name = f"{data.name}.old-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
+    backup, number = data.with_name(name), 1
+    while backup.exists():
+        number += 1
+        backup = data.with_name(f"{name}-{number}")
+    rename(data, backup)
+    return backup
+
+
+def rename(old: Path, new: Path) -> None:
+    """Rename a folder durably. An empty folder at ``new`` is replaced."""
+    fs = RealFileSystem()
+    fs.rename(str(old), str(new))
+    fs.sync_directory(str(new.parent))

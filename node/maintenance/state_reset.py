@@ -1,0 +1,152 @@
+"""Replaces the Raft data of a stopped peer: ``state cleanup`` and ``state import``.
+
+Invariants, which also hold after a crash at any step:
+
+1. No Raft data is deleted. The old folder is renamed to a backup, and no backup is ever replaced.
+2. While a former member has no Raft data, its member file exists. So the peer neither votes again nor
+   founds a second cluster. The exceptions are a cluster's only member, and the operator's explicit wish.
+3. An import changes nothing until the whole input is in a durable and verified snapshot.
+4. An imported pinset has a new log ID and a new cluster ID. So it begins a new history, in which the
+   absence of a pin is no evidence that the pin was removed.
+
+An interrupted command is completed by running it again.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from keys.peer_id import PeerID
+from node.config import Folder, NodeConfig
+from node.config.folder import PINNED_BY_GO
+from node.errors import FolderError
+from node.maintenance import raft_folder
+from node.maintenance.export_files import ExportFile
+from node.maintenance.imported_pins import PinTally, collected
+from node.maintenance.recover import check_no_other_founders, open_data, read_stopped_peer
+from node.migration.from_go import held_cids
+from node.migration.steps import replace_file
+from node.swarm.addresses import Peerstore
+from pinstate.state import PinState
+from raft_over_libp2p.errors import DataDirLocked, StorageError
+from raft_over_libp2p.storage.bootstrap import get_configuration
+from raft_over_libp2p.storage.filesystem import RealFileSystem
+from raft_over_libp2p.storage.go.folder import GoFolder
+from raft_over_libp2p.types import ServerID
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reset:
+    """What became of the old Raft data."""
+
+    peer_id: ServerID
+    backup: Path | None
+    """None if there was no data."""
+    remembers_cluster: bool
+    """Whether other peers may continue the old cluster, so that this one must not found a new one."""
+
+
+def clean_up(folder: Folder, *, forgets_cluster: bool) -> Reset:
+    """Set the Raft data of the peer in ``folder`` aside, also if it is damaged or that of a Go peer.
+
+    With ``forgets_cluster``, the next start is a first start even if the cluster had other members.
+
+    Raises:
+        FolderError, ConfigError: ``folder`` is not that of a peer; nothing was changed.
+        StorageError: the peer is running, or the disk failed.
+
+    """
+    own, config = read_stopped_peer(folder)
+    data = config.data_folder.absolute()
+    raft_folder.check_movable(data)
+    remembers = _had_others(config, own) and not forgets_cluster
+    with raft_folder.locked(config):
+        if not remembers:
+            _forget_cluster(config, own)
+        elif not folder.member_file.exists():
+            _mark_as_member(folder)
+        return Reset(peer_id=own, backup=raft_folder.set_aside(data), remembers_cluster=remembers)
+
+
+def import_pins(folder: Folder, export: ExportFile) -> tuple[Reset, PinTally]:
+    """Make the peer in ``folder`` the only member of a new cluster with the pins of ``export``.
+
+    Raises:
+        NodeError: ``folder`` is not that of a peer, or a pin is malformed; nothing was changed.
+        StorageError: the peer is running, or the disk is full or failed.
+
+    """
+    own, config = read_stopped_peer(folder)
+    data = config.data_folder.absolute()
+    raft_folder.check_movable(data)
+    had_others = _had_others(config, own)
+    if not had_others and not raft_folder.has_files(data):
+        check_no_other_founders(config, own)
+    with (
+        raft_folder.locked(config),
+        raft_folder.workspace(data) as workspace,
+        collected(workspace, [export.pins(config.cluster)]) as (pinset, tally),
+    ):
+        new = raft_folder.build(workspace, own, pinset)
+        if raft_folder.is_of_go(data):
+            take_over_pins_of_go(folder, own, pinset)
+        backup = install(config, new)
+    return Reset(peer_id=own, backup=backup, remembers_cluster=had_others), tally
+
+
+def install(config: NodeConfig, new: Path) -> Path | None:
+    """Make ``new`` the Raft folder of a locked peer. Return the backup of the old one, if it had one."""
+    data = config.data_folder.absolute()
+    if raft_folder.has_files(data) or config.folder.member_file.exists():
+        _mark_as_member(config.folder)
+    backup = raft_folder.set_aside(data)
+    raft_folder.rename(new, data)
+    return backup
+
+
+def take_over_pins_of_go(folder: Folder, own: ServerID, pinset: PinState) -> None:
+    """Let the next start record what the Go peer ``own`` has pinned for ``pinset`` as the cluster's."""
+    held = held_cids(pinset, PeerID.parse(own).multihash)
+    replace_file(RealFileSystem(), f"{folder.path}/{PINNED_BY_GO}", held)
+
+
+def _had_others(config: NodeConfig, own: ServerID) -> bool:
+    """Tell whether the cluster of the peer ``own`` had other members, or may have had."""
+    data, members = config.data_folder.absolute(), tuple[ServerID, ...]()
+    try:
+        if raft_folder.is_of_go(data):
+            with raft_folder.locked(config), GoFolder(RealFileSystem(), str(data)) as go:
+                members = go.state.configuration.ids
+        elif raft_folder.has_files(data):
+            with open_data(config, own) as stores:
+                members = get_configuration(stores).ids
+                if not members and not stores.is_fresh:  # It has voted, and has no entries yet.
+                    return True
+    except DataDirLocked:
+        raise
+    except StorageError:
+        return True
+    if members:
+        return members != (own,)
+    return config.folder.member_file.exists() or own in _peerstore(config).addresses
+
+
+def _mark_as_member(folder: Folder) -> None:
+    """Write a member file that names no cluster, so that it fits the old data and the new."""
+    replace_file(RealFileSystem(), str(folder.member_file), [])
+
+
+def _forget_cluster(config: NodeConfig, own: ServerID) -> None:
+    """Remove the two signs by which a peer without Raft data knows that it was a member."""
+    stored = _peerstore(config)
+    try:
+        if own in stored.addresses:
+            stored.without(own).write(config.cluster.peerstore)
+        config.folder.member_file.unlink(missing_ok=True)
+    except OSError as error:
+        raise FolderError(f"{error}. The Raft data is unchanged.") from error
+
+
+def _peerstore(config: NodeConfig) -> Peerstore:
+    return Peerstore.read(config.cluster.peerstore)

@@ -1,0 +1,41 @@
+"""Writes a large file for the operator, completely or not at all."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+from raft_over_libp2p.limits import SNAPSHOT_SYNC_BYTES
+from raft_over_libp2p.storage.filesystem import RealFileSystem
+
+
+def write_whole_file(
+    path: Path, parts: Iterable[bytes], *, verify: Callable[[Path], None] = lambda _: None
+) -> None:
+    """Write ``parts`` to the file ``path``, with mode 0600. An error leaves an earlier file unchanged.
+
+    ``verify`` gets the complete file before that has its name.
+
+    Raises:
+        OSError: the file cannot be written.
+
+    """
+    descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
+    temporary = Path(name)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            synced_bytes = 0
+            for part in parts:
+                file.write(part)
+                if file.tell() - synced_bytes >= SNAPSHOT_SYNC_BYTES:  # A peer may share the disk.
+                    os.fsync(descriptor)
+                    synced_bytes = file.tell()
+            file.flush()
+            os.fsync(descriptor)
+        verify(temporary)
+        temporary.replace(path)
+        RealFileSystem().sync_directory(str(path.absolute().parent))
+    finally:
+        temporary.unlink(missing_ok=True)
