@@ -15,6 +15,10 @@ MAX_HEADERS_BYTES: Final = 32 * 1024
 _BOUNDARY: Final = re.compile(r"[ !#-\[\]-~]+")
 """A boundary that can be quoted in a header for Kubo: printable ASCII without quotes or backslashes."""
 _END_OF_HEADERS: Final = re.compile(rb"\n\r?\n")
+_WORD: Final = r"[!#-'*+\-.0-9A-Z^-~]++"
+_PARAMETER: Final = re.compile(rf'\s*+;\s*+({_WORD})\s*+=\s*+(?:{_WORD}|"(?:\\.|[^"\\])*+")')
+_DISPOSITION: Final = re.compile(rf"{_WORD}(?:{_PARAMETER.pattern})*+\s*+;?\s*")
+"""RFC 2183, as Go's ``mime.ParseMediaType`` reads it."""
 _FOLDER_TYPES: Final = frozenset({"application/x-directory", "multipart/form-data"})
 _SYMLINK_TYPE: Final = "application/symlink"
 NO_FILE: Final = "the upload contains no file"
@@ -40,6 +44,7 @@ async def checked_body(body: AsyncIterable[bytes], boundary: str) -> AsyncGenera
 
     Kubo accepts some multipart bodies that lack their closing boundary. Kubo also skips the part ``d/a``
     if it follows a file named ``d``. That happens if a client sends a folder with a file's content type.
+    And it drops all parts from the first one whose ``Content-Disposition`` it cannot parse.
     """
     scanner = _Scanner(boundary)
     last_file = None
@@ -47,6 +52,7 @@ async def checked_body(body: AsyncIterable[bytes], boundary: str) -> AsyncGenera
         for headers in scanner.feed(piece):
             if isinstance(headers, bytes):
                 continue
+            _check_disposition(headers)
             path = _path_of(headers)
             if last_file and path.startswith(f"{last_file}/"):
                 raise BadUpload(
@@ -76,6 +82,15 @@ async def only_file(body: AsyncIterable[bytes], boundary: str) -> AsyncGenerator
     scanner.end()
     if name is None:
         raise BadUpload(NO_FILE)
+
+
+def _check_disposition(headers: Message) -> None:
+    text = str(headers.get("Content-Disposition", ""))
+    if _DISPOSITION.fullmatch(text):
+        names = _PARAMETER.findall(text)
+        if len(names) == len(set(map(str.lower, names))):
+            return
+    raise BadUpload(f"the header Content-Disposition is malformed or absent: {text[:200]!r}")
 
 
 def _path_of(headers: Message) -> str:

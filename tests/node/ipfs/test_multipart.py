@@ -52,6 +52,7 @@ async def test_part_below_a_file_is_refused(parts: list[str], piece_bytes: int) 
         [part("d", FOLDER), part("d/a"), part("d/ab"), part("d/e/f")],
         [part("d", "Application/X-Directory; charset=utf-8"), part("d/a")],
         [part(""), part("a")],
+        [part('a\\"; name=b'), part("c").replace('; filename="c"', " ;\r\n filename = c.txt;")],
         [part("%FF"), part("%FE/a")],
         [part("d", content="\r\n" + part("d/a").replace("--b", "--bb") + "--b-x")],
     ],
@@ -61,11 +62,25 @@ async def test_other_bodies_pass_unchanged(parts: list[str], piece_bytes: int) -
 
 
 @pytest.mark.parametrize(
-    "name", ["filename*=a; filename*0=b", f"filename*{'1' * 5000}=a"], ids=["mixed", "huge"]
+    "name",
+    [
+        "filename*=a; filename*0=b",
+        pytest.param(f"filename*{'1' * 5000}=a", id="huge"),
+        "filename=a b",
+        "filename=ä",
+        'filename="a"b"',
+        'filename="a\\"',
+        "filename=a; FILENAME=b",
+    ],
 )
-async def test_malformed_sections_of_a_name_are_refused(name: str, piece_bytes: int) -> None:
+async def test_malformed_name_is_refused(name: str, piece_bytes: int) -> None:
     with pytest.raises(BadUpload, match="Content-Disposition is malformed"):
         await passes([part("a").replace('filename="a"', name)], piece_bytes)
+
+
+async def test_part_without_a_disposition_is_refused(piece_bytes: int) -> None:
+    with pytest.raises(BadUpload, match="malformed or absent"):
+        await passes([part("a"), "--b\r\n\r\ntext\r\n", part("c")], piece_bytes)
 
 
 async def test_headers_of_a_part_have_a_limit(piece_bytes: int) -> None:

@@ -242,7 +242,7 @@ async def test_only_a_whole_multipart_body_is_pinned(
     tmp_path: Path, content_type: str, end: bytes, expected: int
 ) -> None:
     async def byte_by_byte():
-        for byte in b"--b\r\n\r\nhello" + end:
+        for byte in b"--b\r\nContent-Disposition: form-data\r\n\r\nhello" + end:
             yield bytes([byte])
 
     headers = {"Content-Type": content_type.encode()}
@@ -304,6 +304,14 @@ async def test_ipfs_daemon_that_fails_the_upload_and_its_check_at_once_gives_one
     cluster.identity, cluster.add = die, add
 
     assert 503 == (await _add(tmp_path, cluster=cluster))[0]
+
+
+async def test_upload_with_too_many_folders_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(importer, "MAX_FOLDERS", 0)
+
+    assert 400 == (await _add(tmp_path))[0]
 
 
 async def test_unknown_chunker_is_a_bad_request(tmp_path: Path) -> None:
