@@ -422,8 +422,8 @@ paths:
           schema: {type: boolean, default: true}
         - name: format
           in: query
-          description: IPFS Cluster's `car` is refused.
-          schema: {enum: [unixfs], default: unixfs}
+          description: With `car`, the only part is a [CAR file](../uploads.md#car-files), and its root is pinned.
+          schema: {enum: [unixfs, car], default: unixfs}
         - name: shard
           in: query
           description: Sharding is refused.
@@ -467,13 +467,13 @@ paths:
               schema: {type: array, items: {$ref: "#/components/schemas/Added"}}
         "400":
           $ref: "#/components/responses/Error"
-          description: An option or the body is malformed.
+          description: An option or the body is malformed, or the DAG of a CAR is incomplete.
         "500":
           $ref: "#/components/responses/Error"
           description: Too few members can hold content.
         "502":
           $ref: "#/components/responses/Error"
-          description: The IPFS daemon refused the files, or too few holders took the blocks.
+          description: The IPFS daemon could not store the files, or too few holders took the blocks.
         "503":
           $ref: "#/components/responses/Unavailable"
           description: The IPFS daemon does not answer, or the pin cannot be committed now.
@@ -1500,9 +1500,9 @@ components:
       properties:
         name: {type: string, description: The path in the upload.}
         cid: {type: [string, "null"], description: It is null in a line of progress.}
-        size: {type: integer, description: The size of all its blocks in bytes.}
+        size: {type: integer, description: "The size of all its blocks in bytes. For a CAR, the length of the file at its root."}
         allocations: {type: array, items: {type: string}, description: The peer IDs of the holders.}
-        bytes: {type: integer, description: "How much of the file was read, in a line of progress."}
+        bytes: {type: integer, description: "How much of the file was read, in a line of progress. For a CAR, the data of all its blocks."}
     AddFailure:
       description: The last line of an upload that failed after a line of progress.
       type: object

@@ -13,12 +13,14 @@ from __future__ import annotations
 import logging
 from collections.abc import (
     AsyncGenerator,
+    AsyncIterable,
     AsyncIterator,
     Awaitable,
     Callable,
     Collection,
     Iterable,
     Iterator,
+    Mapping,
 )
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
@@ -30,7 +32,7 @@ import trio
 from keys.peer_id import PeerID
 from node.api.store import AsyncContentStore, ContentStore
 from node.config.settings import IPFSConfig
-from node.errors import IPFSError
+from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import (
     LIST_PAGE_PINS,
     HeldPin,
@@ -233,6 +235,23 @@ class StoreConnector(IPFSDaemon):
         if not self._config.node_multiaddr:
             raise IPFSError(TAKES_NO_BLOCKS)
         await super().put_block(cid, data)
+
+    def add(
+        self, body: AsyncIterable[bytes], content_type: str, options: Mapping[str, str]
+    ) -> AsyncIterator[dict[str, Any]]:
+        self._check_takes_uploads()
+        return super().add(body, content_type, options)
+
+    async def import_car(self, car: AsyncIterable[bytes]) -> int:
+        self._check_takes_uploads()
+        return await super().import_car(car)
+
+    def _check_takes_uploads(self) -> None:
+        if not self._config.node_multiaddr:
+            raise IPFSUnavailable(
+                "this peer has a store of its own, and no IPFS daemon to take an upload; "
+                "upload to another member, or pass ipfs= beside store="
+            )
 
     async def _answer(self, ask: Callable[[], Awaitable[T]]) -> T:
         with trio.move_on_after(self._request_timeout_s), _as_ipfs_error():

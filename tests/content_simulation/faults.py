@@ -161,6 +161,14 @@ FAULTS = (
         "an upload has its copies",
         world=_world("upload", files=40),
     ),
+    _fault(
+        "a partial CAR is sent in part",
+        "http.upload.car_blocks:CarBlocks.blocks",
+        "fromhex, page)",
+        "fromhex, page[:1])",
+        "an upload has its copies",
+        world=_world("upload_car", files=40, faults_s=30),
+    ),
     # Status tells the truth.
     _fault(
         "status does not depend on Kubo",

@@ -17,6 +17,7 @@ import trio
 
 from keys.identity import Identity
 from node.errors import IPFSError
+from node.ipfs.car import CarReader
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from tests.content_simulation.blocks import files_in, links_of, node_cid, split
 
@@ -62,6 +63,8 @@ class KuboModel:
         """Called after a command added, replaced or removed a pin."""
         self.used_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
         """When a command about each CID last began, or a pin of it last waited for a block."""
+        self.stored_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
+        """When a command last wrote each block."""
         self.asked_at = -math.inf
         """When a batch last read the list of all pins, in place of a question about each of its CIDs."""
         self._fetching: list[bytes] = []
@@ -92,7 +95,7 @@ class KuboModel:
     def _store(self, cid: bytes, block: bytes) -> None:
         if cid not in self.blocks and self.size_bytes + len(block) > self.max_bytes:
             raise IPFSError("write blocks: no space left on device")
-        self.blocks[cid] = block
+        self.blocks[cid], self.stored_at[cid] = block, trio.current_time()
 
     async def _fetch(self, cid: bytes, *, is_offline: bool = False) -> bool:
         """Try for a moment to get the block ``cid``. Return whether it is there."""
@@ -129,6 +132,19 @@ class KuboModel:
             cid = raw_sha256_cid(block) if request.query["cid-codec"] == "raw" else node_cid(block)
             self._store(cid, block)
             yield {"Key": cid_text(cid), "Size": len(block)}
+
+    async def _do_dag_import(self, request: Request) -> Answers:
+        assert not request.flag("pin-roots", default=True), "the model imports only without a pin"
+        blocks = CarReader().feed(*files_in(request.body))
+        for cid, block in blocks:
+            await trio.sleep(self.delay_s())
+            if cid not in {raw_sha256_cid(block), node_cid(block)}:
+                raise IPFSError("import failed: mismatch in content integrity")
+            self._store(cid, block)
+        yield {"Stats": {"BlockCount": len(blocks)}}
+
+    async def _do_block_stat(self, request: Request) -> Answers:
+        yield {"Size": len(await self._read(request.cids[0], request))}
 
     async def _do_block_get(self, request: Request) -> Answers:
         yield await self._read(request.cids[0], request)

@@ -21,6 +21,7 @@ REQUESTS = (
     "list_statuses",
 )
 """The methods of ``Users``."""
+_ALWAYS = ("upload", "upload_car", "move")
 FAULTS = (
     "crash",
     "crash_at_next_pin",
@@ -89,7 +90,7 @@ class Profile:
             size=rng.choice([2, 3, 3, 3, 3, 4]),
             has_go_holder=rng.random() < 0.25,
             files=rng.choice([4, 12, 40]),
-            requests=("upload", "move", *rng.sample(REQUESTS, rng.randint(3, len(REQUESTS)))),
+            requests=(*_ALWAYS, *rng.sample(REQUESTS, rng.randint(3, len(REQUESTS)))),
             faults=tuple(rng.sample(FAULTS, rng.randint(0, 5))),
             procedures=tuple(rng.sample(PROCEDURES, rng.randint(0, 4))),
             loses_member=rng.random() < 0.25,

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from node.errors import IPFSError
+from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon, http_client
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from pinstate.pin import PinMode
@@ -22,6 +23,7 @@ from tests.content_simulation.kubo_client import KuboClient
 from tests.interop.conftest import go_binaries  # noqa: F401 - a fixture
 from tests.interop.go_build import build_ipfs
 from tests.interop.kubo import Kubo
+from tests.node.cars import car
 from tests.node.fake_ipfs import CONFIG
 
 
@@ -153,6 +155,30 @@ async def test_added_file_has_the_expected_blocks_and_no_pin(kubo: API, data: by
     assert list(split(data)[1]) == [parse_cid(text) for text in (*links, cid)]
     assert split(data)[1] == dict([block async for block in kubo.daemon.blocks(parse_cid(cid))])
     assert [] == await kubo.pins_of(cid)
+
+
+async def test_car_is_checked_and_stored_without_a_pin_or_a_fetch(
+    pair: tuple[API, API], data: bytes
+) -> None:
+    async def import_car(*blocks: Block) -> int:
+        async def pieces() -> AsyncIterator[bytes]:
+            yield car(root, *blocks)
+
+        return await near.daemon.import_car(pieces())
+
+    near, far = pair
+    root, blocks = split(data)
+    first, *others = map(Block._make, blocks.items())
+    await far.add(data)
+
+    assert len(others) == await import_car(*others)
+    with pytest.raises(IPFSError, match=r"^import failed.*mismatch in content integrity"):
+        await import_car(first._replace(data=b"other data"))
+
+    assert not await near.is_complete(cid_text(root))
+    assert await near.daemon.has_blocks([block.cid for block in others])
+    assert not await near.daemon.has_blocks(list(blocks))
+    assert [] == await near.pins_of(cid_text(root))
 
 
 async def test_garbage_collection_keeps_only_pinned_and_shared_blocks(

@@ -33,6 +33,15 @@ def test_short_run_with_a_store_keeps_all_content() -> None:
     assert journal.events["stores"]
 
 
+def test_short_run_with_car_uploads_keeps_all_content() -> None:
+    fixed = _SHORT | {"requests": ("upload_car", "upload_car", "remove"), "faults_s": 10}
+    journal = run_seed(0, **fixed, faults=("partition_kubos", "stop_kubo"), procedures=())
+
+    assert journal.violation is None, "\n".join(journal.lines)
+    assert journal.events["upload succeeds"]
+    assert journal.events["partial upload succeeds"]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_overtaken_pin_keeps_the_holders_of_an_upload(seed: int) -> None:

@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 
 import trio
 
+from node.ipfs.car import Block
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin_json import time_text
 from tests.content_simulation.asgi import Reply
@@ -18,6 +19,7 @@ from tests.content_simulation.journal import FILES
 from tests.content_simulation.kubo import KuboPin
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.pinset import Write
+from tests.node.cars import car
 from tests.node.fake_floodsub import wall_clock
 
 _FACTORS = ((1, 1), (1, 1), (1, 1), (1, 2), (2, 2), (2, 3), (-1, -1))
@@ -130,11 +132,47 @@ class Users:
 
     async def upload(self, cid: bytes = b"") -> None:
         cid, machine = cid or self._rng.choice(self._cids), self._cluster.any_python()
+        await self._upload(cid, machine, ADD_OPTIONS, FILES[cid])
+
+    async def upload_car(self) -> None:
+        """Upload a file as one CAR or as two. Some users forget the first of the two."""
+        cid, machine = self._rng.choice(self._cids), self._cluster.any_python()
+        blocks = [Block(*item) for item in split(FILES[cid])[1].items()]
+        self._rng.shuffle(blocks)
+        first = self._rng.choice([0, self._rng.randrange(len(blocks))])
+        if first and self._rng.random() < 0.8:
+            await self._upload_without_pin(cid, machine, blocks[:first])
+        await self._upload(cid, machine, {"format": "car"}, car(cid, *blocks[first:]))
+
+    async def _upload_without_pin(self, cid: bytes, machine: Machine, blocks: list[Block]) -> None:
+        needed, began_at = self._rng.choice([1, 2]), trio.current_time()
+        line = f"POST /add?format=car&no-pin=true&replication={needed}"
+        reply = await machine.request(line, multipart(car(cid, *blocks)))
+        if reply.is_success:
+            self._journal.events["partial upload succeeds"] += 1
+            named = reply.objects[-1]["allocations"]
+            takers = [
+                m
+                for m in self._cluster.machines
+                if all(m.kubo.stored_at[block.cid] >= began_at for block in blocks)
+            ]
+            self._journal.check(
+                len(named) >= needed and len(takers) >= needed,
+                "an upload has its copies",
+                f"a part of {cid_text(cid)} for {named} reached only {takers}",
+            )
+
+    async def _upload(
+        self, cid: bytes, machine: Machine, form: dict[str, str], data: bytes
+    ) -> None:
         write, is_local = self._pinset.expect(cid), self._rng.random() < 0.2
-        options = self._options(write) | ADD_OPTIONS | ({"local": "true"} if is_local else {})
+        options = self._options(write) | form | ({"local": "true"} if is_local else {})
         self._journal.note("user", "uploads", cid_text(cid))
-        reply = await self._send(
-            write, machine, f"POST /add?{urlencode(options)}", multipart(FILES[cid])
+        reply = await self._send(write, machine, f"POST /add?{urlencode(options)}", multipart(data))
+        self._journal.check(
+            not (reply.status == 400 and write.is_committed),
+            "responses are true",
+            f"{write.name} got {reply}",
         )
         # Many clients read no trailers, and take the root CID for a success.
         if reply.status == 200 and any(line.get("cid") == cid_text(cid) for line in reply.objects):

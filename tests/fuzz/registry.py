@@ -10,6 +10,7 @@ from tests.fuzz import (
     proxy_targets,
     storage_targets,
     swarm_targets,
+    upload_targets,
     wire_targets,
 )
 from tests.fuzz.target import Target
@@ -25,6 +26,7 @@ TARGETS: dict[str, Target] = {
         node_targets,
         swarm_targets,
         endpoint_targets,
+        upload_targets,
     )
     for target in module.TARGETS
 }

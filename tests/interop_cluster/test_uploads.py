@@ -10,14 +10,29 @@ from typing import Any
 
 import pytest
 
+from node.ipfs.car import MAX_BLOCK_BYTES, Block
 from pinstate.cid import cid_text, raw_sha256_cid
+from tests.content_simulation.blocks import split
 from tests.interop_cluster.cluster import PATIENCE_S, Cluster, Member, open_cluster
+from tests.node.cars import DAG_JSON, IDENTITY, MD5, SHA256, SHA512, block, car, list_of
 
 pytestmark = pytest.mark.ipfs_cluster
 
 _FORM = {"Content-Type": "multipart/form-data; boundary=end"}
 _HEAD = b'--end\r\nContent-Disposition: form-data; name="file"; filename="file"\r\n\r\n'
 _TAIL = b"\r\n--end--\r\n"
+
+_BAD_OPTIONS = """
+    chunker=zz chunker=size-0 chunker=size-x chunker=size--1 chunker=size-9999999 chunker=rabin-1-2-3
+    chunker=rabin-100-50-200 chunker=rabin-a:20-30-40 hash=zz hash=blake2b-256 hash=md5&cid-version=1
+    hash=identity&cid-version=1 hash=x11&cid-version=1 nocopy=true nocopy=true&raw-leaves=true
+"""
+_BAD_BLOCKS = (
+    block(b"right")._replace(data=b"wrong"),
+    block(b"no JSON", DAG_JSON),
+    block(b"no known codec", 0x9999),
+    block(b"a weak hash", hash_code=MD5),
+)
 
 
 @pytest.fixture(scope="module")
@@ -84,13 +99,22 @@ def test_local_upload_stays_pinned_while_its_holder_cannot_fetch_it(cluster: Clu
     assert (True, False) == (own.holds(cid), has_block(holder, cid))
 
 
-def test_upload_without_pin_puts_its_blocks_on_the_holder(cluster: Cluster) -> None:
-    own, other, holder = cluster.members
-    query = f"no-pin=true&replication=1&user-allocations={holder.peer_id}"
+@pytest.mark.parametrize(
+    ("query", "takers"),
+    [
+        ("", [True, True, True]),
+        ("replication=1&user-allocations={}", [True, False, True]),
+        ("local=true", [True, False, False]),
+    ],
+)
+def test_upload_without_pin_puts_its_blocks_on_the_holders(
+    cluster: Cluster, query: str, takers: list[bool]
+) -> None:
+    own, _, go = cluster.members
 
-    cid = add(own, query, new_text(1000))["cid"]
+    cid = add(own, f"no-pin=true&{query.format(go.peer_id)}", new_text(1000))["cid"]
 
-    assert (True, False) == (has_block(holder, cid), has_block(other, cid))
+    assert takers == [has_block(member, cid) for member in cluster.members]
     assert cid not in own.pins()
     assert not any(member.holds(cid) for member in cluster.members)
 
@@ -101,6 +125,70 @@ def test_response_equals_that_of_go_whatever_kubo_is_set_to(cluster: Cluster) ->
     query, text = f"chunker=size-100&replication=1&user-allocations={go.peer_id}", new_text(1000)
 
     assert add(own, query, text) == add(go, query, text)
+
+
+def test_large_folder_has_the_cid_of_go_whatever_kubo_is_set_to(cluster: Cluster) -> None:
+    own, _, go = cluster.members
+    settings = {"UnixFSHAMTDirectorySizeEstimation": "disabled", "UnixFSDirectoryMaxLinks": 2}
+    own.kubo.run("config", "--json", "Import", json.dumps(settings))
+    names = [b"top/large/%d%b" % (number, b"x" * 4000) for number in range(70)]
+    body = b"\r\n".join(_HEAD.replace(b'"file"\r', b'"%b"\r' % name) + b"text" for name in names)
+
+    ours, theirs = (add(member, "local=true", iter([body, _TAIL])) for member in (own, go))
+
+    assert ("top", theirs["cid"], theirs["size"]) == (ours["name"], ours["cid"], ours["size"])
+    assert own.holds(ours["cid"])
+
+
+@pytest.mark.parametrize(
+    ("query", "body"),
+    [
+        *((query, b"text" * 99) for query in _BAD_OPTIONS.split()),
+        ("wrap-with-directory=true", b"twice\r\n" + _HEAD),
+        ("", b"\r\n" + _HEAD[:-2] + b"no header\r\n\r\n"),
+        ("", b"\r\n" + _HEAD[:-2] + b"Content-Type: a/\r\n\r\n"),
+        ("", b"\r\n--end--junk\r\n"),
+        *(("format=car", car(bad.cid, bad)) for bad in _BAD_BLOCKS),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_mistake_that_only_kubo_finds_gets_400(cluster: Cluster, query: str, body: bytes) -> None:
+    line = add(cluster.members[0], query, iter([_HEAD + body + _TAIL]))
+
+    assert (400, "not-done") == (line["code"], line["outcome"]), line
+
+
+def test_response_to_a_car_equals_that_of_go(cluster: Cluster) -> None:
+    own, _, go = cluster.members
+    root, blocks = split(new_text(100).encode())
+    body = [_HEAD, car(root, *map(Block._make, blocks.items())), _TAIL]
+    query = f"format=car&replication=1&user-allocations={go.peer_id}"
+
+    assert add(own, query, iter(body)) == add(go, query, iter(body))
+
+
+@pytest.mark.parametrize("number", [1, 2], ids=["python", "go"])
+def test_holder_has_a_dag_that_came_in_two_cars(
+    cluster: Cluster, tmp_path: Path, number: int
+) -> None:
+    own, holder = cluster.members[0], cluster.members[number]
+    first = [block(os.urandom(9), hash_code=code) for code in (SHA512, IDENTITY, SHA256)]
+    large = block(os.urandom(MAX_BLOCK_BYTES))
+    root = list_of(*first, large)
+    (tmp_path / "first").write_bytes(car(root.cid, *first))
+    (tmp_path / "last").write_bytes(car(root.cid, large, root))
+    add_car = f"add --format car -Q --rmin 1 --rmax 1 --allocations {holder.peer_id}".split()
+    cid = cid_text(root.cid)
+
+    early = own.daemon.command(*add_car, str(tmp_path / "last"))
+    assert ("", True) == (early.stdout, "whole DAG" in early.stderr)
+    assert cid == own.ctl(*add_car, "--no-pin", str(tmp_path / "first")).stdout.strip()
+    assert all(has_block(holder, cid_text(each.cid)) for each in first)
+    assert (False, False) == (cid in own.pins(), own.holds(cid))
+    done = own.daemon.command(*add_car, str(tmp_path / "last"))
+
+    assert (cid, True) == (done.stdout.strip(), holder.holds(cid)), done.stderr
+    cluster.wait_until(lambda: not own.holds(cid), "the temporary pin is removed")
 
 
 def test_body_that_ends_within_the_head_of_its_second_file_is_refused(cluster: Cluster) -> None:

@@ -63,6 +63,14 @@ def test_add_uploads_a_folder_as_ipfs_add_does(
     } == parts_of(daemon.requests[0])
 
 
+def test_add_takes_one_file_as_a_car(run: Run, daemon: FakeDaemon, folder: Path) -> None:
+    add, file = ("--host", daemon.url, "add", "--format", "car"), str(folder / "empty")
+
+    for paths in ([file, file], ["-r", str(folder)]):
+        assert "takes one file" in run(*add, *paths).err
+    assert [] == daemon.requests
+
+
 def test_add_includes_hidden_files_if_asked(run: Run, daemon: FakeDaemon, folder: Path) -> None:
     run("--host", daemon.url, "add", "-r", "--hidden", str(folder))
 

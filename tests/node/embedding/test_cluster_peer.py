@@ -108,8 +108,9 @@ async def test_each_failure_has_the_class_of_its_outcome(tmp_path: Path) -> None
             await peer.pin(cid(1), replication=2)
         with pytest.raises(NotFound):
             await peer.unpin(cid(1))
-        with pytest.raises(Unavailable, match="no IPFS daemon"):
-            await peer.add(b"text")
+        for is_car in (False, True):
+            with pytest.raises(Unavailable, match="no IPFS daemon to take an upload"):
+                await peer.add(b"text", car=is_car)
         with pytest.raises(WaitFailed, match="the tape is torn"):
             await peer.pin(cid(1), wait=True)
         assert await peer.get(cid(1)) is not None
