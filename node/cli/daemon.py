@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from node.cli.options import Options, daemon_options
+from node.cli.options import Options, daemon_options, split_commas
 
 if TYPE_CHECKING:
     from node.monitoring.log_levels import LogLevels
@@ -32,6 +32,17 @@ _GO_ONLY = "No effect, as in ipfs-cluster-service under Raft."
 @click.option(
     "--log-format", type=click.Choice(["text", "json"]), default="text", help="Log format [text]."
 )
+@click.option(
+    "--bootstrap",
+    "-j",
+    multiple=True,
+    metavar="ADDR,ADDR",
+    help="Multiaddrs of members. A new peer joins their cluster. A member keeps its log, and only "
+    "connects to them.",
+)
+@click.option(
+    "--leave", "-x", is_flag=True, help="Leave the cluster at the stop; the next start joins again."
+)
 @click.option("--stats", is_flag=True, help="Serve the metrics port, as with enable_stats.")
 @click.option("--tracing", is_flag=True, help="No effect but a warning: this peer sends no traces.")
 @click.option("--upgrade", "-u", is_flag=True, expose_value=False, help=_GO_ONLY)
@@ -43,6 +54,8 @@ def daemon_command(
     listen: tuple[str, ...],
     api_listen: tuple[str, ...],
     log_format: str,
+    bootstrap: tuple[str, ...],
+    leave: bool,
     stats: bool,
     tracing: bool,
 ) -> None:
@@ -59,7 +72,7 @@ def daemon_command(
     from node.errors import NodeError
     from node.monitoring.log_output import LogOutput
 
-    flags = {"CLUSTER_METRICS_ENABLESTATS": stats}
+    flags = {"CLUSTER_METRICS_ENABLESTATS": stats, "CLUSTER_LEAVEONSHUTDOWN": leave}
     is_json = log_format == "json"
     log = LogOutput(open(2, "wb", buffering=0, closefd=False), is_json=is_json)  # noqa: SIM115 - stderr
     try:
@@ -72,6 +85,7 @@ def daemon_command(
                 environ={**os.environ, **{name: "true" for name in flags if flags[name]}},
                 listen_multiaddrs=listen,
                 api_listen_multiaddrs=api_listen,
+                bootstrap_multiaddrs=split_commas(",".join(bootstrap)),
                 log_levels=_log_levels(options),
             )
         )

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
+import sys
 from typing import TYPE_CHECKING
 
 import click
 
 from node.cli.console import print_fields, print_json, warn
-from node.cli.options import Options, folder_options
+from node.cli.options import Options, folder_options, split_commas
 
 if TYPE_CHECKING:
     from node.maintenance.folder_setup import NewPeer
@@ -35,7 +37,10 @@ if TYPE_CHECKING:
     help="Start a new cluster with these other peers: multiaddrs ending in /p2p/ID.",
 )
 @click.option(
-    "--custom-secret", is_flag=True, help="Use an existing cluster secret: CLUSTER_SECRET, or ask."
+    "--custom-secret",
+    "-s",
+    is_flag=True,
+    help="Use an existing cluster secret: CLUSTER_SECRET, or ask.",
 )
 @click.option("--peername", default="", help="A name for people [the host's name].")
 @click.option(
@@ -62,15 +67,26 @@ if TYPE_CHECKING:
 )
 @click.option(
     "--consensus",
-    type=click.Choice(["raft"]),
-    expose_value=False,
+    type=click.Choice(["raft", "crdt"]),
+    metavar="raft",
     help="No effect; accepted because ipfs-cluster-service has it.",
 )
 @click.option(
+    "--datastore",
+    type=click.Choice(["pebble", "badger", "badger3", "leveldb"]),
+    expose_value=False,
+    help="No effect, as in ipfs-cluster-service under Raft.",
+)
+@click.option(
+    "--randomports", is_flag=True, help="Listen on ports that are free now, not on the usual ones."
+)
+@click.option(
     "--force",
+    "-f",
     is_flag=True,
     help="Replace the configuration; keep identity, secret and API passwords.",
 )
+@click.argument("source", required=False, metavar="")
 @folder_options
 def init_command(
     options: Options,
@@ -85,7 +101,10 @@ def init_command(
     api_listen: tuple[str, ...],
     pinning_listen: str | None,
     ipfs: str | None,
+    consensus: str | None,
+    randomports: bool,
     force: bool,
+    source: str | None,
 ) -> None:
     """Create the folder of a new peer: identity, cluster secret and service.json.
 
@@ -97,19 +116,24 @@ def init_command(
     To start a new cluster with several peers, run `raft-node init` on each machine, which prints its
     peer ID. Then run it again on each with --force, --custom-secret and --peers. Use the same secret
     on all machines, and name all other peers.
+
+    The CLUSTER_... variables are saved, also CLUSTER_ID with CLUSTER_PRIVATEKEY. An empty
+    CLUSTER_SECRET means a cluster without a secret.
     """
     from node.config import load_config
     from node.config.settings import NON_VOTER
-    from node.maintenance.folder_setup import NewPeer, create_folder
+    from node.maintenance.folder_setup import NO_SECRET_WARNING, NewPeer, create_folder
 
-    if non_voter and not _split(join):
+    _refuse_unsupported(consensus, source)
+    force = force or options.force
+    if non_voter and not split_commas(join):
         raise click.UsageError("--non-voter needs --join")
     folder = options.folder()
     keeps_secret = force and folder.service_json.exists()
     needs_secret = bool(join or wait) and not keeps_secret
     peer = NewPeer(
-        peers=_split(peers),
-        join=_split(join),
+        peers=split_commas(peers),
+        join=split_commas(join),
         is_waiting=wait,
         secret_hex=_read_secret(is_asked=custom_secret, is_needed=needs_secret),
         peername=peername,
@@ -117,11 +141,17 @@ def init_command(
         api_listen_multiaddrs=api_listen,
         pinning_listen_multiaddrs=_addresses(pinning_listen),
         ipfs_multiaddr="" if ipfs == "none" else ipfs,
+        environ={**(_random_ports() if randomports else {}), **os.environ},
         is_rewritten=force,
         settings={NON_VOTER: True} if non_voter else {},
     )
     was_member = folder.member_file.exists()
     made = create_folder(folder, peer)
+    config = load_config(folder)
+    if made.unsaved_variables:
+        warn(f"not saved in service.json: {', '.join(made.unsaved_variables)}")
+    if not config.cluster.secret_hex:
+        warn(NO_SECRET_WARNING)
     if was_member and made.members:
         warn(
             "this peer was a member of a cluster, and will found a new one. If the old one still "
@@ -137,10 +167,45 @@ def init_command(
             "cluster": _describe_cluster(made.members, peer)
             + (", as a non-voter" if non_voter else ""),
             "secret": _describe_secret(peer.secret_hex, is_kept=keeps_secret),
-            "content": load_config(folder).ipfs.summary,
+            "content": config.ipfs.summary,
             "next": "raft-node daemon" + (f" -c {folder.path}" if options.config else ""),
         }
     )
+
+
+def _refuse_unsupported(consensus: str | None, source: str | None) -> None:
+    if consensus == "crdt":
+        raise click.UsageError(
+            "--consensus crdt is not supported: this peer speaks only Raft. For a new cluster, use "
+            "--consensus raft (in a container, IPFS_CLUSTER_CONSENSUS=raft). To convert a CRDT cluster, "
+            "stop it, and give the output of `ipfs-cluster-service state export` to `raft-node state "
+            "import` (docs/migration.md)"
+        )
+    if source is not None:
+        # The argument is not shown, because a URL may contain a password.
+        raise click.UsageError(
+            "unexpected extra argument. A configuration at a URL is not supported: run `raft-node "
+            "init`, and replace service.json with a copy of that file. To name the folder, use -c"
+        )
+
+
+def _random_ports() -> dict[str, str]:
+    """Return the variables that move the usual listeners to ports that are free now."""
+    import socket
+    from contextlib import ExitStack
+
+    hosts = {
+        "CLUSTER_LISTENMULTIADDRESS": "0.0.0.0",  # noqa: S104 - the default of this setting
+        "CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS": "127.0.0.1",
+        "CLUSTER_PINSVCAPI_HTTPLISTENMULTIADDRESS": "127.0.0.1",
+    }
+    variables = {}
+    with ExitStack() as bound:  # All stay bound, so that the ports differ.
+        for name, host in hosts.items():
+            probe = bound.enter_context(socket.socket())
+            probe.bind((host, 0))
+            variables[name] = f"/ip4/{host}/tcp/{probe.getsockname()[1]}"
+    return variables
 
 
 def _describe_cluster(members: list[str], peer: NewPeer) -> str:
@@ -153,24 +218,24 @@ def _describe_cluster(members: list[str], peer: NewPeer) -> str:
     return f"new, with {len(members)} members"
 
 
-def _describe_secret(given: str, *, is_kept: bool) -> str:
-    if given:
-        return "as given"
+def _describe_secret(given: str | None, *, is_kept: bool) -> str:
+    if given is not None:
+        return "as given" if given else "none"
     return "kept" if is_kept else "new, in service.json; all members need the same one"
 
 
-def _read_secret(*, is_asked: bool, is_needed: bool) -> str:
-    """Return the given secret or "". It is never an argument, which other users could read."""
-    import os
-    import sys
+def _read_secret(*, is_asked: bool, is_needed: bool) -> str | None:
+    """Return the given secret, "" for no secret, or None if nothing is given.
 
-    given = os.environ.get("CLUSTER_SECRET", "")
-    if given or not (is_asked or is_needed):
+    The secret is never an argument, which other users could read.
+    """
+    given = os.environ.get("CLUSTER_SECRET")
+    if given is not None or not (is_asked or is_needed):
         return given
     if not is_asked and not sys.stdin.isatty():
         raise click.UsageError(
             "a peer that joins a cluster needs its secret: set CLUSTER_SECRET, or run this command in "
-            "a terminal, where it asks for the secret"
+            'a terminal, where it asks for the secret. If the cluster has none, set CLUSTER_SECRET=""'
         )
     return click.prompt("Cluster secret (64 hexadecimal digits)", hide_input=True, err=True)
 
@@ -180,7 +245,3 @@ def _addresses(text: str | None) -> tuple[str, ...] | None:
     if text is None:
         return None
     return () if text == "none" else (text,)
-
-
-def _split(text: str) -> tuple[str, ...]:
-    return tuple(part.strip() for part in text.split(",") if part.strip())

@@ -132,6 +132,11 @@ def time_option(*names: str, text: str) -> _Decorator:
     return click.option(*names, type=_seconds, metavar="TIME", help=text)
 
 
+def split_commas(text: str) -> tuple[str, ...]:
+    """Return the items of a comma-separated list, without empty ones."""
+    return tuple(part.strip() for part in text.split(",") if part.strip())
+
+
 def _seconds(text: str) -> float:
     from node.config.durations import parse_duration
 
@@ -141,6 +146,13 @@ def _seconds(text: str) -> float:
         raise click.BadParameter(str(error)) from error
 
 
+class _LevelsText(click.Choice[str]):
+    """Offers the plain levels for completion, and accepts any text. The daemon checks it."""
+
+    def convert(self, value: object, param: object, ctx: object) -> str:  # noqa: ARG002 - click's signature
+        return str(value)
+
+
 _NAMES = {field.name for field in fields(Options)} - {"force"}
 """A command's own ``--force`` stays an argument of that command."""
 _FOLDER = click.option(
@@ -148,7 +160,8 @@ _FOLDER = click.option(
     "--config",
     type=click.Path(file_okay=False),
     metavar="FOLDER",
-    help="The peer's folder [RAFT_NODE_PATH, else ~/.raft-node].",
+    help="The peer's folder [RAFT_NODE_PATH, else a peer in ~/.raft-node, else IPFS_CLUSTER_PATH, "
+    "else a peer without data of Go in ~/.ipfs-cluster, else ~/.raft-node].",
 )
 _OUTPUT = (
     click.option("--enc", type=click.Choice(["text", "json"]), help="Output format [text]."),
@@ -171,6 +184,7 @@ _API = (
 _LOG = (
     click.option(
         "--loglevel",
+        type=_LevelsText(["debug", "info", "warning", "error"]),
         metavar="LEVELS",
         help="Log level of the daemon: debug, info, warning or error, also for single components, as "
         "in error,raft:debug [IPFS_CLUSTER_LOG_LEVEL, else service.json].",

@@ -11,10 +11,14 @@ from typing import Final
 from keys.errors import InvalidIdentity
 from keys.identity import Identity
 from node import limits
+from node.config.identity_variables import identity_of_environment
 from node.errors import FolderError
 from raft_over_libp2p.deprecation import warn_deprecated
 
 DEFAULT_FOLDER: Final = "~/.raft-node"
+_GO_FOLDER: Final = "~/.ipfs-cluster"
+_GO_DATA: Final = ("pebble", "badger", "badger3", "leveldb")
+"""The folders in which a Go peer keeps the state of a CRDT cluster."""
 PINNED_BY_GO: Final = "pinned-by-go"
 """A file with the CIDs that a Go peer held when its folder was migrated, one per line. It lies next to
 ``Folder.ipfs_pins``, which takes them over at the next start."""
@@ -28,9 +32,20 @@ class Folder:
 
     @staticmethod
     def find(option: str | Path | None, environ: Mapping[str, str] = os.environ) -> Folder:
-        """Return the folder ``option``, else RAFT_NODE_PATH, else ``~/.raft-node``."""
-        named = option or environ.get("RAFT_NODE_PATH") or DEFAULT_FOLDER
-        return Folder(Path(named).expanduser().absolute())
+        """Return the folder ``option``, else the first of these that applies.
+
+        RAFT_NODE_PATH; ``~/.raft-node`` if it has a peer; IPFS_CLUSTER_PATH; ``~/.ipfs-cluster`` if it
+        has a peer without data of Go; ``~/.raft-node``.
+        """
+        if named := option or environ.get("RAFT_NODE_PATH"):
+            return _folder_at(named)
+        own, go = _folder_at(DEFAULT_FOLDER), _folder_at(_GO_FOLDER)
+        if _has_peer(own):
+            return own
+        if named := environ.get("IPFS_CLUSTER_PATH"):
+            return _folder_at(named)
+        # Nobody named this folder, so no command may touch it while a Go peer uses it.
+        return go if _has_peer(go) and not _has_go_data(go) else own
 
     @property
     def service_json(self) -> Path:
@@ -68,8 +83,19 @@ class Folder:
         """Exists while this peer accepts no new pins (``raft-node peers drain``)."""
         return self.path / "draining"
 
-    def load_identity(self) -> Identity:
-        """Read ``identity.json``; raises FolderError if that fails."""
+    def load_identity(self, environ: Mapping[str, str] = os.environ) -> Identity:
+        """Return the identity in CLUSTER_ID and CLUSTER_PRIVATEKEY, else that in ``identity.json``.
+
+        The data folder records its peer's ID, and cannot be opened with another identity.
+
+        Raises:
+            FolderError: the file cannot be used.
+            ConfigError: the variables cannot be used.
+
+        """
+        return identity_of_environment(environ, self._read_identity) or self._read_identity()
+
+    def _read_identity(self) -> Identity:
         try:
             return Identity.load(self.identity_json)
         except (InvalidIdentity, OSError) as error:
@@ -96,7 +122,7 @@ class Folder:
             if not file.is_file():
                 raise FolderError(
                     f"{file} does not exist. Run `raft-node init` first, or use -c or RAFT_NODE_PATH "
-                    "for the folder of an existing peer."
+                    f"for the folder of an existing peer.{_advice_on_go_folder(self)}"
                 )
 
     def check_not_go(self, data_folder: Path) -> None:
@@ -110,6 +136,32 @@ class Folder:
                 f"{data_folder / 'raft.db'} is the Raft log of a Go peer (ipfs-cluster-service). "
                 "Convert the folder with `raft-node migrate from-go`, or use an empty one."
             )
+
+
+def _folder_at(path: str | Path) -> Folder:
+    # Unlike Path.expanduser, this works in a container whose user has no home.
+    return Folder(Path(os.path.expanduser(path)).absolute())  # noqa: PTH111
+
+
+def _has_peer(folder: Folder) -> bool:
+    # Unlike Path.exists, this works in a service that may not read its user's home.
+    return any(map(os.path.exists, (folder.service_json, folder.identity_json)))
+
+
+def _has_go_data(folder: Folder) -> bool:
+    has_store = any(os.path.exists(folder.path / name) for name in _GO_DATA)  # noqa: PTH110
+    is_ours = os.path.exists(folder.raft / "FORMAT")  # noqa: PTH110
+    return os.path.isfile(folder.raft / "raft.db") or (has_store and not is_ours)  # noqa: PTH113
+
+
+def _advice_on_go_folder(missing: Folder) -> str:
+    go = _folder_at(_GO_FOLDER)
+    if missing != _folder_at(DEFAULT_FOLDER) or not _has_go_data(go):
+        return ""
+    return (
+        f" {go.path} has a Go peer. To replace it, stop it and run "
+        f"`raft-node migrate from-go {go.path}`."
+    )
 
 
 def read_limited(path: Path) -> bytes:

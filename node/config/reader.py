@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from node.config.durations import parse_duration
 from node.config.findings import Findings
+from node.config.identity_variables import IDENTITY_VARIABLES
 from node.config.schema import (
     COMPONENTS,
     SECTIONS,
@@ -32,8 +33,6 @@ NO_ADDRESS: Final = (
 )
 
 _NOT_AN_OBJECT: Final = "the value (not shown) is not allowed; it must be an object"
-_IDENTITY_VARIABLES: Final = frozenset({"CLUSTER_ID", "CLUSTER_PRIVATEKEY"})
-"""They replace identity.json, and not the retired keys of the same names in ``cluster``."""
 
 
 class SettingsReader:
@@ -46,7 +45,7 @@ class SettingsReader:
         self._variables = {
             name: text
             for name, text in environ.items()
-            if name.startswith("CLUSTER_") and name not in _IDENTITY_VARIABLES
+            if name.startswith("CLUSTER_") and name not in IDENTITY_VARIABLES
         }
         """The variables that no setting has taken yet."""
         self._malformed: set[str] = set()

@@ -77,6 +77,7 @@ class ClusterConfig:
     """Whether this peer decides no change of the pinset."""
     no_announce_multiaddrs: tuple[str, ...] = ()
     """Addresses, and networks such as ``/ip4/10.0.0.0/ipcidr/8``, that this peer does not announce."""
+    leave_on_shutdown: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -372,6 +373,7 @@ def _cluster_config(folder: Folder, table: _Values, own: _Values) -> ClusterConf
         state_sync_interval_s=table["state_sync_interval"],
         pin_recover_interval_s=table["pin_recover_interval"],
         disable_repinning=table["disable_repinning"],
+        leave_on_shutdown=table["leave_on_shutdown"],
     )
 
 

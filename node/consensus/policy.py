@@ -44,8 +44,8 @@ def policy_of(consensus: ServedConsensus, *, may_join: bool = True) -> Authorise
         return (
             service_id in _OPEN
             or consensus.is_trusted(caller)
-            # A peer without a cluster does not know yet which member will add it.
-            or (service_id == CONNECT_TO and not consensus.peers())
+            # A new or removed peer does not know yet which member will add it.
+            or (service_id == CONNECT_TO and consensus.peer_id not in consensus.peers())
             or (may_join and _peer_to_add(service_id, argument) == caller.multihash)
         )
 

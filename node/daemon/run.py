@@ -13,6 +13,7 @@ import trio
 from starlette.types import ASGIApp
 
 from node.config import Folder, NodeConfig, load_config
+from node.daemon.bootstrap import bootstrap_variables, why_not_joined
 from node.daemon.interpreter import sort_in, tune_interpreter
 from node.daemon.open_files import ConnectionLimits, allow_connections
 from node.daemon.reload import ReloadableAPI, Reloader
@@ -53,14 +54,19 @@ class Daemon:
     """The process's variables, and those that flags such as ``--stats`` stand for."""
     listen_multiaddrs: tuple[str, ...] = ()
     api_listen_multiaddrs: tuple[str, ...] = ()
+    bootstrap_multiaddrs: tuple[str, ...] = ()
     log_levels: LogLevels = field(default_factory=LogLevels)
     """The overall level overrides service.json until the log level is changed there."""
 
     def read_config(self) -> NodeConfig:
         """Read service.json, and apply the environment and the flags."""
+        environ = dict(self.environ)
+        if self.bootstrap_multiaddrs:
+            own = self.folder.load_identity(environ).peer_id
+            environ |= bootstrap_variables(self.bootstrap_multiaddrs, own)
         return load_config(
             self.folder,
-            self.environ,
+            environ,
             listen_multiaddrs=self.listen_multiaddrs,
             api_listen_multiaddrs=self.api_listen_multiaddrs,
         )
@@ -80,7 +86,7 @@ def run_daemon(daemon: Daemon) -> None:
     daemon.folder.check_initialised()
     config = daemon.read_config()
     daemon.log.set_levels(daemon.log_levels, config.log_level)
-    peer = StoredPeer.read(config)
+    peer = StoredPeer.read(config, daemon.environ)
     connections = allow_connections(has_proxy=config.proxy.is_enabled)
     sort_in(daemon.folder.path, daemon.environ)
     try:
@@ -108,7 +114,7 @@ async def _run(daemon: Daemon, peer: StoredPeer, connections: ConnectionLimits) 
         except* DatabaseDamaged as errors:
             logger.warning("%s. The peer starts again, and rebuilds it", _first_of(errors))
         if not signals.stop.is_set():
-            peer = StoredPeer.read(daemon.read_config())
+            peer = StoredPeer.read(daemon.read_config(), daemon.environ)
             await _run_once(daemon, peer, connections, signals)
 
 
@@ -138,6 +144,7 @@ async def _run_once(
                     urls={service.label: server.urls for service, server in servers.items()},
                     secret_location=_secret_location(config, daemon.environ),
                 )
+                _warn_of_bootstrap(daemon, running)
                 nursery.start_soon(_reloader(daemon, running).run, signals.reload)
                 async with notifying_systemd(os.environ):
                     await signals.stop.wait()
@@ -158,6 +165,13 @@ async def _watch_start(
         await signals.stop.wait()
         await trio.sleep(_USUAL_START_S)
         start.cancel()
+
+
+def _warn_of_bootstrap(daemon: Daemon, running: RunningPeer) -> None:
+    consensus = running.backend.consensus
+    warning = why_not_joined(daemon.bootstrap_multiaddrs, consensus.peer_id, consensus.peers())
+    if warning and not running.membership.note.exists:
+        running.events.add("warning", "member", warning)
 
 
 def _secret_location(config: NodeConfig, environ: Mapping[str, str]) -> str | None:

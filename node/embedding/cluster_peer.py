@@ -60,6 +60,8 @@ class ClusterPeer(LocalCluster):
 
         A new peer founds a cluster of one, or joins one before the block begins. A new folder saves
         the arguments in its service.json. For an existing folder they override that file in this run.
+        With ``cluster.leave_on_shutdown``, the peer leaves its cluster if the block ends without an
+        exception, and joins again when it is opened next.
 
         Args:
             folder: The peer's folder, as ``raft-node init`` creates it. It may be missing.
@@ -135,7 +137,10 @@ def _check_same_cluster(running: RunningPeer) -> None:
     named = {peer for peer, _ in split_peer_addresses(config.join_multiaddrs)}
     if not members or members & named:
         return
-    if len(members) == 1 and load_config(config.folder, {}).is_bootstrapped:
+    if (
+        members == {str(running.backend.consensus.peer_id)}
+        and load_config(config.folder, {}).is_bootstrapped
+    ):
         raise FolderError(
             f"the peer in {config.folder.path} has founded a cluster and is its only member, so it "
             "cannot join another one. Leave out join= to go on with its pins."
@@ -160,14 +165,16 @@ async def _wait_until_joined(running: RunningPeer, timeout_s: float) -> None:
     """Wait until a peer that joins is in sync. A member does not wait, because the others may be down."""
     consensus = running.backend.consensus
     suffrage = consensus.raft.configuration().suffrage(consensus.raft.server_id)
-    if suffrage in {Suffrage.VOTER, Suffrage.NONVOTER} or not running.stored.config.join_multiaddrs:
+    is_joining = running.stored.config.join_multiaddrs or running.membership.note.exists
+    if suffrage in {Suffrage.VOTER, Suffrage.NONVOTER} or not is_joining:
         return
     try:
         await _wait_until_ready(consensus, timeout_s)
     except RaftError as error:
         reasons = (event.text for event in running.events.latest() if event.component == "member")
         reason = [str(error), *reasons][-1]
-        if consensus.peers() and consensus.peer_id not in consensus.peers():
+        is_outside = consensus.peers() and consensus.peer_id not in consensus.peers()
+        if is_outside and not running.membership.note.exists:
             reason += (
                 ". A removed peer does not ask to join: call add_peer on a member while it opens"
             )

@@ -81,7 +81,7 @@ def open_folder(folder: Folder, arguments: PeerArguments) -> StoredPeer:
     pinning = config.pinning_service
     pinning = pinning if _PINNING_API in settings else _switched_off(pinning)
     proxy = config.proxy if PROXY_LISTEN in settings else _switched_off(config.proxy)
-    return StoredPeer.read(replace(config, api=api, pinning_service=pinning, proxy=proxy))
+    return StoredPeer.read(replace(config, api=api, pinning_service=pinning, proxy=proxy), {})
 
 
 def _settings_of(arguments: PeerArguments) -> dict[str, JSONValue]:
@@ -151,14 +151,16 @@ def _create(
         raise ConfigError(_SOURCE, "secret", "a new peer needs the secret of the cluster to join")
     # A store must not use an IPFS daemon that happens to run at the default address.
     ipfs = "" if has_store else None
-    create_folder(folder, NewPeer(secret_hex=secret_hex, ipfs_multiaddr=ipfs, settings=settings))
+    create_folder(
+        folder, NewPeer(secret_hex=secret_hex or None, ipfs_multiaddr=ipfs, settings=settings)
+    )
 
 
 def _replace_secret(config: NodeConfig, secret_hex: str) -> None:
     """Correct the secret of a peer that could not join with the old one."""
     folder = config.folder
     check_not_running(config)
-    has_log = config.data_folder.exists() and not is_fresh(folder, config.data_folder)
+    has_log = config.data_folder.exists() and not is_fresh(folder, config.data_folder, {})
     if has_log or folder.member_file.exists():
         raise FolderError(
             f"the peer in {folder.path} belongs to a cluster with another secret. Nothing was changed. "

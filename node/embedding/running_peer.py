@@ -6,32 +6,28 @@ Each part stops after the parts that use it, so a request never reaches a stoppe
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from functools import partial
 
 import trio
 from multiaddr import Multiaddr
 
-from keys.peer_id import PeerID
 from node.api.allocator import Allocator
 from node.api.store import AsyncContentStore, ContentStore
-from node.config.peer_multiaddr import split_peer_addresses
 from node.consensus import Consensus
+from node.embedding.own_membership import OwnMembership
 from node.embedding.stored_peer import StoredPeer
-from node.errors import ConfigError
 from node.http.backend import Backend
 from node.http.services import REST_API, Servers
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.store import StoreConnector
+from node.maintenance.folder_setup import NO_SECRET_WARNING
 from node.maintenance.lost_state import member_file_of
 from node.member import Member
 from node.monitoring.events import Events
-from node.peers.join import Joiner
 from node.swarm.addresses import SwarmAddresses, own_addresses
 from node.tracker.record import has_entries
-from raft_over_libp2p.host import DialFailed, PeerSwarm, open_swarm
-from raft_over_libp2p.host.endpoint import dnsaddr_name
+from raft_over_libp2p.host import PeerSwarm, open_swarm
 from raft_over_libp2p.host.limits import MAX_CONNECTIONS
 from raft_over_libp2p.raft.single_error import single_error
 
@@ -45,6 +41,7 @@ class RunningPeer:
     addresses: SwarmAddresses
     events: Events
     servers: Servers
+    membership: OwnMembership
 
 
 @asynccontextmanager
@@ -57,6 +54,8 @@ async def run_peer(
     allocator: Allocator | None = None,
 ) -> AsyncIterator[RunningPeer]:
     """Run ``peer`` until the block ends. A new peer joins its cluster in the background.
+
+    With ``leave_on_shutdown``, the peer leaves its cluster if the block ends without an exception.
 
     Raises:
         ListenFailed, StorageError: the peer cannot start, or its disk has failed.
@@ -94,12 +93,15 @@ async def run_peer(
                     swarm, addresses, consensus, ipfs, config, peer.identity, events,
                     allocator=allocator,
                 )  # fmt: skip
-                running = RunningPeer(peer, member.backend, addresses, events, servers)
+                membership = OwnMembership(peer, swarm, addresses, consensus, member.client, events)
+                running = RunningPeer(peer, member.backend, addresses, events, servers, membership)
                 async with _serve(running, member, swarm):
                     yield running
 
 
 def _warnings(peer: StoredPeer, *, has_store: bool) -> Iterator[str]:
+    if peer.secret is None:
+        yield NO_SECRET_WARNING
     if peer.previous_secret:
         yield (
             "peers with the previous cluster secret can connect, too. Remove "
@@ -133,46 +135,9 @@ async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> Asyn
             for service, server in running.servers.items():
                 await serving.start(server.run, service.build(backend, config), api_stop)
             background.start_soon(member.run)
-            if not backend.consensus.peers():
-                background.start_soon(_join, running, swarm)
-            for peer_id, address in split_peer_addresses(config.join_multiaddrs):
-                if (peer := PeerID.parse(peer_id)) in backend.consensus.peers():
-                    background.start_soon(_try_to_connect, swarm, peer, address)
+            background.start_soon(running.membership.run)
             yield
             backend.watches.close_all()
             api_stop.set()
+        await running.membership.stop()
         background.cancel_scope.cancel()
-
-
-async def _try_to_connect(swarm: PeerSwarm, member: PeerID, address: str) -> None:
-    """Connect to a member at a configured address, which may be newer than that in the log."""
-    with suppress(DialFailed):
-        if member != swarm.peer_id:
-            await swarm.connect(member, [Multiaddr(address)], is_remembered=False)
-
-
-async def _join(running: RunningPeer, swarm: PeerSwarm) -> None:
-    config, consensus = running.stored.config, running.backend.consensus
-    own = {*running.addresses.own, *own_addresses((), map(str, swarm.listen_addrs))}
-    for peer, address in split_peer_addresses(config.join_multiaddrs):
-        if address in own and not dnsaddr_name(address):  # All members may share a /dnsaddr.
-            raise ConfigError(
-                config.folder.service_json,
-                "consensus.raft_node.join_multiaddresses",
-                f"{address}/p2p/{peer} is this peer itself, not a member of the cluster. Use the "
-                "address that a member's daemon prints: raft-node init --force --join ADDRESS",
-            )
-    members = list(config.join_multiaddrs)
-    if consensus.status().has_lost_state:  # The member that first added it may be gone.
-        members += running.stored.peerstore.without(str(consensus.peer_id)).lines()
-    joiner = Joiner(
-        swarm,
-        running.backend.rpc,
-        list(dict.fromkeys(members)),
-        running.addresses.own,
-        consensus.status,
-        partial(running.events.add, "info", "member"),
-        consensus.raft.confirm_removal,
-        is_non_voter=config.is_non_voter,
-    )
-    await (joiner.join() if config.join_multiaddrs else joiner.wait_for_removal())

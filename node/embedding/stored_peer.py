@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 
@@ -25,15 +26,15 @@ class StoredPeer:
     peerstore: Peerstore
 
     @staticmethod
-    def read(config: NodeConfig) -> StoredPeer:
-        """Read the other files of the folder of ``config``.
+    def read(config: NodeConfig, environ: Mapping[str, str]) -> StoredPeer:
+        """Read the other files of the folder of ``config``. ``environ`` may replace the identity.
 
         Raises:
             FolderError, ConfigError: the peer runs already, or must not start with these files.
 
         """
         folder = config.folder
-        identity = folder.load_identity()
+        identity = folder.load_identity(environ)
         folder.check_not_go(config.data_folder)
         check_not_running(config)
         own = str(identity.peer_id)

@@ -7,22 +7,31 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Final
 
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from node.config.folder import Folder
+from node.config.identity_variables import IDENTITY_VARIABLES, identity_of_environment
 from node.config.schema import JSONValue
 from node.config.service_json import ServiceJSON
 from node.config.settings import load_config
 from node.errors import ConfigError, FolderError
+from node.maintenance.saved_variables import save_variables
 from node.swarm.addresses import Peerstore
 from pinstate.multiaddr_check import parse_multiaddr
 from raft_over_libp2p.host.endpoint import why_cannot_dial, why_cannot_listen
 
+NO_SECRET_WARNING: Final = (
+    "no cluster secret: whoever can connect to this peer's libp2p port can become a member, and can "  # noqa: S105
+    "then read, add and remove all pins. Set cluster.secret, or close that port to other machines with "
+    "a firewall"
+)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NewPeer:
-    """The settings of a new peer. An empty value or None means the default."""
+    """The settings of a new peer. An empty value or None means the default, unless a field says otherwise."""
 
     peers: tuple[str, ...] = ()
     """Full multiaddrs of the other first voters of a new cluster."""
@@ -30,7 +39,8 @@ class NewPeer:
     """Full multiaddrs of members of a running cluster that the peer is to join."""
     is_waiting: bool = False
     """Start no cluster, and wait until a member adds the peer. Implied by ``join``."""
-    secret_hex: str = field(default="", repr=False)
+    secret_hex: str | None = field(default=None, repr=False)
+    """Empty for a cluster without a secret."""
     peername: str = ""
     listen_multiaddrs: tuple[str, ...] = ()
     api_listen_multiaddrs: tuple[str, ...] = ()
@@ -40,6 +50,8 @@ class NewPeer:
     """The HTTP API of this peer's IPFS daemon; "" if it has none."""
     settings: Mapping[str, JSONValue] = field(default_factory=dict)
     """Other values of service.json, by their full names."""
+    environ: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """Variables to save. The other fields take precedence."""
     identity: Identity | None = None
     is_rewritten: bool = False
     """Replace an existing service.json and peerstore; keep the identity, the secret and API passwords."""
@@ -52,6 +64,7 @@ class CreatedPeer:
     peer_id: str
     members: list[str]
     """The peer IDs of the first voters, this one first; empty if the peer joins a cluster."""
+    unsaved_variables: tuple[str, ...] = ()
 
 
 def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
@@ -66,10 +79,11 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
     """
     _check_unused(folder, peer)
     if peer.is_rewritten and folder.identity_json.exists():
-        identity = folder.load_identity()
+        identity = folder.load_identity(peer.environ)
     else:
-        identity = peer.identity or Identity.generate()
-    if peer.is_rewritten and not peer.secret_hex and folder.service_json.exists():
+        given = peer.identity or identity_of_environment(peer.environ, Identity.generate)
+        identity = given or Identity.generate()
+    if peer.is_rewritten and peer.secret_hex is None and folder.service_json.exists():
         peer = replace(peer, secret_hex=load_config(folder, {}).cluster.secret_hex)
     own = str(identity.peer_id)
     if peer.peers and (peer.join or peer.is_waiting):
@@ -78,19 +92,20 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
     to_join = Peerstore.of(peer.join, source="--join")
     check_to_join(to_join, own)
     _check_supported(peer, founders, to_join)
-    members = [] if peer.join or peer.is_waiting else [own, *founders.addresses]
     try:
         folder.path.mkdir(parents=True, exist_ok=True, mode=0o700)
         with tempfile.TemporaryDirectory(prefix=".init-", dir=folder.path) as temporary:
             new = Folder(Path(temporary))
-            _write(new, peer, identity, founders, to_join, _earlier_settings(folder))
-            for file in (new.peerstore, new.service_json, new.identity_json):
+            created = _write(new, peer, identity, founders, to_join, _earlier_settings(folder))
+            for file in (new.peerstore, new.service_json):
                 file.replace(folder.path / file.name)
-        if members:  # The operator asks for a new cluster.
+            if not folder.identity_json.exists():  # CLUSTER_PRIVATEKEY must not destroy a key.
+                new.identity_json.replace(folder.identity_json)
+        if created.members:  # The operator asks for a new cluster.
             folder.member_file.unlink(missing_ok=True)
     except OSError as error:
         raise FolderError(f"cannot create a peer in {folder.path}: {error}") from error
-    return CreatedPeer(own, members)
+    return created
 
 
 def _check_unused(folder: Folder, peer: NewPeer) -> None:
@@ -105,15 +120,15 @@ def _check_unused(folder: Folder, peer: NewPeer) -> None:
     data = folder.raft
     with suppress(ConfigError):
         data = load_config(folder, {}).data_folder
-    if data.exists() and not is_fresh(folder, data):
+    if data.exists() and not is_fresh(folder, data, peer.environ):
         raise FolderError(
             f"{data} holds the log of a cluster that this peer is or was part of. Nothing "
             f"was changed. Choose another folder with -c. Or remove the peer from that cluster, "
-            f"unless it is the only member, and move {data} away."
+            f"unless it is the only member, and run `raft-node state cleanup` or move {data} away."
         )
 
 
-def is_fresh(folder: Folder, path: Path) -> bool:
+def is_fresh(folder: Folder, path: Path, environ: Mapping[str, str]) -> bool:
     """Tell whether the peer in ``folder`` was never a member of a cluster."""
     from raft_over_libp2p.errors import StorageError
     from raft_over_libp2p.storage.data_folder import DataFolder
@@ -121,7 +136,7 @@ def is_fresh(folder: Folder, path: Path) -> bool:
 
     if not folder.identity_json.exists():
         return False
-    own = ServerID(str(folder.load_identity().peer_id))
+    own = ServerID(str(folder.load_identity(environ).peer_id))
     try:
         with DataFolder.open(path, own) as data:
             return data.is_fresh
@@ -175,18 +190,22 @@ def _write(
     founders: Peerstore,
     to_join: Peerstore,
     earlier: ServiceJSON | None,
-) -> None:
+) -> CreatedPeer:
     # All first voters must have the same first configuration, so sort it.
     members: list[JSONValue] = [*sorted((str(identity.peer_id), *founders.addresses))]
     service = ServiceJSON.default(new.service_json)
     if earlier is not None:
         service.keep_api_access(earlier)
-    secret = peer.secret_hex or ClusterSecret.generate().reveal_hex()
-    service.set(("cluster",), "secret", secret)
-    service.set(("cluster",), "peername", peer.peername)
-    service.set(("consensus", "raft"), "init_peerset", members if founders.addresses else [])
-    service.set(("consensus", "raft_node"), "bootstrap", not (peer.join or peer.is_waiting))
-    service.set(("consensus", "raft_node"), "join_multiaddresses", [*to_join.lines()])
+    service.set(("cluster",), "secret", ClusterSecret.generate().reveal_hex())
+    saved = save_variables(service, peer.environ) | IDENTITY_VARIABLES
+    if peer.secret_hex is not None:
+        service.set(("cluster",), "secret", peer.secret_hex)
+    if peer.peername:
+        service.set(("cluster",), "peername", peer.peername)
+    if peer.peers or peer.join or peer.is_waiting:
+        service.set(("consensus", "raft"), "init_peerset", members if founders.addresses else [])
+        service.set(("consensus", "raft_node"), "bootstrap", bool(peer.peers))
+        service.set(("consensus", "raft_node"), "join_multiaddresses", [*to_join.lines()])
     if peer.listen_multiaddrs:
         service.set(("cluster",), "listen_multiaddress", list(peer.listen_multiaddrs))
     if peer.api_listen_multiaddrs:
@@ -202,9 +221,18 @@ def _write(
     try:
         service.update(peer.settings)
         service.write()
-        load_config(new, {})  # Check the settings as the daemon would.
+        # Check the settings as the daemon would, with the same variables and without them.
+        load_config(new, peer.environ)
+        config = load_config(new, {})
     except ConfigError as error:
         # Name only the setting: the user does not know the temporary file.
-        raise ConfigError("init", error.key, str(error).partition(f"{error.key}: ")[2]) from error
+        problem = str(error).partition(f"{error.key}: ")[2].replace(str(new.service_json), "init")
+        raise ConfigError("init", error.key, problem) from error
     identity.save(new.identity_json)
     founders.merged(to_join).write(new.peerstore)
+    own = str(identity.peer_id)
+    return CreatedPeer(
+        own,
+        list(dict.fromkeys((own, *config.init_peerset))) if config.is_bootstrapped else [],
+        tuple(name for name in peer.environ if name.startswith("CLUSTER_") and name not in saved),
+    )

@@ -48,9 +48,7 @@ def report_start(
         report("member", f"{member}  {where}")
     for warning in _warnings(config):
         events.add("warning", "config", warning)
-    if secret_location is None:
-        events.add("warning", "config", "no cluster secret: any libp2p peer may connect")
-    elif own in members:
+    if secret_location is not None and own in members:
         _report_how_to_join(addresses, report, secret_location)
 
 

@@ -11,6 +11,9 @@ A non-voter asks only with ``Consensus.AddNonVoter``. Go peers and earlier relea
 they cannot give it a vote by mistake.
 
 A peer that has lost its Raft state waits until its removal is committed, and then asks in the same way.
+
+A peer that has left returns with its log. That log may be out of date, so it does not show whether the
+peer is a member.
 """
 
 from __future__ import annotations
@@ -120,6 +123,34 @@ class Joiner:
                 "this peer is a voter in spite of non_voter; see `raft-node peers demote`"
             )
 
+    async def rejoin(self, until_member: Callable[[], Awaitable[None]]) -> None:
+        """Have this peer, which has a log, added again. Return when ``until_member`` does.
+
+        It never gives up: the peer may still be a voter that the others need for an election.
+        """
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._keep_asking)
+            await until_member()
+            nursery.cancel_scope.cancel()
+        self._report("this peer is a member of its cluster")
+
+    async def _keep_asking(self) -> None:
+        known = set(map(str, self._status().core.configuration.ids)) - {str(self._own_id)}
+        pause_s = _FIRST_PAUSE_S
+        while True:
+            failures: list[str] = []
+            for member in await with_peer_ids(self._swarm, self._members, failures.append):
+                try:
+                    description = await self._visit(member)
+                    _check_same_cluster(description, known)
+                    await self._ask(member, description)
+                except _AttemptFailed as error:
+                    failures.append(str(error))
+            await trio.sleep(pause_s)
+            reason = "; ".join(failures) or "no leader has confirmed its membership"
+            self._report(f"this peer has not joined again yet: {reason}")
+            pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
+
     async def wait_for_removal(self) -> None:
         """Return when this peer, if it has lost its state, knows that its removal is committed."""
         reported: set[str] = set()
@@ -150,7 +181,7 @@ class Joiner:
             failures: list[str] = []
             for member in await with_peer_ids(self._swarm, self._members, failures.append):
                 try:
-                    await self._ask(member)
+                    await self._ask(member, await self._visit(member))
                 except _AttemptFailed as error:
                     failures.append(str(error))
                 if self._is_member():
@@ -165,7 +196,7 @@ class Joiner:
                 raise NodeError(
                     f"no member added this peer within {limits.JOIN_GIVE_UP_S:g} s: {reason}. "
                     "Fix this and start the daemon again, or name other members with "
-                    "`raft-node init --force --join`."
+                    "--bootstrap or `raft-node init --force --join`."
                 )
             self._report(f"not added yet: {reason}; next attempt in {pause_s:g} s")
             await trio.sleep(pause_s)
@@ -188,11 +219,10 @@ class Joiner:
         if self._confirm_removal is not None and description.cluster_peers:
             await self._confirm_removal(description.cluster_peers)
 
-    async def _ask(self, member: str) -> None:
+    async def _ask(self, member: str, description: PeerDescription) -> None:
         """Ask one member to add this peer, unless it is a member already."""
         peer_text, address = split_peer_address(member)
         peer = PeerID.parse(peer_text)
-        description = await self._visit(member)
         if self._status().has_lost_state:
             raise _AttemptFailed("this peer has lost its Raft state")
         if str(self._own_id) in description.cluster_peers:
@@ -341,6 +371,18 @@ class Joiner:
             ):
                 return suffrage
             await trio.sleep(0.05)
+
+
+def _check_same_cluster(description: PeerDescription, known: set[str]) -> None:
+    """Refuse a cluster without any ``known`` member. A Go leader would add a peer with a foreign log."""
+    if description.id not in description.cluster_peers:
+        raise _AttemptFailed(f"{description.id} is no member itself")
+    if known.isdisjoint(description.cluster_peers):
+        raise _AttemptFailed(
+            f"the cluster of {description.id} has none of the members in this peer's log. If it is "
+            "the same cluster, run `raft-node peers add` there; otherwise stop this peer and run "
+            "`raft-node state cleanup`"
+        )
 
 
 def _progress(status: RaftStatus) -> str:

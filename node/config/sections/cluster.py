@@ -119,6 +119,11 @@ CLUSTER: Final = Component(
             [],
             "Addresses of other peers besides those in that file. Each ends in `/p2p/ID`.",
         ),
+        flag(
+            "leave_on_shutdown",
+            "If true, this peer [leaves the cluster](../members.md#leaving-at-each-stop) when it "
+            "stops, and joins again at its next start.",
+        ),
         *with_effect(
             Effect.IGNORED,
             optional_text("id", "The peer ID. It is in `identity.json`."),
@@ -128,10 +133,6 @@ CLUSTER: Final = Component(
                 "",
                 "The key of the peer. It is in `identity.json`.",
                 is_optional=True,
-            ),
-            flag(
-                "leave_on_shutdown",
-                "A peer that stops removes itself from the cluster. Use `raft-node peers rm`.",
             ),
             flag("enable_relay_hop", "The peer relays connections of other peers.", default=True),
             Setting(

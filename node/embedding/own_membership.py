@@ -1,0 +1,138 @@
+"""Decides at a peer's start whether it asks to be added, and at its stop whether it leaves.
+
+==============================  =========================================================
+The peer has                    At its start, it
+==============================  =========================================================
+no log, and addresses to join   asks those members to add it
+no log, and no such addresses   founds a cluster, or waits to be added
+a log and the absence note      asks all members that it knows of, and keeps its log
+a log without the note          only connects to the addresses
+==============================  =========================================================
+
+``node.peers.leaving`` has the invariants.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+
+import trio
+from multiaddr import Multiaddr
+
+from keys.peer_id import PeerID
+from node.config.peer_multiaddr import split_peer_addresses
+from node.consensus import Consensus
+from node.embedding.stored_peer import StoredPeer
+from node.errors import ConfigError
+from node.monitoring.events import Events
+from node.peers.join import Joiner
+from node.peers.leaving import AbsenceNote, Outcome, is_confirmed_member, leave, until_member
+from node.rpc.client import RpcClient
+from node.swarm.addresses import SwarmAddresses, own_addresses
+from raft_over_libp2p.host import DialFailed, PeerSwarm
+from raft_over_libp2p.host.endpoint import dnsaddr_name
+from raft_over_libp2p.storage.filesystem import RealFileSystem
+
+
+class OwnMembership:
+    """Joins and leaves for one run of a peer."""
+
+    def __init__(
+        self,
+        stored: StoredPeer,
+        swarm: PeerSwarm,
+        addresses: SwarmAddresses,
+        consensus: Consensus,
+        client: RpcClient,
+        events: Events,
+    ) -> None:
+        self._stored = stored
+        self._config = stored.config
+        self._swarm = swarm
+        self._addresses = addresses
+        self._consensus = consensus
+        self._client = client
+        self._events = events
+        self._asking = trio.CancelScope()
+        self.note = AbsenceNote(RealFileSystem(), stored.config.data_folder)
+
+    async def run(self) -> None:
+        """Return when this peer has nothing more to do to be a member.
+
+        Raises:
+            NodeError: no member added this new peer.
+            StorageError: the absence note cannot be used.
+
+        """
+        with self._asking:
+            if not self._consensus.peers():
+                await self._join()
+            elif self.note.exists:
+                await self._rejoin()
+            else:
+                await self._connect_to_named_members()
+
+    async def stop(self) -> None:
+        """Stop asking to be added. Leave the cluster if ``leave_on_shutdown`` is set."""
+        self._asking.cancel()
+        if self._config.cluster.leave_on_shutdown:
+            departure = await leave(self._consensus, self._client, self.note)
+            is_done = departure.outcome is Outcome.DONE
+            self._events.add("info" if is_done else "warning", "member", str(departure))
+        elif is_confirmed_member(self._consensus):  # :meth:`run` may not have noticed it yet.
+            self.note.delete()
+
+    async def _join(self) -> None:
+        config = self._config
+        own = {*self._addresses.own, *own_addresses((), map(str, self._swarm.listen_addrs))}
+        for peer, address in split_peer_addresses(config.join_multiaddrs):
+            if address in own and not dnsaddr_name(address):  # All members may share a /dnsaddr.
+                raise ConfigError(
+                    config.folder.service_json,
+                    "consensus.raft_node.join_multiaddresses",
+                    f"{address}/p2p/{peer} is this peer itself, not a member of the cluster. Use the "
+                    "address that a member's daemon prints: raft-node init --force --join ADDRESS",
+                )
+        # The member that first added a peer which has lost its state may be gone.
+        has_lost_state = self._consensus.status().has_lost_state
+        joiner = self._joiner(asks_all=has_lost_state, is_non_voter=config.is_non_voter)
+        if config.join_multiaddrs:
+            self.note.write(is_non_voter=config.is_non_voter)
+            await joiner.join()
+            self.note.delete()
+        else:
+            self.note.delete()
+            await joiner.wait_for_removal()
+
+    async def _rejoin(self) -> None:
+        joiner = self._joiner(asks_all=True, is_non_voter=self.note.is_non_voter)
+        await joiner.rejoin(partial(until_member, self._consensus))
+        self.note.delete()
+
+    def _joiner(self, *, asks_all: bool, is_non_voter: bool) -> Joiner:
+        members = list(self._config.join_multiaddrs)
+        if asks_all:
+            members += self._stored.peerstore.without(str(self._consensus.peer_id)).lines()
+        return Joiner(
+            self._swarm,
+            self._client,
+            list(dict.fromkeys(members)),
+            self._addresses.own,
+            self._consensus.status,
+            partial(self._events.add, "info", "member"),
+            self._consensus.raft.confirm_removal,
+            is_non_voter=is_non_voter,
+        )
+
+    async def _connect_to_named_members(self) -> None:
+        """Connect to members at their configured addresses, which may be newer than those in the log."""
+        async with trio.open_nursery() as nursery:
+            for peer_id, address in split_peer_addresses(self._config.join_multiaddrs):
+                peer = PeerID.parse(peer_id)
+                if peer in self._consensus.peers() and peer != self._swarm.peer_id:
+                    nursery.start_soon(self._try_to_connect, peer, address)
+
+    async def _try_to_connect(self, member: PeerID, address: str) -> None:
+        with suppress(DialFailed):
+            await self._swarm.connect(member, [Multiaddr(address)], is_remembered=False)

@@ -1,0 +1,203 @@
+"""Removes this peer from its cluster when it stops, in such a way that it can return.
+
+Invariants
+----------
+1. Leaving changes no file but the absence note. The peer keeps its log, its vote and its record of
+   pins. So it cannot vote twice, it stays in the same history, and it unpins only on evidence.
+2. The note is durable before the peer asks to be removed, and before a new peer asks to be added.
+   So a peer that is no member through its own doing has the note, wherever it crashed.
+3. The note is deleted only when the peer is a member, or when its removal was definitely not done.
+4. A peer with a log asks to be added only while it has the note. So ``peers rm`` lasts.
+5. The leader never removes the last voter. The peer does not ask unless a majority of the other
+   voters responds: without them nothing could be committed any more, even after its return.
+
+A request for the removal that arrives only after the peer has restarted and deleted its note acts
+like ``peers rm``.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from enum import Enum
+from pathlib import PurePath
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import trio
+
+from keys.peer_id import PeerID
+from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.methods import CLUSTER_VERSION
+from node.rpc.wire import EMPTY_STRUCT
+from raft_over_libp2p.errors import (
+    NoLeader,
+    NotAMember,
+    NotLeader,
+    OutcomeUnknown,
+    ProposalRefused,
+    RaftError,
+    StorageError,
+)
+from raft_over_libp2p.storage.filesystem import FileSystem, read_file, replace_file
+from raft_over_libp2p.types import Suffrage
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+LEAVE_S: Final = 5.0
+"""For all attempts to leave. ``SHUTDOWN_S`` must also cover running requests and the last snapshot."""
+_PROBE_S: Final = 1.0
+_TRANSFER_S: Final = 1.5
+_RETRY_S: Final = 0.1
+_SYNC_S: Final = 5.0
+_MAX_NOTE_BYTES: Final = 4096
+_VOTER: Final = b"voter\n"
+_NON_VOTER: Final = b"non-voter\n"
+
+
+class AbsenceNote:
+    """A file that says that this peer wants to be a member, and may be none.
+
+    It lies in the data folder, so it is moved away with the log. Methods raise ``StorageError``.
+    """
+
+    def __init__(self, fs: FileSystem, data_folder: PurePath) -> None:
+        self._fs = fs
+        self._folder = str(data_folder)
+        self._path = str(data_folder / "ABSENT")
+
+    @property
+    def exists(self) -> bool:
+        return self._fs.exists(self._path)
+
+    @property
+    def is_non_voter(self) -> bool:
+        """Whether the peer is to be added without a vote. The note must exist."""
+        return read_file(self._fs, self._path, _MAX_NOTE_BYTES) == _NON_VOTER
+
+    def write(self, *, is_non_voter: bool) -> None:
+        """Create or replace the note. Durable on return."""
+        replace_file(self._fs, self._path, _NON_VOTER if is_non_voter else _VOTER)
+
+    def delete(self) -> None:
+        """Delete the note, if it exists. Durable on return."""
+        if self.exists:
+            self._fs.unlink(self._path)
+            self._fs.sync_directory(self._folder)
+
+
+class Outcome(Enum):
+    """Whether a peer has left; the values are for the operator."""
+
+    DONE = "this peer has left the cluster, and joins it again at its next start"
+    NOT_DONE = "this peer did not leave the cluster"
+    UNKNOWN = "it is unknown whether this peer has left the cluster; its next start finds out"
+
+
+class Departure(NamedTuple):
+    """The result of :func:`leave`."""
+
+    outcome: Outcome
+    reason: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.outcome.value}. Reason: {self.reason}" if self.reason else self.outcome.value
+
+
+async def leave(consensus: Consensus, client: RpcClient, note: AbsenceNote) -> Departure:
+    """Remove this peer within ``LEAVE_S``. It must not be asking to be added any more."""
+    raft = consensus.raft
+    if note.exists and not is_confirmed_member(consensus):
+        return Departure(Outcome.UNKNOWN, "it had not finished joining")
+    if not raft.configuration().has(raft.server_id):
+        return Departure(Outcome.NOT_DONE, "it is no member")
+    try:
+        note.write(is_non_voter=not raft.configuration().is_voter(raft.server_id))
+    except StorageError as error:
+        departure = Departure(Outcome.NOT_DONE, str(error))
+    else:
+        departure = await _remove_self(consensus, client, trio.current_time() + LEAVE_S)
+    if departure.outcome is Outcome.NOT_DONE:
+        with suppress(StorageError):  # The next start deletes the note of a member.
+            note.delete()
+    return departure
+
+
+async def _remove_self(consensus: Consensus, client: RpcClient, deadline: float) -> Departure:
+    """Repeat a removal that was definitely not done, because other members may be leaving, too."""
+    raft = consensus.raft
+    departure = Departure(Outcome.NOT_DONE, "the time ran out")
+    with trio.move_on_at(deadline):
+        while True:
+            if obstacle := await _obstacle(consensus, client):
+                return Departure(Outcome.NOT_DONE, obstacle)
+            if raft.is_leader:  # Otherwise the others wait for an election timeout.
+                with suppress(RaftError):
+                    await consensus.transfer_leadership(timeout_s=_TRANSFER_S)
+            # The call ends before the deadline, so that its error tells the outcome.
+            if (left_s := deadline - trio.current_time() - _RETRY_S) <= 0:
+                return departure
+            departure = Departure(Outcome.UNKNOWN, "the leader did not answer in time")
+            try:
+                await consensus.log_rm_peer(consensus.peer_id, timeout_s=left_s)
+            except NotAMember:
+                return Departure(Outcome.NOT_DONE, "it is no member")
+            except (NoLeader, NotLeader, ProposalRefused) as error:
+                departure = Departure(Outcome.NOT_DONE, str(error))
+                await trio.sleep(_RETRY_S)
+            except OutcomeUnknown as error:
+                departure = Departure(Outcome.UNKNOWN, str(error))
+                break
+            else:
+                return Departure(Outcome.DONE)
+    core = consensus.status().core
+    is_removed = core.configuration_committed and not core.configuration.has(core.server_id)
+    return (
+        Departure(Outcome.DONE)
+        if is_removed and departure.outcome is Outcome.UNKNOWN
+        else departure
+    )
+
+
+async def _obstacle(consensus: Consensus, client: RpcClient) -> str:
+    """Return why the other voters cannot go on without this peer, or an empty text."""
+    raft = consensus.raft
+    others = [voter for voter in raft.configuration().voters if voter != raft.server_id]
+    if not others:
+        return "it is the last voter"
+    silent = set(others)
+
+    def has_majority() -> bool:
+        return len(silent) < len(others) / 2
+
+    async def probe(voter: str) -> None:
+        with suppress(CallNotSent, CallOutcomeUnknown, RemoteError):
+            peer = PeerID.parse(voter)
+            await client.call(peer, CLUSTER_VERSION, EMPTY_STRUCT, timeout_s=_PROBE_S)
+            silent.difference_update([voter])
+            if has_majority():
+                nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        for voter in others:
+            nursery.start_soon(probe, voter)
+    if has_majority():
+        return ""
+    return f"the other voters would have no majority; no response from {', '.join(sorted(silent))}"
+
+
+def is_confirmed_member(consensus: Consensus) -> bool:
+    """Tell whether a leader has confirmed that this peer is a member. Its log alone may be out of date."""
+    core = consensus.status().core
+    suffrage = core.configuration.suffrage(core.server_id)
+    is_member = core.configuration_committed and suffrage in {Suffrage.VOTER, Suffrage.NONVOTER}
+    return is_member and consensus.raft.is_in_sync
+
+
+async def until_member(consensus: Consensus) -> None:
+    """Return when :func:`is_confirmed_member` holds."""
+    while True:
+        with suppress(RaftError):
+            await consensus.wait_for_sync(timeout_s=_SYNC_S)
+        if is_confirmed_member(consensus):
+            return
+        await trio.sleep(_RETRY_S)
