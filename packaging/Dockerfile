@@ -12,11 +12,17 @@ COPY raft_over_libp2p raft_over_libp2p
 RUN /opt/raft-node/bin/pip install --no-cache-dir --no-deps --no-build-isolation .
 
 FROM python:3.11-slim
-RUN useradd --uid 9096 --no-create-home raft-node && install -d -o raft-node -g raft-node -m 700 /data
+# A volume that has a peer directly in /data is found through ~/.raft-node.
+RUN useradd --uid 9096 --no-create-home raft-node \
+    && install -d -o raft-node -g raft-node -m 755 /data \
+    && install -d -o raft-node -g raft-node -m 700 /data/ipfs-cluster \
+    && install -d /home/raft-node && ln -s /data /home/raft-node/.raft-node \
+    && ln -s /opt/raft-node/bin/raft-node /usr/local/bin/ipfs-cluster-service
 COPY --from=build /opt/raft-node /opt/raft-node
-ENV PATH=/opt/raft-node/bin:$PATH RAFT_NODE_PATH=/data
+COPY packaging/entrypoint.sh /usr/local/bin/
+ENV PATH=/opt/raft-node/bin:$PATH HOME=/home/raft-node IPFS_CLUSTER_PATH=/data/ipfs-cluster
 USER raft-node
 VOLUME /data
-EXPOSE 9094 9096 9097
-ENTRYPOINT ["raft-node"]
+EXPOSE 9094 9095 9096 9097
+ENTRYPOINT ["/usr/local/bin/entrypoint.sh"]
 CMD ["daemon"]

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import subprocess
 import tomllib
 from configparser import ConfigParser
 from pathlib import Path
+
+import pytest
 
 from node.errors import ExitCode
 
@@ -28,3 +31,35 @@ def test_the_image_contains_all_packages() -> None:
     dockerfile = (_PROJECT / "packaging/Dockerfile").read_text()
 
     assert [] == [name for name in packages if f"\nCOPY {name} {name}\n" not in dockerfile]
+
+
+@pytest.mark.parametrize(
+    ("peer", "arguments", "expected"),
+    [
+        ("", "-l debug daemon", ["init --consensus raft", "-l debug daemon"]),
+        ("volume", "daemon", ["daemon"]),
+        (".raft-node", "daemon", ["daemon"]),
+        ("", "daemon -c other", ["daemon -c other"]),
+        ("", "daemon --help", ["daemon --help"]),
+        ("", "init --peername daemon", ["init --peername daemon"]),
+    ],
+)
+def test_the_container_creates_a_peer_only_for_its_first_daemon(
+    tmp_path: Path, peer: str, arguments: str, expected: list[str]
+) -> None:
+    program = tmp_path / "raft-node"
+    program.write_text('#!/bin/sh\necho "$@"\n')
+    program.chmod(0o700)
+    (tmp_path / peer).mkdir(exist_ok=True)
+    (tmp_path / peer / "service.json").touch()
+    home = str(tmp_path)
+
+    ran = subprocess.run(
+        [_PROJECT / "packaging/entrypoint.sh", *arguments.split()],
+        env={"PATH": home, "HOME": home, "IPFS_CLUSTER_PATH": f"{home}/volume"},
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+
+    assert expected == ran.stdout.splitlines()
