@@ -126,6 +126,8 @@ class TCPTransport(ITransport):
         try:
             connection = await self._connect(endpoint, self._secret)
         except ConnectionClosedError:
+            if self._previous_secret is None:
+                raise
             connection = await self._connect(endpoint, self._previous_secret)
         return RawConnection(connection, initiator=True)
 
