@@ -60,13 +60,14 @@ class SettingsReader:
         return tables
 
     def read_flag(self, flag: str, kind: Kind, addresses: tuple[str, ...]) -> tuple[str, ...]:
-        """Check and return the ``addresses`` that were given with the option ``flag``."""
+        """Check and return the ``addresses`` that were given with the option ``flag``; none if refused."""
         usable = tuple(self._usable(flag, list(addresses)))
         with self.findings.checking("command line", flag):
             check(Setting(flag, kind, []), list(usable))
             if addresses and not usable:
                 raise ValueError(NO_ADDRESS)
-        return tuple(map(str, usable))
+            return tuple(map(str, usable))
+        return ()
 
     def refuse_combination(self, name: str, problem: str) -> None:
         """Refuse the setting ``name``, unless it only has a default in place of a malformed value."""

@@ -18,6 +18,7 @@ from node.config.schema import BALANCED, INFORMERS, JSONValue, Kind
 from node.config.sections.proxy import ProxyTarget, as_api_table, proxy_contradictions, proxy_target
 from node.config.service_json import ServiceJSON
 from node.consensus_config import ConsensusConfig
+from node.errors import ConfigError
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.errors import LocalProtocolError
 
@@ -229,12 +230,16 @@ def load_config(
     api_listen_multiaddrs: tuple[str, ...] = (),
     listen_multiaddrs: tuple[str, ...] = (),
     settings: Mapping[str, JSONValue] | None = None,
+    refusals: list[ConfigError] | None = None,
 ) -> NodeConfig:
     """Read the configuration of the peer in ``folder``.
 
     Arguments override the environment, which overrides service.json, which overrides the defaults.
     An API without a section is off. ``api_listen_multiaddrs`` switches the REST API on; as in Go, the
     environment does not. ``settings`` replace values of service.json (``ServiceJSON.update``).
+
+    A caller that has more to check gives the list ``refusals``. The reasons are then added to it, and the
+    result has a default in place of each malformed value.
 
     Raises:
         ConfigError: the peer must not start with these settings. The message has all reasons.
@@ -255,9 +260,13 @@ def load_config(
     if service.has_api("ipfsproxy"):
         for key, problem in proxy_contradictions(tables):
             reader.refuse_combination(key, problem)
+    raft_config = RaftConfig()
     with findings.checking(service.path, "consensus.raft"):
         raft_config = _raft_config(raft, own)
-    findings.raise_refusals()
+    if refusals is None:
+        findings.raise_refusals()
+    else:
+        refusals += findings.refusals
     config = NodeConfig(
         folder=folder,
         cluster=_cluster_config(folder, cluster, own),
@@ -424,12 +433,20 @@ def _api_config(name: str, folder: Folder, service: ServiceJSON, tables: _Tables
         "write_timeout_s": table["write_timeout"] or math.inf,
         "idle_timeout_s": table["idle_timeout"] or read_timeout_s,
         "basic_auth": table["basic_auth_credentials"],
+        "cors_allowed_methods": _cors_methods(table),
         "is_open": own["api_without_password"],
         "host_names": own["api_host_names"],
         "replication": _replication(cluster),
         "operation_timeout_s": own["operation_timeout"],
     }
     return APIConfig(**values)
+
+
+def _cors_methods(table: _Values) -> tuple[str, ...]:
+    """In Go, no methods mean GET, HEAD and POST. Here, an origin with a wildcard gets no POST that way."""
+    has_wildcard = any("*" in origin for origin in table["cors_allowed_origins"])
+    methods: tuple[str, ...] = table["cors_allowed_methods"]
+    return methods or (("GET", "HEAD") if has_wildcard else ("GET", "HEAD", "POST"))
 
 
 def _raft_config(table: _Values, own: _Values) -> RaftConfig:

@@ -39,7 +39,7 @@ def is_unset(setting: Setting, value: JSONValue) -> bool:
     if setting.kind is Kind.DURATION and isinstance(value, str):
         return not value or (setting.is_unset_when_zero and bool(_ZERO_DURATION.fullmatch(value)))
     if value is None:
-        return setting.kind in {Kind.NUMBER, Kind.DURATION}
+        return setting.is_unset_when_zero or setting.kind in {Kind.NUMBER, Kind.DURATION}
     return setting.is_unset_when_zero and not value and type(value) is type(setting.default)
 
 
@@ -235,8 +235,10 @@ def _credentials(setting: Setting, value: JSONValue) -> dict[str, str] | None:
         return None
     pairs = value if isinstance(value, dict) else {}
     credentials = {user: password for user, password in pairs.items() if isinstance(password, str)}
-    if not credentials or len(credentials) != len(pairs) or not all(map(all, credentials.items())):
+    if not credentials or len(credentials) != len(pairs):
         raise _not_allowed(setting, value)
+    if not all(map(all, credentials.items())):
+        raise ValueError("a user name or a password is empty; give each user a password")
     return credentials
 
 

@@ -16,13 +16,15 @@ from node.config import Folder, NodeConfig, load_config
 from node.daemon.bootstrap import bootstrap_variables, why_not_joined
 from node.daemon.interpreter import sort_in, tune_interpreter
 from node.daemon.open_files import ConnectionLimits, allow_connections
+from node.daemon.preflight import check_start
 from node.daemon.reload import ReloadableAPI, Reloader
 from node.daemon.signals import Signals, receive_signals
 from node.daemon.systemd import ask_systemd_for_time, notifying_systemd
 from node.embedding.running_peer import RunningPeer, run_peer
 from node.embedding.stored_peer import StoredPeer
-from node.errors import ExitCode, FolderError, NodeError
+from node.errors import ConfigError, ExitCode, FolderError, NodeError
 from node.http.services import REST_API, Service, bind_servers
+from node.maintenance.old_identity import extract_old_identity
 from node.monitoring.log_levels import LogLevels
 from node.monitoring.log_output import LogOutput
 from node.monitoring.start_report import report_start
@@ -58,7 +60,7 @@ class Daemon:
     log_levels: LogLevels = field(default_factory=LogLevels)
     """The overall level overrides service.json until the log level is changed there."""
 
-    def read_config(self) -> NodeConfig:
+    def read_config(self, *, refusals: list[ConfigError] | None = None) -> NodeConfig:
         """Read service.json, and apply the environment and the flags."""
         environ = dict(self.environ)
         if self.bootstrap_multiaddrs:
@@ -69,6 +71,7 @@ class Daemon:
             environ,
             listen_multiaddrs=self.listen_multiaddrs,
             api_listen_multiaddrs=self.api_listen_multiaddrs,
+            refusals=refusals,
         )
 
 
@@ -83,8 +86,9 @@ def run_daemon(daemon: Daemon) -> None:
             exit code is 1 at the start; a running daemon waits for free space.
 
     """
+    extract_old_identity(daemon.folder)
     daemon.folder.check_initialised()
-    config = daemon.read_config()
+    config, _ = check_start(daemon.folder, daemon.environ, daemon.read_config)
     daemon.log.set_levels(daemon.log_levels, config.log_level)
     peer = StoredPeer.read(config, daemon.environ)
     connections = allow_connections(has_proxy=config.proxy.is_enabled)

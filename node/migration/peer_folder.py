@@ -22,8 +22,6 @@ class PeerFolder:
     peer_id: ServerID
     files: Mapping[str, bytes] = field(repr=False)
     """Names and contents of the files that a copy of the peer needs."""
-    content: str = ""
-    """What the peer does about the content of pins, for an operator."""
 
 
 def read_peer_folder(folder: Folder, environ: Mapping[str, str]) -> PeerFolder:
@@ -34,10 +32,9 @@ def read_peer_folder(folder: Folder, environ: Mapping[str, str]) -> PeerFolder:
         ConfigError: this program could not run with a setting.
 
     """
-    if not folder.identity_json.exists():
-        raise FolderError(_why_no_identity(folder))
+    check_has_identity(folder)
     config = load_config(folder, environ)
-    identity = folder.load_identity()
+    identity = folder.load_identity(environ)
     service = ServiceJSON.read(folder.service_json)
     peerstore = config.cluster.peerstore
     name = peerstore.name if peerstore.parent == folder.path else folder.peerstore.name
@@ -61,13 +58,18 @@ def read_peer_folder(folder: Folder, environ: Mapping[str, str]) -> PeerFolder:
         raft=str(config.data_folder.absolute()),
         peer_id=ServerID(str(identity.peer_id)),
         files=files,
-        content=config.ipfs.summary,
     )
 
 
 def text_of(document: Mapping[str, JSONValue]) -> bytes:
     """Return the content of service.json."""
     return (json.dumps(document, indent=2) + "\n").encode()
+
+
+def check_has_identity(folder: Folder) -> None:
+    """Raise FolderError if ``folder`` has no identity.json."""
+    if not folder.identity_json.exists():
+        raise FolderError(_why_no_identity(folder))
 
 
 def _why_no_identity(folder: Folder) -> str:

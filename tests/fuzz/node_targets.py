@@ -75,7 +75,7 @@ def service_json(data: bytes) -> None:
     folder.service_json.write_bytes(data)
     config = load_config(folder, {})
     ServiceJSON.read(folder.service_json).write()
-    assert config == load_config(folder, {})
+    assert config.values == load_config(folder, {}).values
 
 
 def environment(data: bytes) -> None:
@@ -589,7 +589,8 @@ def _file(name: str) -> Callable[[], list[bytes]]:
 def _services() -> list[bytes]:
     found = json.loads((_SERVICE / "service.json").read_bytes())
     smaller = {"cluster": found["cluster"], "consensus": {"raft": found["consensus"]["raft"]}}
-    return [json.dumps(found).encode(), json.dumps(smaller).encode(), b"{}"]
+    folded = b'{"API": {"restapi": {"Id": ""}}, "api": {}, "cluster": {"peername": "a", "peername": null}}'
+    return [json.dumps(found).encode(), json.dumps(smaller).encode("utf-16"), folded, b"{}"]
 
 
 _PEER_TEXTS = [

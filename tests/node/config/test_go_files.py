@@ -204,6 +204,7 @@ def test_duplicate_that_removes_a_password_is_refused(tmp_path: Path, restapi: s
         ("api.restapi.idle_timeout", None, 120),
         ("api.restapi.cors_allowed_origins", None, ()),
         ("pin_tracker.stateless.priority_pin_max_retries", 0, 5),
+        ("allocator.balanced.allocate_by", None, ("tag:group", "freespace")),
         ("informer.tags.tags", None, {}),
         ("informer.pinqueue.weight_bucket_size", None, 0),
     ],
@@ -219,6 +220,22 @@ def test_empty_value_means_what_it_means_in_go(
 
     assert meaning == _load(tmp_path, json.dumps(document)).values[name]
     assert meaning == _load(tmp_path, _patch(name, given)).values[name]  # null removes the key.
+
+
+@pytest.mark.parametrize(("origin", "may_post"), [("https://example.org", True), ("*", False)])
+def test_no_cors_methods_let_only_named_origins_post(
+    tmp_path: Path, origin: str, may_post: bool
+) -> None:
+    patch = _patch("api.restapi", {"cors_allowed_origins": [origin], "cors_allowed_methods": []})
+
+    methods = _load(tmp_path, patch).api.cors_allowed_methods
+
+    assert (True, may_post) == ("GET" in methods, "POST" in methods)
+
+
+def test_empty_password_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match="a password is empty"):
+        _load(tmp_path, _patch("api.restapi.basic_auth_credentials", PASSWORD | {"bob": ""}))
 
 
 def test_extreme_durations_of_go_are_accepted(tmp_path: Path) -> None:

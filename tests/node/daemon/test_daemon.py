@@ -105,6 +105,22 @@ def test_a_malformed_file_is_named(
     assert named in _refusal(folder, capsys)
 
 
+def test_faults_of_all_files_are_named_at_once(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    api = {"restapi": {"http_listen_multiaddress": "/ip4/0.0.0.0/tcp/9094"}}
+    (folder / "service.json").write_text(json.dumps({"cluster": {"secrte": ""}, "api": api}))
+    (folder / "identity.json").write_text("{}")
+
+    with pytest.raises(SystemExit, match="2"):
+        main(["-c", str(folder), "daemon"])
+
+    named = [
+        line.removeprefix("error: ").split(": ")[1] for line in capsys.readouterr().err.splitlines()
+    ]
+    assert ["cluster.secrte", str(folder / "identity.json"), "/ip4/0.0.0.0/tcp/9094"] == named
+
+
 class _DiskFails(FakeConsensus):
     """A consensus whose disk fails while it runs."""
 

@@ -159,14 +159,6 @@ class TestFromGo:
         assert (tcp,) == load_config(Folder(ours), {}).cluster.listen_multiaddrs
         assert known == data_of(ours / "peerstore")
 
-    def test_migrate_from_go_keeps_the_settings_of_ipfs(self, run: Run, go_peer: Path) -> None:
-        change_settings(
-            go_peer, "ipfs_connector", ipfshttp={"node_multiaddress": "/ip4/127.0.0.1/tcp/5009"}
-        )
-        ran = run("migrate", "from-go", str(go_peer))
-        assert "pinned on the IPFS daemon at /ip4/127.0.0.1/tcp/5009, as before" in ran.out
-        assert "/ip4/127.0.0.1/tcp/5009" == load_config(Folder(go_peer), {}).ipfs.node_multiaddr
-
     @pytest.mark.parametrize(
         ("error", "code"), [(DiskFull("no space."), 1), (DurabilityLost("the disk failed."), 74)]
     )

@@ -1,0 +1,94 @@
+"""Runs the checks of a daemon's start without starting it, and goes on after each fault.
+
+Nothing in the peer's folder is changed. A fault of the files is a refusal. A fault of the surroundings is a
+warning, because it may be gone at the start. For example, systemd may create the folder of a socket.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from typing import Final
+
+import trio
+
+from node.config import Folder, NodeConfig
+from node.config.findings import ConfigErrors
+from node.config.settings import APIConfig, IPFSConfig
+from node.errors import ConfigError, FolderError, IPFSError, NodeError
+from node.http.server.server import APIServer
+from node.http.services import SERVICES
+from node.ipfs.daemon import IPFSDaemon, short_question
+from node.swarm.addresses import Peerstore
+
+_TCP_PORT: Final = re.compile(r"^(/(?!unix/).*?/tcp/)[0-9]{1,5}\b")
+
+
+def check_start(
+    folder: Folder, environ: Mapping[str, str], read_config: Callable[..., NodeConfig]
+) -> tuple[NodeConfig, list[str]]:
+    """Return the settings of the peer in ``folder``, and the warnings about its start.
+
+    ``read_config`` takes the argument ``refusals`` of ``load_config``.
+
+    Raises:
+        ConfigError: the daemon would not start. The message has all reasons.
+
+    """
+    refusals: list[ConfigError] = []
+    config = read_config(refusals=refusals)
+    ignored, warnings = [*config.without_effect], []
+    try:
+        folder.load_identity(environ)
+    except ConfigError as error:
+        refusals.append(error)
+    except FolderError as error:
+        refusals.append(ConfigError("identity", "", str(error)))
+    try:
+        ignored += Peerstore.read(config.cluster.peerstore).skipped
+    except ConfigError as error:
+        refusals.append(error)
+    for service in SERVICES:
+        for fault in _faults_of_server(service.config_in(config)):
+            if isinstance(fault, ConfigError):
+                refusals.append(fault)
+            else:
+                warnings.append(f"the daemon would not start now: {fault}")
+    if refusals:
+        raise ConfigErrors(refusals)
+    if ignored:
+        warnings.append(f"no effect on this peer: {', '.join(ignored)}")
+    return config, warnings
+
+
+def _faults_of_server(config: APIConfig) -> Iterator[NodeError]:
+    """Try the certificate, and then each address. A TCP address gets a free port for that."""
+    try:
+        APIServer.bind(replace(config, listen_multiaddrs=()))
+    except ConfigError as error:
+        yield error
+        config = replace(config, ssl_cert_file=None)
+    for address in config.listen_multiaddrs:
+        free = _TCP_PORT.sub(r"\g<1>0", address)
+        try:
+            APIServer.bind(replace(config, listen_multiaddrs=(free,))).close()
+        except NodeError as error:
+            error.args = (str(error).replace(free, address),)
+            yield error
+
+
+def why_no_ipfs(config: IPFSConfig) -> str:
+    """Ask the IPFS daemon for its ID. Return the error, or "" if it answers or the peer has none."""
+
+    async def ask() -> None:
+        async with IPFSDaemon.open(config) as ipfs:
+            with short_question():
+                await ipfs.identity()
+
+    try:
+        if config.node_multiaddr:
+            trio.run(ask)
+    except IPFSError as error:
+        return str(error)
+    return ""
