@@ -61,6 +61,12 @@ if TYPE_CHECKING:
     help='Address of the pinning service API, or "none" [/ip4/127.0.0.1/tcp/9097].',
 )
 @click.option(
+    "--proxy-listen",
+    multiple=True,
+    metavar="MULTIADDR",
+    help="Run the IPFS proxy at this address, such as /ip4/127.0.0.1/tcp/9095 [no proxy].",
+)
+@click.option(
     "--ipfs",
     metavar="MULTIADDR",
     help='HTTP API of the IPFS daemon that holds the content, or "none" [/ip4/127.0.0.1/tcp/5001].',
@@ -100,6 +106,7 @@ def init_command(
     listen: tuple[str, ...],
     api_listen: tuple[str, ...],
     pinning_listen: str | None,
+    proxy_listen: tuple[str, ...],
     ipfs: str | None,
     consensus: str | None,
     randomports: bool,
@@ -121,6 +128,7 @@ def init_command(
     CLUSTER_SECRET means a cluster without a secret.
     """
     from node.config import load_config
+    from node.config.sections.proxy import PROXY_LISTEN
     from node.config.settings import NON_VOTER
     from node.maintenance.folder_setup import NO_SECRET_WARNING, NewPeer, create_folder
 
@@ -143,7 +151,10 @@ def init_command(
         ipfs_multiaddr="" if ipfs == "none" else ipfs,
         environ={**(_random_ports() if randomports else {}), **os.environ},
         is_rewritten=force,
-        settings={NON_VOTER: True} if non_voter else {},
+        settings={
+            **({NON_VOTER: True} if non_voter else {}),
+            **({PROXY_LISTEN: [*proxy_listen]} if proxy_listen else {}),
+        },
     )
     was_member = folder.member_file.exists()
     made = create_folder(folder, peer)
