@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Final
 
 import trio
 
@@ -34,6 +35,9 @@ from node.tracker.interface import PinTracker, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
 from pinstate import go_msgpack
 from pinstate.cid import check_cid_bytes
+
+UNLISTED: Final = " more blocks are not listed"
+"""The end of the last item of a long list of removed blocks. That item is no failure."""
 
 
 class ContentServices:
@@ -148,7 +152,7 @@ async def removed_blocks(ipfs: IPFSDaemon) -> list[RemovedBlock]:
             else:
                 unlisted += 1
     if unlisted:
-        listed.append(RemovedBlock(cid=b"", error=f"{unlisted} more blocks are not listed"))
+        listed.append(RemovedBlock(cid=b"", error=f"{unlisted}{UNLISTED}"))
     return listed
 
 

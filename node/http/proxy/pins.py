@@ -18,17 +18,17 @@ from node.consensus.interface import pinset_of
 from node.content.cluster_pins import NotPinned, wait_for_change
 from node.http.backend import Backend
 from node.http.body import read_body
-from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
+from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import json_response
 from node.http.pin_options import pin_options
 from node.http.proxy.command import Command, with_lines_of
 from node.http.proxy.limits import MAX_ARGUMENTS_BYTES, REPLACED_PIN_S
 from node.http.proxy.listing import Listing, type_of
 from node.http.proxy.replies import streamed
-from pinstate.cid import cid_text, cid_texts, parse_cid
+from node.http.rest.pins import PinHandlers
+from pinstate.cid import cid_text, cid_texts
 from pinstate.pin import Pin
 
-_NAMESPACES: Final = frozenset({"ipfs", "ipns", "ipld"})
 _NOT_PINNED: Final = "not pinned or pinned indirectly"
 """The text of Kubo, which programs look for."""
 
@@ -39,7 +39,7 @@ class PinCommands:
     def __init__(self, backend: Backend) -> None:
         self._consensus = backend.consensus
         self._pins = backend.pins
-        self._ipfs = backend.ipfs
+        self._paths = PinHandlers(backend)
         self._timeout_s = backend.config.operation_timeout_s
         self._replication = backend.config.replication
 
@@ -126,17 +126,9 @@ class PinCommands:
 
     async def _resolve(self, path: str) -> bytes:
         """Return the CID of ``path``: a CID, ``<CID>/a/b``, ``/ipfs/<CID>/a/b`` or ``/ipns/<name>``."""
-        parts = path.strip("/").split("/")
-        if parts[0] not in _NAMESPACES:
-            parts.insert(0, "ipfs")
-        with bad_request(f"invalid path {path[:200]!r}"):
-            if len(parts) == 1:
-                raise ValueError("it has only a namespace")
-            if parts[0] != "ipns":
-                root = parse_cid(parts[1])
-                if not parts[2:]:
-                    return root  # This works without an IPFS daemon.
-        return await self._ipfs.resolve("/" + "/".join(parts))
+        relative = path.strip("/")
+        has_namespace = relative.startswith(("ipfs/", "ipns/", "ipld/"))
+        return await self._paths.resolve(relative if has_namespace else f"ipfs/{relative}")
 
 
 async def _change_each(

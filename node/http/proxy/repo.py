@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 from contextlib import suppress
-from typing import Final
 
 import trio
 from starlette.requests import Request
@@ -13,6 +12,7 @@ from starlette.types import ASGIApp
 from keys.peer_id import PeerID
 from node import limits
 from node.content.pin_survey import CALL_FAILED
+from node.content.services import UNLISTED
 from node.http.backend import Backend
 from node.http.concurrent import call_each
 from node.http.errors import APIError
@@ -24,9 +24,6 @@ from node.ipfs.repo_info import decode_repo_stat
 from node.rpc.methods import REPO_STAT
 from node.rpc.wire import EMPTY_STRUCT
 from pinstate.cid import cid_text
-
-_UNLISTED: Final = " more blocks are not listed"
-"""The end of a note in ``removed_blocks``, which is no failure."""
 
 
 class RepoCommands:
@@ -81,7 +78,7 @@ class RepoCommands:
         for garbage in members:
             name = garbage.peername or str(garbage.peer)
             notes = filter(None, [garbage.error, *(block.error for block in garbage.removed)])
-            errors = [f"{name}: {note}" for note in notes if not note.endswith(_UNLISTED)]
+            errors = [f"{name}: {note}" for note in notes if not note.endswith(UNLISTED)]
             failed += errors[:1]
             lines: list[JSONObject] = [
                 {"Key": {"/": cid_text(block.cid)}}

@@ -86,9 +86,9 @@ class UploadCommands:
 
     async def put(self, command: Command, request: Request) -> ASGIApp:
         """Store each part of the body as a block, and pin each block recursively."""
-        return streamed(self._put(command, request))
+        return streamed(with_failure(self._put(command, request)))
 
-    async def _put(self, command: Command, request: Request) -> AsyncGenerator[Lines]:
+    async def _put(self, command: Command, request: Request) -> AsyncGenerator[list[JSONObject]]:
         self._pins.check_may_write()
         defaults, is_local = self._config.replication, command.flag("local")
         pin = pin_options(command.query, defaults=defaults, now_ns=time.time_ns())

@@ -7,7 +7,7 @@ Invariants:
 2. Each request has a connection of its own, and the proxy writes the framing itself. So the daemon
    cannot take a part of a body for a second request.
 3. An incomplete body stays incomplete: the proxy then closes the connection without the last chunk.
-4. The daemon may take any time, as ``ipfs log tail`` does. A client that disconnects closes the
+4. A response may take any time, as that of ``ipfs log tail`` does. A client that disconnects closes the
    connection to the daemon, which cancels the command.
 """
 
@@ -27,7 +27,7 @@ from node import limits
 from node.errors import IPFSUnavailable
 from node.http.body import BodyStream
 from node.http.errors import APIError
-from node.http.proxy.limits import MAX_FRAMING_BYTES
+from node.http.proxy.limits import MAX_FRAMING_BYTES, STALLED_DAEMON_S
 from raft_over_libp2p.raft.single_error import single_error
 
 Headers: TypeAlias = list[tuple[bytes, bytes]]
@@ -134,14 +134,20 @@ async def _send_request(
     def framed(piece: bytes) -> bytes:
         return b"%x\r\n%b\r\n" % (len(piece), piece) if is_chunked and piece else piece
 
+    async def to_daemon(data: bytes) -> None:
+        # While this waits, the server reads nothing, so it would not notice that the client has left.
+        with trio.move_on_after(STALLED_DAEMON_S):
+            return await stream.send_all(data)
+        raise _broken(f"it has read nothing for {STALLED_DAEMON_S:g} s")
+
     pieces = aiter(others)
     # A daemon that stops reading says why in its response.
     with suppress(trio.BrokenResourceError):
-        await stream.send_all(head + framed(first))
+        await to_daemon(head + framed(first))
         while piece := await _in_time(anext(pieces, b"")):
-            await stream.send_all(framed(piece))
+            await to_daemon(framed(piece))
         if is_chunked:
-            await stream.send_all(b"0\r\n\r\n")
+            await to_daemon(b"0\r\n\r\n")
 
 
 async def _relay(response: _Response, send: Send) -> None:

@@ -30,6 +30,12 @@ def _process(monkeypatch: pytest.MonkeyPatch, soft: int, hard: int) -> _Process:
     return process
 
 
+def test_proxy_has_two_files_for_each_client(monkeypatch: pytest.MonkeyPatch) -> None:
+    _process(monkeypatch, 1024, 1024)
+
+    assert ConnectionLimits(swarm=256, api=160) == allow_connections(has_proxy=True)
+
+
 @pytest.mark.parametrize(
     ("files", "allowed"),
     [

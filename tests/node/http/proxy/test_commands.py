@@ -11,6 +11,7 @@ import pytest
 from trio.testing import MockClock
 
 from node.content.replacing import successor_of
+from node.content.services import UNLISTED
 from node.http.proxy.limits import MAX_ARGUMENTS
 from node.ipfs.daemon import RemovedBlock, RepoStat
 from node.ipfs.repo_info import PeerGarbage
@@ -66,8 +67,8 @@ async def test_direct_pin(rig: Rig, query: str) -> None:
     ("target", "status", "message"),
     [
         ("pin/add", 400, 'argument "ipfs-path" is required'),
-        (f"pin/add?arg={C}&arg=nonsense", 400, "invalid path 'nonsense'"),
-        (f"pin/add?arg={C}&arg=/ipfs", 400, "invalid path '/ipfs'"),
+        (f"pin/add?arg={C}&arg=nonsense", 400, "error decoding Cid"),
+        (f"pin/add?arg={C}&arg=/ipfs", 400, "error decoding Cid"),
         (f"pin/add?arg={C}&arg={A}/absent", 502, "no link named"),
         (f"pin/add?arg={C}&type=indirect", 400, "recursive or direct"),
         (f"pin/add?arg={C}&r=true&recursive=false", 400, "more than once"),
@@ -280,7 +281,7 @@ async def test_stat_says_how_many_members_are_in_its_sum(
 
 @pytest.mark.parametrize("error", ["", "cannot connect"])
 async def test_gc_lists_the_blocks_and_fails_if_a_member_failed(rig: Rig, error: str) -> None:
-    blocks = [RemovedBlock(cid=parse_cid(A)), RemovedBlock(error="7 more blocks are not listed")]
+    blocks = [RemovedBlock(cid=parse_cid(A)), RemovedBlock(error=f"7{UNLISTED}")]
 
     async def collect_garbage() -> list[PeerGarbage]:
         return [

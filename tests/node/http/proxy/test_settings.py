@@ -6,12 +6,17 @@ import json
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
+import trio
 
 from node.config import Folder, NodeConfig, ServiceJSON, load_config
+from node.embedding.cluster_peer import ClusterPeer
 from node.errors import ConfigError
 from node.http.server.server import APIServer
 from node.migration.go_settings import files_for_go
+from tests.node.cli_runner import Run
+from tests.node.fakes import CID_V0
 from tests.pinstate.cluster_vectors import FIXTURES
 
 _KUBO = "/dns4/kubo/tcp/5001"
@@ -116,3 +121,51 @@ def test_go_gets_no_proxy_that_is_more_open_or_has_another_daemon(
 
     assert for_go == json.loads(files["service.json"])["api"].get("ipfsproxy")
     assert (section != for_go) == bool(notes)
+
+
+def test_init_writes_the_section_only_on_request(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    address, found = "/ip4/127.0.0.1/tcp/9195", []
+
+    def init(*arguments: str) -> None:
+        ran = run("init", "--force", "--ipfs", _KUBO, *arguments)
+        config = load_config(Folder(tmp_path / "peer"), {})
+        assert _KUBO == config.proxy_target.node_multiaddr, ran
+        found.append((config.proxy.listen_multiaddrs, config.proxy.basic_auth))
+
+    init()
+    init("--proxy-listen", address)
+    with monkeypatch.context() as environment:
+        environment.setenv("CLUSTER_IPFSPROXY_BASICAUTHCREDENTIALS", "admin:sesame")
+        init()
+    init("--proxy-listen", address)
+
+    password = {"admin": "sesame"}
+    assert [
+        ((), None),
+        ((address,), None),
+        (("/ip4/127.0.0.1/tcp/9095",), password),
+        ((address,), password),
+    ] == found
+
+
+@pytest.mark.slow
+async def test_embedded_peer_serves_the_proxy_only_with_its_argument(
+    tmp_path: Path, short_folder: Path
+) -> None:
+    socket = short_folder / "proxy"
+    usual = {"listen": "/ip4/127.0.0.1/tcp/0", "ipfs": "none"}
+    usual["settings"] = {"cluster.mdns_interval": "0s"}
+
+    async with (
+        ClusterPeer.open(tmp_path, proxy=f"/unix{socket}", **usual) as peer,
+        httpx.AsyncClient(transport=httpx.AsyncHTTPTransport(uds=str(socket))) as client,
+    ):
+        await peer.consensus.ready(timeout_s=30)
+        pinned = await client.post(f"http://ipfs/api/v0/pin/add?arg={CID_V0}")
+        passed_on = await client.post("http://ipfs/api/v0/id")
+        assert ({"Pins": [CID_V0]}, 1) == (pinned.json(), len(peer.consensus.state()))
+        assert (502, True) == (passed_on.status_code, "has no IPFS daemon" in passed_on.text)
+    async with ClusterPeer.open(tmp_path, **usual):
+        assert not await trio.Path(socket).exists()

@@ -179,6 +179,17 @@ async def test_upload_that_stalls_after_some_output_is_ended(
             await closed.wait()
 
 
+async def test_daemon_that_reads_nothing_is_given_up(rig: Rig, autojump_clock: MockClock) -> None:
+    async def hang(_: trio.abc.Stream) -> None:
+        await trio.sleep_forever()
+
+    rig.serve = hang
+
+    answer = await rig.ask("files/write", body=b"data")
+
+    assert (502, True) == (answer.status, "has read nothing" in lines_of(answer)[0]["Message"])
+
+
 async def test_named_headers_of_the_daemon_are_in_own_responses_until_they_expire(
     rig: Rig, autojump_clock: MockClock
 ) -> None:
