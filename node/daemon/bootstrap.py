@@ -55,7 +55,8 @@ def why_not_joined(addresses: Sequence[str], own: PeerID, members: Collection[Pe
         )
     if not named.cluster_names and named.addresses.keys().isdisjoint(map(str, members)):
         return (
-            "--bootstrap names no member of this peer's cluster, and this peer keeps its log. To join "
-            "another cluster, stop the daemon and run `raft-node state cleanup` first"
+            "--bootstrap names no member of this peer's cluster, and this peer keeps its log. If the "
+            "named peers have left, they return by themselves and need this log. Only to give up this "
+            "peer's pinset for that of another cluster, stop it and run `raft-node state cleanup`"
         )
     return ""

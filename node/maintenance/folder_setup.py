@@ -14,6 +14,7 @@ from keys.identity import Identity
 from node.config.folder import Folder
 from node.config.identity_variables import IDENTITY_VARIABLES, identity_of_environment
 from node.config.schema import JSONValue
+from node.config.sections.proxy import IPFSPROXY, PROXY_LISTEN
 from node.config.service_json import ServiceJSON
 from node.config.settings import load_config
 from node.errors import ConfigError, FolderError
@@ -97,8 +98,10 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
         with tempfile.TemporaryDirectory(prefix=".init-", dir=folder.path) as temporary:
             new = Folder(Path(temporary))
             created = _write(new, peer, identity, founders, to_join, _earlier_settings(folder))
-            for file in (new.peerstore, new.service_json):
-                file.replace(folder.path / file.name)
+            # CLUSTER_PEERSTOREFILE may name another file.
+            peerstore = str(load_config(new, {}).values["cluster.peerstore_file"])
+            founders.merged(to_join).write(folder.path / (peerstore or folder.peerstore))
+            new.service_json.replace(folder.service_json)
             if not folder.identity_json.exists():  # CLUSTER_PRIVATEKEY must not destroy a key.
                 new.identity_json.replace(folder.identity_json)
         if created.members:  # The operator asks for a new cluster.
@@ -119,7 +122,7 @@ def _check_unused(folder: Folder, peer: NewPeer) -> None:
             )
     data = folder.raft
     with suppress(ConfigError):
-        data = load_config(folder, {}).data_folder
+        data = load_config(folder, peer.environ).data_folder
     if data.exists() and not is_fresh(folder, data, peer.environ):
         raise FolderError(
             f"{data} holds the log of a cluster that this peer is or was part of. Nothing "
@@ -197,6 +200,8 @@ def _write(
     if earlier is not None:
         service.keep_api_access(earlier)
     service.set(("cluster",), "secret", ClusterSecret.generate().reveal_hex())
+    if PROXY_LISTEN in peer.settings or peer.environ.get("CLUSTER_IPFSPROXY_LISTENMULTIADDRESS"):
+        service.add_section(IPFSPROXY)
     saved = save_variables(service, peer.environ) | IDENTITY_VARIABLES
     if peer.secret_hex is not None:
         service.set(("cluster",), "secret", peer.secret_hex)
@@ -206,6 +211,27 @@ def _write(
         service.set(("consensus", "raft"), "init_peerset", members if founders.addresses else [])
         service.set(("consensus", "raft_node"), "bootstrap", bool(peer.peers))
         service.set(("consensus", "raft_node"), "join_multiaddresses", [*to_join.lines()])
+    _set_addresses(service, peer)
+    try:
+        service.update(peer.settings)
+        service.write()
+        # Check the settings as the daemon would, with the same variables and without them.
+        load_config(new, peer.environ)
+        config = load_config(new, {})
+    except ConfigError as error:
+        # Name only the setting: the user does not know the temporary file.
+        problem = str(error).partition(f"{error.key}: ")[2].replace(str(new.service_json), "init")
+        raise ConfigError("init", error.key, problem) from error
+    identity.save(new.identity_json)
+    own = str(identity.peer_id)
+    return CreatedPeer(
+        own,
+        list(dict.fromkeys((own, *config.init_peerset))) if config.is_bootstrapped else [],
+        tuple(name for name in peer.environ if name.startswith("CLUSTER_") and name not in saved),
+    )
+
+
+def _set_addresses(service: ServiceJSON, peer: NewPeer) -> None:
     if peer.listen_multiaddrs:
         service.set(("cluster",), "listen_multiaddress", list(peer.listen_multiaddrs))
     if peer.api_listen_multiaddrs:
@@ -218,21 +244,3 @@ def _write(
         )
     if peer.ipfs_multiaddr is not None:
         service.set(("ipfs_connector", "ipfshttp"), "node_multiaddress", peer.ipfs_multiaddr)
-    try:
-        service.update(peer.settings)
-        service.write()
-        # Check the settings as the daemon would, with the same variables and without them.
-        load_config(new, peer.environ)
-        config = load_config(new, {})
-    except ConfigError as error:
-        # Name only the setting: the user does not know the temporary file.
-        problem = str(error).partition(f"{error.key}: ")[2].replace(str(new.service_json), "init")
-        raise ConfigError("init", error.key, problem) from error
-    identity.save(new.identity_json)
-    founders.merged(to_join).write(new.peerstore)
-    own = str(identity.peer_id)
-    return CreatedPeer(
-        own,
-        list(dict.fromkeys((own, *config.init_peerset))) if config.is_bootstrapped else [],
-        tuple(name for name in peer.environ if name.startswith("CLUSTER_") and name not in saved),
-    )

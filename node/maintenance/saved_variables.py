@@ -14,12 +14,12 @@ from node.config.values import from_environment, is_unset
 def save_variables(service: ServiceJSON, environ: Mapping[str, str]) -> frozenset[str]:
     """Set the settings that have a variable in ``environ``, and return the names of these variables.
 
-    A variable adds the section of its setting, except for an API that the operator has switched off.
+    The variables of an absent section are left out, so they switch no API on.
     A malformed value is skipped: ``load_config`` reports it with all other faults.
     """
-    defaults, saved = ServiceJSON.default(service.path), set()
+    saved = set()
     for component in COMPONENTS:
-        if defaults.has(component.path) and not service.has(component.path):
+        if not service.has(component.path):
             continue
         for setting in component.settings:
             name = component.variable(setting)
@@ -27,7 +27,6 @@ def save_variables(service: ServiceJSON, environ: Mapping[str, str]) -> frozense
                 with suppress(ValueError):
                     value = from_environment(setting, environ[name])
                     if not is_unset(setting, value):
-                        service.add_section(component)
                         service.set(component.path, setting.key, value)
                     saved.add(name)
     return frozenset(saved)

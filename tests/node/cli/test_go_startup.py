@@ -151,6 +151,26 @@ def test_a_variable_does_not_switch_an_api_on_again(
     assert not load_config(folder, {}).pinning_service.is_enabled
 
 
+@pytest.mark.parametrize("name", ["LISTENMULTIADDRESS", "NODEMULTIADDRESS"])
+def test_only_the_variable_of_its_address_switches_the_proxy_on(
+    run: Run, folder: Folder, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    monkeypatch.setenv(f"CLUSTER_IPFSPROXY_{name}", "/ip4/127.0.0.1/tcp/9095")
+
+    assert 0 == run("init").code
+    assert (name == "LISTENMULTIADDRESS") == load_config(folder, {}).proxy.is_enabled
+
+
+def test_init_writes_the_peerstore_that_a_variable_names(
+    run: Run, folder: Folder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("CLUSTER_PEERSTOREFILE", "addresses")
+
+    run("init", "--peers", address(OTHER))
+
+    assert f"{address(OTHER)}\n" == load_config(folder, {}).cluster.peerstore.read_text()
+
+
 def test_init_saves_the_given_identity_but_never_replaces_a_key(
     run: Run, folder: Folder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -8,14 +8,18 @@ from pathlib import Path
 import pytest
 
 from tests.interop_cluster.cluster import open_cluster
+from tests.interop_cluster.manual import follows
 
 pytestmark = pytest.mark.ipfs_cluster
 
 
+@follows("Joining with --bootstrap", "Leaving at each stop", "A cluster without a secret")
 def test_a_pod_leaves_a_go_leader_and_returns_with_its_content(
     network: None, tmp_path: Path
 ) -> None:
-    with open_cluster(tmp_path, "go python", founders=1) as cluster:
+    with open_cluster(
+        tmp_path, "go python", founders=1, environment={"CLUSTER_SECRET": ""}
+    ) as cluster:
         go, pod = cluster.members
         pod.daemon.arguments = ("--upgrade", "--bootstrap", go.daemon.multiaddr, "--leave")
         pod.daemon.start()
@@ -27,6 +31,7 @@ def test_a_pod_leaves_a_go_leader_and_returns_with_its_content(
 
         assert 0 == pod.daemon.stop()
         assert "this peer has left the cluster" in pod.daemon.said()
+        assert "no cluster secret: whoever can connect" in pod.daemon.said()
         assert [go.peer_id] == [peer["id"] for peer in go.get("/peers")]
         assert 0 == go.ctl("pin", "rm", "--no-status", removed).returncode
         assert pod.holds(kept, removed)
