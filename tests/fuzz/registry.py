@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tests.fuzz import (
     endpoint_targets,
+    key_targets,
     node_targets,
     own_targets,
     pin_targets,
@@ -25,6 +26,7 @@ TARGETS: dict[str, Target] = {
         proxy_targets,
         startup_targets,
         storage_targets,
+        key_targets,
         node_targets,
         swarm_targets,
         endpoint_targets,
