@@ -36,6 +36,10 @@ class Activity:
             raise
         self.pins[mode] += 1
 
+    def pin_timed_out(self) -> None:
+        """Count the failure of an attempt that was cancelled, and then waited in vain for a block."""
+        self.pin_add_errors += 1
+
     def pinned_at_once(self, count: int) -> None:
         """Count the recursive pins that one call has made."""
         self.pin_adds += count

@@ -282,7 +282,9 @@ class Workers:
                 and operation.progress_time is not None
                 and operation.progress_time < too_old
             ):
-                operation.error = operation.error or reason
+                if not operation.error:
+                    operation.error = reason
+                    self._ipfs.activity.pin_timed_out()
                 self._operations.save(operation)
 
 

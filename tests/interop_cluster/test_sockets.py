@@ -33,7 +33,9 @@ def test_peer_goes_on_with_the_sockets_of_a_go_peer(tmp_path: Path, short_folder
         return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S)
 
     def stores(text: str) -> None:
-        cluster.wait_until_ready()
+        cluster.wait_until(
+            lambda: member.peer_id in ctl("health", "metrics", "freespace").stdout, "it takes pins"
+        )
         (tmp_path / "file").write_text(text * 100_000)
         added = ctl("add", "--quieter", str(tmp_path / "file"))
         assert 0 == added.returncode, added.stdout + added.stderr
@@ -48,7 +50,7 @@ def test_peer_goes_on_with_the_sockets_of_a_go_peer(tmp_path: Path, short_folder
         member.kubo.start()
         with member.daemon.settings() as service:
             service["ipfs_connector"]["ipfshttp"]["node_multiaddress"] = f"/unix{kubo_socket}"
-            service["api"]["restapi"]["http_listen_multiaddress"].insert(0, f"/unix{api_socket}")
+            service["api"]["restapi"]["http_listen_multiaddress"] = f"/unix{api_socket}"
         member.daemon.start()
         stores("by Go")
 
