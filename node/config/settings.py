@@ -425,6 +425,7 @@ def _api_config(name: str, folder: Folder, service: ServiceJSON, tables: _Tables
     values = _same_names(APIConfig, table) | {
         "section": f"api.{name}",
         "is_enabled": is_enabled,
+        "listen_key": "listen_multiaddress" if name == "ipfsproxy" else "http_listen_multiaddress",
         "listen_multiaddrs": table["http_listen_multiaddress"] if is_enabled else (),
         "ssl_cert_file": folder.path / table["ssl_cert_file"] if table["ssl_cert_file"] else None,
         "ssl_key_file": folder.path / table["ssl_key_file"] if table["ssl_key_file"] else None,

@@ -340,8 +340,10 @@ class IPFSDaemon(BlockCommands):
             try:
                 self.activity.stored(*await self._ask("dag/stat", query, _read_sizes))
             except IPFSError as error:
-                _log.warning("the metrics lack the blocks of an upload: %s", error)
-                return
+                if "unsupported value: NaN" not in str(error):
+                    _log.warning("the metrics lack the blocks of an upload: %s", error)
+                    return
+                self.activity.stored(len(texts), 0)  # Kubo has divided by the size of empty blocks.
 
     async def identity(self) -> IPFSDescription:
         """Return the peer ID and the addresses of the daemon."""

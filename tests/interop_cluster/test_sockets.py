@@ -124,6 +124,9 @@ def test_metrics_have_the_names_types_and_values_of_go(tmp_path: Path) -> None:
             cluster.wait_until(
                 lambda member=member: values(member)["pins_pin_add_errors"], "a pin has failed"
             )
+        (tmp_path / "empty").touch()
+        assert 0 == python.ctl("add", "--cid-version", "1", str(tmp_path / "empty")).returncode
+        assert of_python["blocks_added"] + 1 == values(python)["blocks_added"]
         python.kubo.stop()
         python.ctl("add", str(tmp_path / "file"))
         assert 1 == values(python)["blocks_put_errors"]

@@ -494,6 +494,8 @@ async def test_all_pins_without_a_provider_fail_although_most_wait_for_a_worker(
         await trio.sleep(38)
 
         assert 50 == len(await peer.statuses(TrackerStatus.PIN_ERROR)) == peer.tracker.failures[0]
+        activity = peer.tracker._ipfs.activity
+        assert 50 <= activity.pin_add_errors <= activity.pin_adds
 
         for provided in pins:
             peer.ipfs.missing.remove(provided.cid)

@@ -37,6 +37,14 @@ def test_errors_name_the_section_of_the_pinning_service(tmp_path: Path) -> None:
                 APIServer.bind(replace(config, listen_multiaddrs=(address,)))
 
 
+def test_errors_name_the_setting_of_the_proxy(tmp_path: Path) -> None:
+    api_config(tmp_path)
+    settings = {"api.ipfsproxy.listen_multiaddress": "/unix/missing/proxy.sock"}
+
+    with pytest.raises(NodeError, match=r"with api\.ipfsproxy\.listen_multiaddress in"):
+        APIServer.bind(load_config(Folder(tmp_path), {}, settings=settings).proxy)
+
+
 def test_a_failed_bind_releases_the_ports_bound_before_it(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as free:
         first = free.getsockname()[1]
