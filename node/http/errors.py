@@ -7,12 +7,13 @@
 - ``no-leader``: there is no leader, so the operation was not done.
 """
 
+# ruff: noqa: PLC0414 - handlers import the names of api_error from here
+
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, Literal, TypeAlias
+from typing import Final, TypeAlias
 
 from starlette.exceptions import HTTPException
 from starlette.responses import JSONResponse, Response
@@ -22,6 +23,9 @@ from node.content.cluster_pins import NotPinned, PinConflict
 from node.content.delivery import TooFewCopies
 from node.content.follower import FollowerMode
 from node.errors import IPFSError, IPFSUnavailable
+from node.http.api_error import APIError as APIError
+from node.http.api_error import Outcome as Outcome
+from node.http.api_error import bad_request as bad_request
 from node.ipfs.multipart import BadUpload
 from raft_over_libp2p.errors import (
     ChangeConflict,
@@ -37,40 +41,8 @@ from raft_over_libp2p.errors import (
     RaftError,
 )
 
-Outcome: TypeAlias = Literal["not-done", "unknown", "no-leader"]
-
 RETRY_SOON: Final = {"Retry-After": "1"}
 """An election takes about a second with the default timeouts."""
-
-
-class APIError(Exception):
-    """The request is answered with this error."""
-
-    def __init__(
-        self,
-        status: int,
-        message: str,
-        *,
-        headers: dict[str, str] | None = None,
-        outcome: Outcome = "not-done",
-    ) -> None:
-        self.status = status
-        self.outcome = outcome
-        self.headers = headers
-        super().__init__(message)
-
-    def response(self) -> Response:
-        """Return the response."""
-        return Failure.of(self).response()
-
-
-@contextmanager
-def bad_request(problem: str) -> Iterator[None]:
-    """Answer 400 with ``problem`` and the reason if the block finds a malformed value."""
-    try:
-        yield
-    except ValueError as error:
-        raise APIError(400, f"{problem}: {error}") from error
 
 
 EXPECTED_ERRORS: Final = (

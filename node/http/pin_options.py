@@ -17,7 +17,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.config.durations import parse_duration
 from node.config.settings import ReplicationFactors
-from node.http.errors import APIError, bad_request
+from node.http.api_error import APIError, bad_request
 from pinstate.cid import parse_cid
 from pinstate.origins import parse_origin
 from pinstate.pin import DEPTH_OF_MODE, LAST_TIME_UNIX_S, NANOSECONDS_PER_S, Pin, PinMode, PinType

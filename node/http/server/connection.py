@@ -12,7 +12,7 @@ from starlette.types import ASGIApp, Message
 
 from node import limits
 from node.config.settings import APIConfig
-from node.http.errors import APIError
+from node.http.errors import APIError, Failure
 from node.http.server.binding import Address
 from node.http.server.request import IncomingRequest
 from node.http.server.response import ResponseWriter
@@ -134,7 +134,7 @@ class _Exchange:
     async def answer_error(self, error: APIError) -> None:
         """Send an error response, unless a response has started."""
         if not self.response.is_started:
-            await error.response()(self._request.scope, self.receive, self.send)
+            await Failure.of(error).response()(self._request.scope, self.receive, self.send)
 
     async def skip_body(self) -> None:
         """Read the rest of the body, which the application did not need. The next request follows it.

@@ -22,7 +22,7 @@ from node import limits
 from node.config.endpoint import TCPEndpoint, parse_endpoint
 from node.config.settings import APIConfig
 from node.errors import ConfigError, ExitCode, NodeError
-from node.http.errors import RETRY_SOON, APIError
+from node.http.errors import RETRY_SOON, APIError, Failure
 from node.http.server.binding import Address, Binding, is_local
 from node.http.server.connection import ClientStream, Connection, Scheme
 from node.http.server.listener import BatchListener
@@ -161,7 +161,8 @@ class APIServer:
                 del self._waiting[longest_idle]
                 longest_idle.drop()
             else:
-                app = APIError(503, "too many requests at once", headers=RETRY_SOON).response()
+                busy = APIError(503, "too many requests at once", headers=RETRY_SOON)
+                app = Failure.of(busy).response()
         client = ClientStream(stream, self._waiting)
         connection = Connection(client, app, self.config, scheme, address)
         self._connections.add(connection)
