@@ -87,8 +87,6 @@ WATCH_RECONNECT_S: Final = 0.25
 """Before each attempt of a client to resume a watch."""
 CLIENT_CONNECT_S: Final = 5.0
 """For a client to connect to the HTTP API."""
-MAX_CLIENT_LINE_BYTES: Final = 64 * KIB
-"""One line of ``pin import``: a pin with its metadata, allocations and origins."""
 MAX_CLIENT_LIST_PINS: Final = 500
 """Pins that one request of ``pin import`` contains. The daemon's answers to them fit into the buffers
 of a socket, so it can send them while it reads."""

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 import click
 
 from node.api.errors import ClusterError
-from node.api.pin_query import query_of
+from node.api.pin_query import PinFields, query_of
 from node.cli import waiting
 from node.cli.console import print_answer
 from node.cli.leftovers import leftovers_command
+from node.cli.list_options import list_options, refuse_list_options
 from node.cli.options import Options, api_options, combined
-from node.cli.pin_list import SKIP, change_list
 from node.cli.pin_ls import ls_command
 from node.cli.pin_options import (
     EXPIRY,
@@ -78,10 +78,10 @@ pin_command.add_command(leftovers_command)
     help="Pin all linked blocks, or only this one [recursive].",
 )
 @click.option("--origins", metavar="ADDR,ADDR", help="Multiaddrs of IPFS peers with the content.")
-@SKIP
+@list_options
 @_waiting
 @api_options
-def pin_add(options: Options, *, items: tuple[str, ...], skip: int, **flags: object) -> None:
+def pin_add(options: Options, *, items: tuple[str, ...], **flags: object) -> None:
     """Pin each CID or IPFS path, such as /ipfs/CID/a/b or /ipns/NAME.
 
     Returns when a majority of the voters has the pin on disk, and prints how many peers hold the content
@@ -92,26 +92,28 @@ def pin_add(options: Options, *, items: tuple[str, ...], skip: int, **flags: obj
     fields = fields_of(flags)
     with options.client() as client:
         if items == ("-",):
-            change_list(client, "POST", _stdin(flags), fields, skip=skip, options=options)
+            _change_list(client, "POST", _stdin(flags), fields, flags, options)
         else:
+            refuse_list_options(flags)
             _change_each(client, "POST", items, query_of(fields), flags, options)
 
 
 @pin_command.command("rm")
 @click.argument("items", nargs=-1, required=True, metavar="CID|PATH... | -")
-@SKIP
+@list_options
 @_waiting
 @api_options
-def pin_rm(options: Options, *, items: tuple[str, ...], skip: int, **flags: object) -> None:
+def pin_rm(options: Options, *, items: tuple[str, ...], **flags: object) -> None:
     """Remove the pin of each CID or IPFS path.
 
     The peers then remove the content from their IPFS daemons. With --wait, this command waits for
-    that. With -, read CIDs from standard input, one per line.
+    that. With -, read a list from standard input, in any form that `raft-node pin import` reads.
     """
     with options.client() as client:
         if items == ("-",):
-            change_list(client, "DELETE", _stdin(flags), {}, skip=skip, options=options)
+            _change_list(client, "DELETE", _stdin(flags), {}, flags, options)
         else:
+            refuse_list_options(flags)
             _change_each(client, "DELETE", items, {}, flags, options)
 
 
@@ -134,20 +136,35 @@ def pin_update(options: Options, *, old: str, new: str, **flags: object) -> None
 
 @pin_command.command("import")
 @click.argument("file", type=click.File("rb"), metavar="FILE|-")
-@SKIP
+@list_options
 @api_options
-def pin_import(options: Options, *, file: BinaryIO, skip: int) -> None:
+def pin_import(options: Options, *, file: BinaryIO, **flags: object) -> None:
     """Pin everything in a list.
 
-    Each line is a pin in JSON, as `ipfs-cluster-service state export` and `raft-node pin ls --json`
-    write it, or a CID with an optional name after it. All lines are checked before the first one is
-    sent.
+    The list has CIDs, IPFS paths or gateway URLs with optional names; or it is CSV, an export in JSON, or
+    the output of `ipfs pin ls`, `ipfs add`, `ipfs pin remote ls` or `ipfs-cluster-ctl pin ls`. The whole
+    list is checked before the first pin is sent. Indirect and expired pins are skipped and counted.
 
-    A CID that is pinned already keeps the options that its line does not give. An exported pin gives
+    A CID that is pinned already keeps the options that the list does not give. An exported pin gives
     all options. Parts of sharded pins are refused.
     """
     with options.client() as client:
-        change_list(client, "POST", file, {}, skip=skip, options=options)
+        _change_list(client, "POST", file, {}, flags, options)
+
+
+def _change_list(
+    client: JSONClient,
+    method: str,
+    file: BinaryIO,
+    fields: PinFields,
+    flags: Mapping[str, Any],
+    options: Options,
+) -> None:
+    from node.cli.list_change import ListChange
+    from node.pinlist.reader import seekable
+
+    with seekable(file) as copy:
+        ListChange(client, method, copy, fields, flags, options).run()
 
 
 def _change_each(

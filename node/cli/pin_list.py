@@ -1,20 +1,12 @@
-"""Adds or removes a list of pins, in requests with some hundred pins each.
-
-All lines are checked before the first one is sent. However the command ends, it says how to continue.
-"""
+"""Sends changes of many pins to a peer, and sends them again after a change of the leader."""
 
 from __future__ import annotations
 
 import json
-import re
-import shlex
-import shutil
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from http import HTTPStatus
-from itertools import groupby, islice
-from tempfile import TemporaryFile
-from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
 import click
@@ -22,8 +14,7 @@ import click
 from node import limits
 from node.api.errors import ClusterError, NotDone, OutcomeUnknown
 from node.api.pin_query import EXPIRE_IN, PinFields, query_of
-from node.cli.console import new_console, print_json, progress_bar
-from node.cli.options import Options
+from node.cli.console import print_json
 from node.client.answers import Unreachable, failure_in_list
 from node.client.daemons import pin_path
 from node.errors import ExitCode, NodeError
@@ -33,13 +24,6 @@ if TYPE_CHECKING:
     from node.client.json_client import JSONClient
 
 
-SKIP = click.option(
-    "--skip",
-    type=click.IntRange(min=0),
-    default=0,
-    metavar="N",
-    help="Skip the first N lines of the list.",
-)
 _RETRIED: Final = frozenset({ExitCode.OUTCOME_UNKNOWN, ExitCode.NO_LEADER})
 """Outcomes after which a pin is sent again, which is harmless."""
 _NO_LISTS: Final = frozenset({404, 405})
@@ -47,115 +31,17 @@ _NO_LISTS: Final = frozenset({404, 405})
 _NOT_PINNED: Final = "not part of the pinset"
 
 
-class _Line(NamedTuple):
-    number: int
-    pin: PinFields
-
-
-def change_list(
-    client: JSONClient,
-    method: str,
-    file: BinaryIO,
-    fields: PinFields,
-    *,
-    skip: int,
-    options: Options,
-) -> None:
-    """Add (POST) or remove (DELETE) the pins in ``file``.
-
-    ``fields`` are the options of pins that do not have their own.
-
-    Raises:
-        NodeError: a line is malformed, so nothing was sent; or some pins were refused.
-
-    """
-    if not file.seekable():
-        file = _copy_of(file)
-    with new_console(stderr=True).status("checking the list"):
-        total = sum(line.number > skip for line in _read(file, fields, _check))
-    file.seek(0)
-    lines = (line for line in _read(file, fields) if line.number > skip)
-    position, refused = skip, 0
-    try:
-        with progress_bar(total) as advance:
-            while batch := list(islice(lines, limits.MAX_CLIENT_LIST_PINS)):
-                pins = [line.pin for line in batch]
-                refused += send(client, method, pins, is_json=options.is_json)
-                position = batch[-1].number
-                advance(len(batch))
-    except BaseException:
-        command = _command_to_continue(position, options)
-        click.echo(f"stopped after line {position}; to continue: {command}", err=True)
-        raise
-    done = "added" if method == "POST" else "removed"
-    if refused:
-        raise NodeError(f"{refused} of {total} pins were not {done}")
-    if not options.is_json:
-        click.echo(f"{total} {done}")
-
-
-def _copy_of(file: BinaryIO) -> BinaryIO:
-    """Return the content of a pipe as a temporary file, which can be read twice."""
-    try:
-        copy = cast("BinaryIO", TemporaryFile())  # noqa: SIM115 - open until the process ends
-        shutil.copyfileobj(file, copy)
-        copy.seek(0)
-    except OSError as error:
-        raise NodeError(
-            f"cannot copy the list to TMPDIR: {error}. Nothing was changed. Give the list as a file, "
-            "or set TMPDIR to a folder with more space."
-        ) from error
-    return copy
-
-
-def _read(
-    file: BinaryIO, fields: PinFields, check: Callable[[PinFields], None] | None = None
-) -> Iterator[_Line]:
-    """Yield the pins in ``file``; ``check`` raises ValueError if one is malformed."""
-    number = 0
-    while raw := file.readline(limits.MAX_CLIENT_LINE_BYTES + 1):
-        number += 1
-        try:
-            pin = _parse(raw)
-            if pin is not None and check is not None:
-                check(pin)
-        except (ValueError, RecursionError) as error:
-            problem = f"line {number}: {error}. Nothing was changed."
-            raise NodeError(problem, ExitCode.USAGE) from error
-        if pin is not None:
-            defaults = _without(fields, EXPIRE_IN) if "expire_at" in pin else fields
-            yield _Line(number, {**defaults, **_without(pin, EXPIRE_IN)})
+def line_of(pin: PinFields) -> bytes:
+    """Return ``pin`` as a line in the body of a request."""
+    return json.dumps(_without(pin, EXPIRE_IN)).encode() + b"\n"
 
 
 def _without(pin: PinFields, field: str) -> PinFields:
     return {name: value for name, value in pin.items() if name != field}
 
 
-def _parse(raw: bytes) -> PinFields | None:
-    """Return the pin in one line, or None for an empty line; raises ValueError."""
-    if len(raw) > limits.MAX_CLIENT_LINE_BYTES:
-        raise ValueError(f"it is longer than {limits.MAX_CLIENT_LINE_BYTES} bytes")
-    if b"\0" in raw:
-        raise ValueError(
-            "it is not text. Pins from a backup: `raft-node snapshot inspect --pins FILE > LIST`"
-        )
-    text = raw.decode().strip()
-    if "\r" in text and not text.startswith("{"):
-        raise ValueError("it contains a carriage return; save the list with LF or CRLF line ends")
-    if text.startswith("{"):
-        pin: PinFields = json.loads(text)
-        return pin
-    cid, _, name = text.partition(" ")
-    if not cid:
-        return None
-    return {"cid": cid, "name": name.strip()} if name else {"cid": cid}
-
-
-def _check(pin: PinFields) -> None:
-    from pinstate.pin_json import pin_from_json
-
-    if not pin_from_json(pin).cid:
-        raise ValueError("the pin has no cid")
+def _is_path(pin: PinFields) -> bool:
+    return str(pin["cid"]).startswith("/")
 
 
 def send(
@@ -205,14 +91,41 @@ def _results(
     client: JSONClient, method: str, pins: Sequence[PinFields]
 ) -> Iterator[ClusterError | None]:
     """Send ``pins`` once and yield the error of each pin, or None."""
-    for lifetime, group in groupby(pins, lambda pin: pin.get(EXPIRE_IN)):
-        yield from _request(client, method, list(group), query_of({EXPIRE_IN: lifetime}))
+    for group in _groups(pins):
+        if _is_path(group[0]):
+            yield _change_one(client, method, group[0])
+        else:
+            yield from _request(
+                client, method, group, query_of({EXPIRE_IN: group[0].get(EXPIRE_IN)})
+            )
+
+
+def _groups(pins: Sequence[PinFields]) -> Iterator[list[PinFields]]:
+    """Yield the pins that can share a request, in their order.
+
+    The lifetime is a part of the URL, and a path has a route of its own. A peer changes the pins of one
+    request at the same time, so a CID with other options than before must wait for the next request.
+    """
+    group: list[PinFields] = []
+    by_cid: dict[str, PinFields] = {}
+    for pin in pins:
+        if group and (
+            _is_path(pin)
+            or _is_path(group[0])
+            or pin.get(EXPIRE_IN) != group[0].get(EXPIRE_IN)
+            or by_cid.get(pin["cid"], pin) != pin
+        ):
+            yield group
+            group, by_cid = [], {}
+        group.append(pin)
+        by_cid[pin["cid"]] = pin
+    yield group
 
 
 def _request(
     client: JSONClient, method: str, pins: Sequence[PinFields], query: dict[str, str]
 ) -> Iterator[ClusterError | None]:
-    body = b"".join(json.dumps(_without(pin, EXPIRE_IN)).encode() + b"\n" for pin in pins)
+    body = b"".join(map(line_of, pins))
     count = 0
     try:
         for result in client.stream("/pins", query, method=method, content=body):
@@ -230,10 +143,10 @@ def _request(
 
 def _change_one(client: JSONClient, method: str, pin: PinFields) -> ClusterError | None:
     try:
-        if method == "POST":
+        if method == "POST" and not _is_path(pin):
             _add_at_go_peer(client, pin)
         else:
-            client.change(method, pin_path(pin["cid"]))
+            client.change(method, pin_path(pin["cid"]), query_of(pin))
     except Unreachable:
         raise
     except ClusterError as error:
@@ -243,30 +156,22 @@ def _change_one(client: JSONClient, method: str, pin: PinFields) -> ClusterError
 
 def _add_at_go_peer(client: JSONClient, pin: PinFields) -> None:
     """Add ``pin`` by the rules of ``POST /pins``. Go's own request replaces the type and all options."""
-    if not pin.get("type") and (stored := _find(client, pin["cid"])):
+    if not pin.get("type") and (stored := find_pin(client, pin["cid"])):
         if pin.get("metadata"):
             pin = pin | {"metadata": (stored["metadata"] or {}) | pin["metadata"]}
         pin = (_without(stored, "expire_at") if EXPIRE_IN in pin else stored) | pin
         if pin == stored:
             return
     if (pin.get("type") or "pin") != "pin":
-        problem = "only pins of type pin can be added; this one is a part of a sharded pin"
-        raise NotDone(problem)
+        raise NotDone("the CID is a part of a sharded pin, whose options cannot change")
     client.change("POST", pin_path(pin["cid"]), query_of(pin))
 
 
-def _find(client: JSONClient, cid: str) -> PinFields | None:
+def find_pin(client: JSONClient, cid: str, query: dict[str, str] | None = None) -> PinFields | None:
+    """Return the stored pin of ``cid``, or None."""
     try:
-        return client.get(f"/allocations/{quote(cid, safe='')}")
+        return client.get(f"/allocations/{quote(cid, safe='')}", query)
     except ClusterError as error:
         if error.status != HTTPStatus.NOT_FOUND:
             raise
     return None
-
-
-def _command_to_continue(position: int, options: Options) -> str:
-    """Return this command line with another ``--skip``, and without the password."""
-    words = ["raft-node", *click.get_current_context().obj]
-    if options.basic_auth:
-        words = [word.replace(options.basic_auth, "USER:PASS") for word in words]
-    return f"{re.sub(' --skip[ =][0-9]+', '', shlex.join(words))} --skip {position}"

@@ -48,13 +48,14 @@ class LineReader:
             line, text = cursor.line, cursor.take_line()
             check_length(line, len(text))
             if not text.startswith(_COMMENTS):
-                yield from self._records_of(line, text.strip())
+                yield from self._records_of(line, listings.cleaned(text))
 
     def _records_of(self, line: int, text: str) -> list[Record]:
         if self._dialect.form == "plain" or " " not in text.expandtabs(1):
             return [] if text.upper() == "CID" else [_named(line, text)]
-        if columns := listings.table_heading(text):
-            self._columns = columns
+        columns = listings.table_heading(text)
+        if columns or listings.is_progress(text):
+            self._columns = columns or self._columns
             return []
         if added := listings.added(text):
             cid, name = added
@@ -66,7 +67,7 @@ class LineReader:
             cid, mode, name = found.groups()
             fields = listings.fields_of(cid, name) | {"mode": mode}
             return [Record(line, Form.KUBO_LS, fields, None if mode else Skip.INDIRECT)]
-        return [] if listings.is_progress(text) else _plain(line, text)
+        return _plain(line, text)
 
     @cached_property
     def _is_kubo_ls(self) -> bool:
@@ -74,12 +75,12 @@ class LineReader:
             return True
         first, alike, others = (0, ""), 0, 0
         has_bare_mode, has_only_direct = False, True
-        for line, text in self._text.lines():
-            if found := _KUBO_LS.fullmatch(text.strip()):
+        for line, text in self._lines():
+            if found := _KUBO_LS.fullmatch(text):
                 first, alike = first if alike else (line, text.split(None, 1)[1]), alike + 1
                 has_bare_mode |= not found[3]
                 has_only_direct &= found[2] == "direct"
-            elif _NAMED.match(text.strip()) and resembles_target(text.split()[0]):
+            elif _NAMED.match(text) and resembles_target(text.split()[0]):
                 others += 1
         if not others and (has_bare_mode or not has_only_direct):
             return True
@@ -91,9 +92,12 @@ class LineReader:
             "prints. Give --format plain or --format ipfs-pin-ls",
         )
 
+    def _lines(self) -> Iterator[tuple[int, str]]:
+        return ((line, listings.cleaned(text)) for line, text in self._text.lines())
+
     def _added_names(self) -> Iterator[tuple[int, str]]:
-        for line, text in self._text.lines():
-            if added := listings.added(text.strip()):
+        for line, text in self._lines():
+            if added := listings.added(text):
                 yield line, added[1]
 
     @cached_property
@@ -117,6 +121,10 @@ def _named(line: int, text: str) -> Record:
 
 def _plain(line: int, text: str) -> list[Record]:
     words = text.split()
+    if text.startswith(f"{words[0]}\t") and "\t" in text[len(words[0]) :].lstrip():
+        raise PinListError(
+            line, "the line has several columns. Add a first row that names them, with tabs between"
+        )
     if words[0].startswith("/") and words[0].rstrip("/").count("/") > _PAIR:
         raise PinListError(
             line,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Any, Final
 
 from node.pinlist.records import Dialect, Form, PinListError, Record
@@ -10,9 +11,11 @@ from node.pinlist.times import expiry_of
 
 _ADDED: Final = re.compile(r"(?:.*\x1b\[2K)?added (\w+)(?: (.*))?")
 """With ``2>&1``, a progress bar and the code that erases it come first."""
-_PROGRESS: Final = re.compile(r"[\d.]+ (?:[KMGT]i)?B [/?].*")
+_PROGRESS: Final = re.compile(r"[\d.]+ (?:[KMGT]i)?B [/?].*|\d+ pins?")
 _PINNED: Final = re.compile(r"pinned (\w+) (recursive|direct)ly")
-_REMOTE: Final = re.compile(r"(\w+)\t(?:queued|pinning|pinned|failed)(?:\t([^\t]*))?")
+REMOTE_STATUSES: Final = ("queued", "pinning", "pinned", "failed")
+_REMOTE: Final = re.compile(rf"(\w+)\t(?:{'|'.join(REMOTE_STATUSES)})(?:\t([^\t]*))?")
+_FROM_WEB_PAGE: Final = re.compile(r"\S++ *\xa0")
 _ESCAPE: Final = re.compile(r'\\(?:[abfnrtv\\"]|x[0-7][0-9a-f]|u[0-9a-f]{4}|U000[0-9a-f]{5})')
 _CTL: Final = re.compile(
     r"(?P<cid>\w+) \| (?P<name>.*?) ?\| (?P<type>[A-Z-]+?)(?P<direct>-DIRECT)? \| "
@@ -32,9 +35,17 @@ _TABLE_CELLS: Final = {
     "HOLDERS": "",
 }
 _ALL_COLUMNS: Final = ["NAME", "MODE", "ALLOCATED", "ADDED", "EXPIRES"]
+_WITHOUT_HEADING: Final = (*(_ALL_COLUMNS[:count] for count in (5, 4, 3, 2)), ["NAME", "CREATED"])
+"""A terminal gets only the columns that fit, and a search has other columns."""
 _TABLE_NOTE: Final = (
     "the table does not show all options of a pin, such as its metadata; `pin ls --json` does"
 )
+
+
+def cleaned(line: str) -> str:
+    """Strip ``line``. If a no-break space ends its first word, all such spaces become plain ones."""
+    text = line.strip()
+    return text.replace("\xa0", " ") if "\xa0" in text and _FROM_WEB_PAGE.match(text) else text
 
 
 def fields_of(cid: str, name: str | None) -> dict[str, Any]:
@@ -49,7 +60,7 @@ def added(text: str) -> tuple[str, str] | None:
 
 
 def is_progress(text: str) -> bool:
-    """Return whether ``text`` is the progress bar of ``ipfs add``."""
+    """Return whether ``text`` is the progress bar of ``ipfs add``, or the count below a table."""
     return bool(_PROGRESS.fullmatch(text))
 
 
@@ -108,8 +119,11 @@ def _ctl_record(line: int, text: str, dialect: Dialect) -> Record:
 
 
 def _table_record(line: int, text: str, columns: list[str], dialect: Dialect) -> Record | None:
-    cells = [_TABLE_CELLS[name] for name in columns or _ALL_COLUMNS]
-    found = re.fullmatch(r"(?<! ) ++".join([r"(?P<cid>\w+)", *filter(None, cells)]), text)
+    if columns:
+        found = _row_pattern(tuple(columns), 1).fullmatch(text)
+    else:
+        rows = (_row_pattern(tuple(each), 2).fullmatch(text) for each in _WITHOUT_HEADING)
+        found = next(filter(None, rows), None)
     if found is None:
         if columns:
             raise PinListError(line, "the row does not fit the heading. Use `pin ls --json`")
@@ -124,6 +138,12 @@ def _table_record(line: int, text: str, columns: list[str], dialect: Dialect) ->
     expiry = row.get("expiry", "").rstrip("+-")
     expiry = f"{expiry[:-1]}Z" if expiry.endswith(".") else expiry
     return _with_expiry(Record(line, Form.OWN_TABLE, fields, notes=(_TABLE_NOTE,)), expiry, dialect)
+
+
+@lru_cache
+def _row_pattern(columns: tuple[str, ...], least_spaces: int) -> re.Pattern[str]:
+    cells = [r"(?P<cid>\w+)", *filter(None, (_TABLE_CELLS[name] for name in columns))]
+    return re.compile(f"(?<! ) {{{least_spaces},}}+".join(cells))
 
 
 def _with_expiry(record: Record, text: str | None, dialect: Dialect) -> Record:

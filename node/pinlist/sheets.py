@@ -39,7 +39,7 @@ def separator_of(text: Text, dialect: Dialect) -> str | None:
     for line in islice(filled, MAX_HEAD_LINES):
         if found := _SEP_LINE.fullmatch(line.strip(" ")):
             return found[1] if found[1] != '"' else ","
-        if not dialect.form and _is_other_form(line):
+        if not dialect.form and _is_other_form(listings.cleaned(line)):
             return None
         if line.startswith("#") and not line.startswith(tuple(f"#{s}" for s in _SEPARATORS)):
             continue
@@ -61,7 +61,7 @@ def _separator_in(line: str) -> str | None:
 
 
 def _is_other_form(line: str) -> bool:
-    if _JSON.match(line) or listings.is_remote_pin(line.strip()):
+    if _JSON.match(line) or listings.is_remote_pin(line):
         return True
     named = _WORD_AND_NAME.match(line)
     return bool(named and resembles_target(named[1]))
@@ -71,9 +71,12 @@ def sheet_records(text: Text, separator: str, dialect: Dialect) -> Iterator[Reco
     """Yield the pins of a spreadsheet. Raises ``PinListError``."""
     form = Form.TSV if separator == "\t" else Form.CSV
     rows = _rows(text, separator)
-    (header_line, header), first = _header_and_first_pin(rows)
+    head = list(islice(rows, 1))
+    (header_line, header), first = _header_and_first_pin(chain(head, rows))
     if first is None:
         return
+    if not header and len(first[1]) > _PAIR and first[1][1] in listings.REMOTE_STATUSES:
+        header = ["cid", "status", "name"]
     try:
         fields = _fields(header, first[1])
     except ValueError as error:
@@ -81,7 +84,11 @@ def sheet_records(text: Text, separator: str, dialect: Dialect) -> Iterator[Reco
     unread = [
         shown(cell) for cell, field in zip(header, fields, strict=False) if cell and not field
     ]
-    notes = (f"these columns were not read: {', '.join(unread[:MAX_NOTES])}",) if unread else ()
+    notes: tuple[str, ...] = (
+        (f"these columns were not read: {', '.join(unread[:MAX_NOTES])}",) if unread else ()
+    )
+    if head[0][0] < (header_line or first[0]):
+        notes += (f"the rows above line {header_line or first[0]} were taken for titles",)
     for line, row in chain([first], rows):
         cells = {field: cell for field, cell in zip(fields, row, strict=False) if field}
         cid = cells.get("cid", "")
@@ -173,10 +180,11 @@ def _check_row(line: int, row: list[str], fields: list[str], header: list[str]) 
                 "column, and put quotes around a cell that contains the separator",
             )
         return
-    others = [cell for index, cell in enumerate(row) if cell and index != fields.index("cid")]
+    at = fields.index("cid")
+    others = [cell for index, cell in enumerate(row) if cell and index != at]
     name = "".join(row[fields.index("name") :][:1])
     is_name = name not in {"recursive", "direct", "indirect"} and not resembles_target(name)
-    if others and not (others == [name] and (is_name or name == row[fields.index("cid")])):
+    if others and not (others == [name] and (is_name or row.count(name) > 1)):
         raise PinListError(
             line,
             f"the meaning of {shown(others[-1])} is not known. Add a first row that names the "

@@ -18,8 +18,9 @@ _URL: Final = re.compile(
 _SUBDOMAIN: Final = re.compile(r"(.+?)\.(ipfs|ipns)\.(?!io$|tech$).+")
 _NAMESPACES: Final = ("ipfs", "ipns", "ipld")
 _LIKE_A_TARGET: Final = re.compile(
-    r"(?:Qm|[bB][aA]|[kzf][0-9a-zA-Z])[0-9a-zA-Z]{28,}(?:/.*)?|/ip(?:fs|ns|ld)/.+|ip[fn]s://.+"
-    r"|\S+[./]ip[fn]s[./]\S+"
+    r"""(?:Qm[N-Za-f]|baf[kyz])[^\s,;|"/]*+(?:/.*)?"""
+    r"|(?:Qm|ba[fg]|BA[FG]|k[25]|z[bd]|f01|[mu]A)[0-9a-zA-Z+_-]{26,}+(?:/.*)?"
+    r"|/ip(?:fs|ns|ld)/.+|ip[fn]s://.+|(?=[^\s#]\S*+$).*[./]ip[fn]s[./].+"
 )
 _MAX_HOST_CHARS: Final = 300
 _USUAL_CID_CHARS: Final = 59
@@ -65,7 +66,10 @@ def _cid(text: str) -> Target:
         if text.startswith(("bafy", "bafk")) and len(text) != _USUAL_CID_CHARS:
             usual = f"It has {len(text)} characters, and most such CIDs have {_USUAL_CID_CHARS}"
             raise InvalidCid(f"{error}. {usual}") from None
-        raise
+        if resembles_target(text):
+            raise
+        fix = "Begin a line with # if it is a title or a remark"
+        raise InvalidCid(f"{error}. {fix}") from None
 
 
 def _segments(text: str) -> list[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from tests.fuzz import (
     endpoint_targets,
     key_targets,
+    list_targets,
     node_targets,
     own_targets,
     pin_targets,
@@ -28,6 +29,7 @@ TARGETS: dict[str, Target] = {
         storage_targets,
         key_targets,
         node_targets,
+        list_targets,
         swarm_targets,
         endpoint_targets,
         upload_targets,

@@ -113,10 +113,11 @@ def test_sharded_file_of_a_go_peer_survives_imports_and_a_drain_and_is_removed_w
         before = parts()
         [root] = [cid for cid, kind in before.items() if kind == "meta-pin"]
         assert {"meta-pin", "clusterdag-pin", "shard-pin"} == set(before.values())
-        lines = [*map(json.dumps, go.get("/allocations")), *before]
+        exported = "\n".join(map(json.dumps, go.get("/allocations")))
         for member in cluster.members:
-            refused = run(member, "pin", "import", "-", stdin="\n".join(lines), code=1)
-            assert len(before) == refused.count("part of a sharded pin")
+            refused = run(member, "pin", "import", "-", stdin=exported, code=2)
+            assert "part of a sharded pin" in refused
+            run(member, "pin", "import", "-", stdin="\n".join(before))
         run(ours, "peers", "drain", go.name, *PATIENT)
         files.read_back()
         assert (before, True) == (parts(), text == ours.kubo.read(root))

@@ -10,14 +10,16 @@ from pathlib import Path
 import pytest
 
 from node import limits
-from node.cli.pin_list import _copy_of
 from node.errors import NodeError
+from node.pinlist.limits import MAX_LINE_CHARS
+from node.pinlist.reader import seekable
 from tests.node.cli_runner import Run
 from tests.node.fake_daemon import Answer, FakeDaemon, Request, ndjson
 from tests.node.fakes import CID_ABSENT, CID_V0, CID_V1, FakeConsensus
 from tests.node.watched_pins import traced_peak
 
 CIDS = [CID_V0, CID_V1, CID_ABSENT]
+NOT_EXPIRED = {"expire_at": "2099-01-01T00:00:00Z"}
 
 
 def pins_in(request: Request) -> list[dict[str, object]]:
@@ -47,13 +49,13 @@ def test_import_sends_pins_in_json_and_plain_cids(
     run: Run, daemon: FakeDaemon, tmp_path: Path
 ) -> None:
     daemon.answers["POST /pins"] = answering({})
-    exported = daemon.example("allocations")
+    exported = daemon.example("allocations") | NOT_EXPIRED
     file = tmp_path / "pins"
     file.write_text(f"{json.dumps(exported)}\n\n{CID_V1} first one\n{CID_ABSENT}")
 
     ran = run("--host", daemon.url, "pin", "import", str(file))
 
-    assert (0, "3 added\n", "") == ran
+    assert (0, "3 added\n", "read as: pins in JSON, CIDs with optional names\n") == ran
     assert [exported, {"cid": CID_V1, "name": "first one"}, {"cid": CID_ABSENT}] == pins_in(
         daemon.requests[0]
     )
@@ -80,8 +82,12 @@ def test_pipe_that_cannot_be_copied_is_an_error(
 ) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
 
-    with pytest.raises(NodeError, match=r"TMPDIR.*Nothing was changed"):
-        _copy_of(io.BytesIO(b"list"))
+    class Pipe(io.BytesIO):
+        def seekable(self) -> bool:
+            return False
+
+    with pytest.raises(NodeError, match=r"TMPDIR.*Nothing was changed"), seekable(Pipe(b"list")):
+        pass
 
 
 def test_peer_adds_the_lifetime_of_a_list_to_its_own_clock(run: Run, daemon: FakeDaemon) -> None:
@@ -115,8 +121,8 @@ def test_options_of_pin_add_apply_to_the_whole_list(run: Run, daemon: FakeDaemon
         (b"{}", "the pin has no cid"),
         (b'{"cid": "zzz"}', "'zzz' is not a CID"),
         (b"zzz", "'zzz' is not a CID"),
-        (b"\xff\xfe", "can't decode byte 0xff"),
-        (b"x" * (limits.MAX_CLIENT_LINE_BYTES + 1), "it is longer than"),
+        (b"\xff\xfe", "it is not UTF-8"),
+        (b"x" * (MAX_LINE_CHARS + 1), "it is longer than"),
         (b'{"a":' * 10_000, "recursion"),
     ],
 )
@@ -226,11 +232,11 @@ def test_pin_rm_removes_a_list_and_ignores_cids_that_are_not_pinned(
 
     ran = run("--host", daemon.url, "pin", "rm", "-", stdin="\n".join(CIDS).encode())
 
-    assert (0, "3 removed\n", "") == ran
+    assert (0, "3 removed\n", "read as: CIDs with optional names\n") == ran
 
 
 def test_a_go_peer_gets_one_request_for_each_pin(run: Run, daemon: FakeDaemon) -> None:
-    exported = json.dumps(daemon.example("allocations")).encode()
+    exported = json.dumps(daemon.example("allocations") | NOT_EXPIRED).encode()
 
     ran = run("--host", daemon.url, "pin", "import", "-", stdin=exported)
 
@@ -248,7 +254,7 @@ def test_exported_pins_are_imported_through_the_http_api(
     removed = run("--host", url, "pin", "rm", "-", stdin=f"{CID_V0}\n{CID_V1}".encode())
     imported = run("--host", url, "pin", "import", "-", stdin=exported.encode())
 
-    assert ((0, "2 removed\n", ""), (0, "2 added\n", "")) == (removed, imported)
+    assert ((0, "2 removed\n"), (0, "2 added\n")) == (removed[:2], imported[:2])
     assert ["n", "n"] == [pin.name for pin in consensus.pins.list()]
 
 
@@ -257,7 +263,7 @@ def test_exported_pins_are_imported_through_the_http_api(
     [
         (CID_V0, 0, []),
         (f"{CID_V0} new", 0, [("new", "2")]),
-        (json.dumps({"cid": CID_V1, "type": "shard-pin"}), 1, []),
+        (json.dumps({"cid": CID_V1, "type": "shard-pin"}), 2, []),
     ],
 )
 def test_import_at_a_go_peer_keeps_options_and_refuses_shards(
@@ -279,12 +285,3 @@ def test_lifetime_replaces_the_stored_expiry_at_a_go_peer(run: Run, daemon: Fake
 
     query = daemon.requests[-1].query  # Go ignores expire-in if the query has expire-at.
     assert (0, "60.000000s", None) == (ran.code, query["expire-in"], query.get("expire-at"))
-
-
-def test_lines_that_end_in_carriage_returns_are_not_taken_for_one_name(
-    run: Run, daemon: FakeDaemon
-) -> None:
-    ran = run("--host", daemon.url, "pin", "import", "-", stdin=f"{CID_V0} a\r{CID_V1} b".encode())
-
-    assert (2, []) == (ran.code, daemon.requests)
-    assert "carriage return" in ran.err

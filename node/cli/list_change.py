@@ -1,0 +1,144 @@
+"""Adds or removes a list of pins, or shows what that would change.
+
+The whole list is checked before the first pin is sent. However the sending ends, the command says how
+to continue.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+import time
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from itertools import islice
+from typing import TYPE_CHECKING, Any, BinaryIO
+
+import click
+
+from node import limits
+from node.api.pin_query import EXPIRE_IN, PinFields
+from node.cli.console import new_console, print_json, progress_bar
+from node.cli.list_options import dialect_of
+from node.cli.list_preview import Change, catch_up, changes_of, check_addition
+from node.cli.options import Options
+from node.cli.pin_list import send
+from node.errors import NodeError
+from node.escaping import escape_controls
+from node.pinlist.reader import Entry, PinList
+
+if TYPE_CHECKING:
+    from node.client.json_client import JSONClient
+
+
+class ListChange:
+    """One command that adds (POST) or removes (DELETE) the pins in a seekable file."""
+
+    def __init__(
+        self,
+        client: JSONClient,
+        method: str,
+        file: BinaryIO,
+        defaults: PinFields,
+        flags: Mapping[str, Any],
+        options: Options,
+    ) -> None:
+        """``defaults`` are the options of pins that do not have their own."""
+        self._client = client
+        self._method = method
+        self._is_removal = method == "DELETE"
+        self._defaults = defaults
+        self._skip: int = flags["skip"]
+        self._is_dry_run: bool = flags["dry_run"]
+        self._options = options
+        self._list = PinList(
+            file, dialect_of(flags), clock_ns=time.time_ns, is_cids_only=self._is_removal
+        )
+
+    def run(self) -> None:
+        """Raise ``NodeError`` if the list is refused, so nothing was sent, or if some pins were."""
+        with new_console(stderr=True).status("checking the list"):
+            total = self._check()
+        summary = self._list.summary()
+        for line in summary:
+            click.echo(escape_controls(line), err=True)
+        if self._is_dry_run:
+            self._preview(total)
+            return
+        self._send(total)
+        for line in self._list.summary():  # Pins may have expired since the check.
+            if line not in summary:
+                click.echo(escape_controls(line), err=True)
+
+    def _entries(self) -> Iterator[Entry]:
+        for entry in self._list:
+            if entry.position > self._skip:
+                fields = self._defaults | entry.fields
+                if "expire_at" in entry.fields or EXPIRE_IN not in self._defaults:
+                    fields.pop(EXPIRE_IN, None)
+                else:
+                    fields[EXPIRE_IN] = self._defaults[EXPIRE_IN]
+                yield entry._replace(fields=fields)
+
+    def _check(self) -> int:
+        """Return the number of pins. Of the stored pins, only a recursive one refuses a direct one."""
+        total = direct = 0
+        for entry in self._entries():
+            total += 1
+            direct += _is_direct(entry)
+            if not self._is_removal:
+                check_addition(entry)
+        if direct and not self._is_dry_run:
+            entries = filter(_is_direct, self._entries())
+            for _ in changes_of(self._client, entries, direct, is_removal=False):
+                pass
+        return total
+
+    def _preview(self, total: int) -> None:
+        kinds = ("removed", "unchanged") if self._is_removal else ("new", "changed", "unchanged")
+        counts = Counter(dict.fromkeys(kinds, 0))
+        catch_up(self._client)
+        for change in changes_of(self._client, self._entries(), total, is_removal=self._is_removal):
+            counts[change.kind] += 1
+            if self._options.is_json:
+                print_json(change.as_json())
+            elif change.kind != "unchanged":
+                click.echo(escape_controls(_text_of(change)))
+        totals = ", ".join(f"{count} {kind}" for kind, count in counts.items())
+        click.echo(f"dry run: {totals}. Nothing was changed.", err=self._options.is_json)
+
+    def _send(self, total: int) -> None:
+        entries, position, sent, refused = self._entries(), self._skip, 0, 0
+        try:
+            with progress_bar(total) as advance:
+                while batch := list(islice(entries, limits.MAX_CLIENT_LIST_PINS)):
+                    pins = [entry.fields for entry in batch]
+                    refused += send(self._client, self._method, pins, is_json=self._options.is_json)
+                    position, sent = batch[-1].position, sent + len(batch)
+                    advance(len(batch))
+        except BaseException:
+            command = _command_to_continue(position, self._options)
+            click.echo(f"stopped after line {position}; to continue: {command}", err=True)
+            raise
+        done = "removed" if self._is_removal else "added"
+        if refused:
+            raise NodeError(f"{refused} of {sent} pins were not {done}")
+        if not self._options.is_json:
+            click.echo(f"{sent} {done}")
+
+
+def _is_direct(entry: Entry) -> bool:
+    return entry.fields.get("mode") == "direct"
+
+
+def _text_of(change: Change) -> str:
+    options = [f"{name}: {old!r} -> {new!r}" for name, (old, new) in change.options.items()]
+    return f"{change.kind:<10}  {change.cid}  {', '.join(options) or change.name}".rstrip()
+
+
+def _command_to_continue(position: int, options: Options) -> str:
+    """Return this command line with another ``--skip``, and without the password."""
+    words = ["raft-node", *click.get_current_context().obj]
+    if options.basic_auth:
+        words = [word.replace(options.basic_auth, "USER:PASS") for word in words]
+    return f"{re.sub(' --skip[ =][0-9]+', '', shlex.join(words))} --skip {position}"

@@ -1,0 +1,212 @@
+"""Finds out what a peer would do with a list of pins, without changing anything.
+
+The rules are the functions that the peer itself calls. The pins that the list has met so far are kept
+in a temporary database, so a CID that is listed twice is compared with its earlier entry.
+"""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from functools import cached_property
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from starlette.datastructures import QueryParams
+
+from node import limits
+from node.api.errors import ClusterError
+from node.api.pin_query import EXPIRE_IN, query_of
+from node.cli.console import warn
+from node.cli.pin_list import find_pin, line_of
+from node.client.answers import Unreachable
+from node.config.settings import ReplicationFactors
+from node.errors import NodeError
+from node.http.api_error import APIError
+from node.http.pin_options import pin_of_json, pin_options, with_given_options
+from node.pinlist.reader import Entry
+from node.pinlist.records import PinListError
+from pinstate.pin import Pin, PinMode, PinType
+from pinstate.pin_json import peer_text, pin_from_json, pin_to_json
+
+if TYPE_CHECKING:
+    from node.client.json_client import JSONClient
+
+_OPTIONS: Final = (
+    "name",
+    "mode",
+    "replication_factor_min",
+    "replication_factor_max",
+    "expire_at",
+    "metadata",
+    "origins",
+    "shard_size",
+)
+_PARTS: Final = (PinType.SHARD, PinType.CLUSTER_DAG)
+"""These are removed only with the root of their sharded file."""
+_ANY_CID: Final = "bafkqaaa"
+"""For a check or a request in which the CID does not matter."""
+_NO_PIN: Final = Pin(type=PinType.DATA, replication_factor_min=-1, replication_factor_max=-1)
+
+
+class Change(NamedTuple):
+    """What one entry would do: new, changed, unchanged, removed, refused, or for a path unresolved."""
+
+    kind: str
+    line: int
+    cid: str
+    name: str
+    options: dict[str, tuple[object, object]]
+    """The old and the new value of each option that changes."""
+
+    def as_json(self) -> dict[str, object]:
+        options = {name: {"old": old, "new": new} for name, (old, new) in self.options.items()}
+        return {"line": self.line, "cid": self.cid, "change": self.kind, "options": options}
+
+
+def check_addition(entry: Entry) -> None:
+    """Raise ``PinListError`` if a peer would refuse ``entry`` whatever its pinset is."""
+    if len(entry.fields) == 1:
+        return
+    if entry.pin.type != PinType.DATA:
+        raise PinListError(
+            entry.line,
+            f"{entry.fields['cid']} is a part of a sharded pin, which only `raft-node state import` "
+            "can add. Remove the entries whose type is not pin",
+        )
+    if len(line_of(entry.fields)) > limits.MAX_PIN_LINE_BYTES:
+        raise _refusal(entry, f"the pin has more than {limits.MAX_PIN_LINE_BYTES} bytes in JSON")
+    _pin_after(entry, None)
+
+
+def catch_up(client: JSONClient) -> None:
+    """Let the peer apply all acknowledged writes, or warn that it could not."""
+    try:
+        find_pin(client, _ANY_CID, {"consistency": "linearizable"})
+    except Unreachable:
+        raise
+    except ClusterError as error:
+        warn(f"comparing with the peer's own copy, which may be out of date: {error}")
+
+
+def changes_of(
+    client: JSONClient, entries: Iterable[Entry], count: int, *, is_removal: bool
+) -> Iterator[Change]:
+    """Yield the change of each of ``count`` entries.
+
+    Raises:
+        PinListError: a peer would refuse an entry because of the stored pin.
+
+    """
+    try:
+        with closing(sqlite3.connect("")) as database:
+            pinset = _Pinset(database, client)
+            if count > limits.MAX_CLIENT_LIST_PINS:
+                pinset.load()
+            for entry in entries:
+                if not entry.pin.cid:
+                    yield Change("unresolved", entry.line, entry.fields["cid"], entry.pin.name, {})
+                    continue
+                cid = entry.pin.cid_text
+                old = pinset.get(cid)
+                if is_removal and old and old.type in _PARTS:
+                    yield Change("refused", entry.line, cid, old.name, {})
+                    continue
+                new = None if is_removal else _pin_after(entry, old)
+                pinset.put(cid, new)
+                yield _change(entry, old, new, pinset)
+    except sqlite3.Error as error:
+        raise NodeError(f"cannot keep the pinset in TMPDIR or /var/tmp: {error}") from error
+
+
+class _Pinset:
+    """The peer's pinset with the changes of the list so far. It asks for each CID, unless loaded."""
+
+    def __init__(self, database: sqlite3.Connection, client: JSONClient) -> None:
+        self._database = database
+        self._client = client
+        self._is_loaded = False
+        database.execute("CREATE TABLE pins (cid TEXT PRIMARY KEY, pin TEXT)")
+
+    @cached_property
+    def members(self) -> set[str]:
+        return {peer["id"] for peer in self._client.stream("/peers")}
+
+    def load(self) -> None:
+        for pins in self._client.batches("/allocations", {}):
+            rows = [(pin["cid"], json.dumps(pin)) for pin in pins]
+            self._database.executemany("REPLACE INTO pins VALUES (?, ?)", rows)
+        self._is_loaded = True
+
+    def get(self, cid: str) -> Pin | None:
+        row = self._database.execute("SELECT pin FROM pins WHERE cid = ?", (cid,)).fetchone()
+        if row is None and self._is_loaded:
+            return None
+        fields = json.loads(row[0]) if row else find_pin(self._client, cid)
+        return pin_from_json(fields) if fields else None
+
+    def put(self, cid: str, pin: Pin | None) -> None:
+        text = json.dumps(pin_to_json(pin) if pin else None)
+        self._database.execute("REPLACE INTO pins VALUES (?, ?)", (cid, text))
+
+
+def _pin_after(entry: Entry, stored: Pin | None) -> Pin:
+    """Return the pin that a peer would store. The stored factors stand for the peer's defaults."""
+    fields, now_ns = entry.fields, time.time_ns()
+    least, most = fields.get("replication_factor_min"), fields.get("replication_factor_max")
+    options = _NO_PIN.replace(
+        replication_factor_min=most or (stored or _NO_PIN).replication_factor_min,
+        replication_factor_max=least or (stored or _NO_PIN).replication_factor_max,
+    )
+    query = QueryParams(query_of({EXPIRE_IN: fields.get(EXPIRE_IN)}))
+    try:
+        if query:
+            given = pin_options(query, defaults=ReplicationFactors(), now_ns=now_ns)
+            options = options.replace(expire_at=given.expire_at)
+        pin = pin_of_json(fields | {"cid": _ANY_CID}, options, now_ns=now_ns)
+        pin = pin.replace(cid=entry.pin.cid)
+        if stored and not fields.get("type"):
+            pin = with_given_options(stored, pin, fields, query, now_ns=now_ns)
+    except APIError as error:
+        raise _refusal(entry, str(error)) from None
+    if stored and stored.type != pin.type:
+        raise _refusal(entry, "it is pinned as a part of a sharded pin")
+    if stored and stored.mode == PinMode.RECURSIVE != pin.mode:
+        raise _refusal(entry, "it is pinned recursively, and becomes direct only after `pin rm`")
+    return pin
+
+
+def _refusal(entry: Entry, problem: str) -> PinListError:
+    return PinListError(
+        entry.line, f"{entry.fields['cid']}: {problem}. Correct or remove the entry"
+    )
+
+
+def _change(entry: Entry, old: Pin | None, new: Pin | None, pinset: _Pinset) -> Change:
+    options: dict[str, tuple[object, object]] = {}
+    if old and new and old != new:
+        before, after = _options_of(old), _options_of(new)
+        options = {
+            name: (value, after[name]) for name, value in before.items() if value != after[name]
+        }
+        # A peer keeps the holders, unless the list names other members.
+        others = {
+            peer_text(peer)
+            for peer in {*(entry.pin.allocations or ())} - {*(old.allocations or ())}
+        }
+        if others and not new.is_everywhere and others & pinset.members:
+            options["allocations"] = pin_to_json(old)["allocations"], entry.fields["allocations"]
+    if old is None:
+        kind = "new" if new else "unchanged"
+    else:
+        kind = "removed" if new is None else "changed" if options else "unchanged"
+    return Change(kind, entry.line, entry.fields["cid"], (new or old or _NO_PIN).name, options)
+
+
+def _options_of(pin: Pin) -> dict[str, object]:
+    """A stored expiry has whole seconds, and an empty value equals a missing one."""
+    fields = pin_to_json(pin)
+    fields["expire_at"] = f"{str(fields['expire_at'])[:19]}Z" if pin.expire_at else None
+    return {name: fields[name] or None for name in _OPTIONS}
