@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
@@ -194,7 +194,8 @@ def _reloader(daemon: Daemon, running: RunningPeer) -> Reloader:
     def build(service: Service, config: NodeConfig) -> ASGIApp:
         if config.api.basic_auth != running.servers[REST_API].config.basic_auth:
             backend.watches.close_all()  # Their passwords were checked only at their start.
-        return service.build(backend, config)
+        at_start = running.stored.config.proxy_target  # Its settings need a restart.
+        return service.build(backend, replace(config, proxy_target=at_start))
 
     return Reloader(
         running.stored.config,

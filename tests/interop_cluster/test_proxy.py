@@ -140,14 +140,16 @@ def test_reload_sets_a_password_and_a_stopped_daemon_is_named(
     own = cluster.members[0]
     with own.daemon.settings() as service:
         service["api"]["ipfsproxy"]["basic_auth_credentials"] = {"admin": "sesame"}
+        service["api"]["ipfsproxy"]["node_multiaddress"] = cluster.members[1].kubo.api_multiaddr
     assert own.daemon.process is not None
     password = ("--api-auth", "basic:admin:sesame")
 
     own.daemon.process.send_signal(signal.SIGHUP)
     own.daemon.wait_for("changed settings: api.ipfsproxy.basic_auth_credentials")
+    own.daemon.wait_for("restart the daemon to change api.ipfsproxy.node_multiaddress")
     try:
         assert "unauthorized" in ipfs.error("pin", "ls")
-        ipfs(*password, "pin", "ls")
+        assert own.kubo.peer_id == json.loads(ipfs(*password, "id"))["ID"]
         own.kubo.stop()
         assert "no IPFS daemon answers at" in ipfs.error(*password, "id")
     finally:
