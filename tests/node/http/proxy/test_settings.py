@@ -139,12 +139,14 @@ def test_init_writes_the_section_only_on_request(
     with monkeypatch.context() as environment:
         environment.setenv("CLUSTER_IPFSPROXY_BASICAUTHCREDENTIALS", "admin:sesame")
         init()
+        init("--proxy-listen", "/ip4/127.0.0.1/tcp/9095")
     init("--proxy-listen", address)
 
     password = {"admin": "sesame"}
     assert [
         ((), None),
         ((address,), None),
+        ((), None),
         (("/ip4/127.0.0.1/tcp/9095",), password),
         ((address,), password),
     ] == found
