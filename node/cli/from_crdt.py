@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 import click
@@ -50,9 +49,10 @@ def from_crdt_command(
     of all peers: the new cluster gets every pin that is in one of them. On each other peer, give its own
     export and --join. If the command is interrupted, run it again.
     """
+    from node.cli.go_peer_check import check_go_peer
     from node.config import Folder
     from node.maintenance.export_files import ExportFile
-    from node.maintenance.from_crdt import Role, convert
+    from node.maintenance.from_crdt import Role, convert, raft_settings
 
     peer = Folder.find(folder)
     if options.config and options.folder().path.resolve() != peer.path.resolve():
@@ -62,9 +62,10 @@ def from_crdt_command(
     if non_voter and not join:
         raise click.UsageError("--non-voter needs --join: the first peer must vote")
     exports = [ExportFile(file, warn) for file in files]
-    role = Role(join=join, is_non_voter=non_voter, trusts_all=trust_all)
+    settings = raft_settings(peer, Role(join=join, is_non_voter=non_voter, trusts_all=trust_all))
+    warnings, content = check_go_peer(peer, settings)
     with storage_errors(disk_full=RUN_AGAIN, disk_failed=RUN_AGAIN), progress_lines():
-        conversion = convert(peer, exports, role, is_rehearsal=dry_run)
+        conversion = convert(peer, settings, exports, is_rehearsal=dry_run)
     tally, names = conversion.tally, [export.name for export in exports]
     if not join:
         warn_about_pins(tally)
@@ -73,18 +74,18 @@ def from_crdt_command(
                 "the exports differ. The cluster gets the pins of all of them, also a pin that only "
                 "some peers had removed. Of two versions of a pin, it gets the later one"
             )
-    if conversion.was_repinning:
-        warn("cluster.disable_repinning becomes true. Set it to false when all peers have joined")
+    for note in (*warnings, *conversion.notes):
+        warn(note)
     if options.is_json:
         listed = [{"file": n, "pins": count} for n, count in zip(names, tally.listed, strict=True)]
         counts = {"pins": tally.pins, "conflicts": tally.conflicts, "exports": listed}
         print_json({"id": conversion.peer_id, **counts, "dry_run": dry_run})
     else:
-        _print_conversion(conversion, names, peer.path, dry_run=dry_run)
+        _print_conversion(conversion, names, content, dry_run=dry_run)
 
 
 def _print_conversion(
-    conversion: Conversion, names: list[str], folder: Path, *, dry_run: bool
+    conversion: Conversion, names: list[str], content: str, *, dry_run: bool
 ) -> None:
     from node.maintenance.from_crdt import COPY_SUFFIX
 
@@ -99,14 +100,14 @@ def _print_conversion(
         fields["cluster"] = f"new, with {tally.pins} pins and this peer as its first member"
     else:
         fields["cluster"] = "this peer joins at its start, and gets the pins from the leader"
-    fields["content"] = config.ipfs.summary
+    fields["content"] = content
     if dry_run:
         fields["dry run"] = "nothing was changed"
     else:
         fields["kept"] = (
             f"the CRDT store, and Go's settings in {config.folder.service_json}{COPY_SUFFIX}"
         )
-        fields["next"] = f"raft-node daemon -c {folder}"
+        fields["next"] = f"raft-node daemon -c {config.folder.path}"
         if config.is_bootstrapped:
             fields["then"] = (
                 "convert each other peer with --join and the address that the daemon prints"

@@ -11,7 +11,6 @@ from node.cli.from_crdt import from_crdt_command
 from node.cli.options import Options, folder_options
 
 if TYPE_CHECKING:
-    from node.config import Folder
     from node.migration.steps import Direction, Migration
     from node.migration.summary import FolderSummary
 
@@ -66,6 +65,7 @@ def _migrate(
     import time
     from pathlib import Path
 
+    from node.cli.go_peer_check import check_go_peer
     from node.cli.recovery import progress_lines, storage_errors
     from node.config import Folder
     from node.errors import FolderError
@@ -95,7 +95,7 @@ def _migrate(
         if resumed is not None:
             _print_resumed(resumed, options)
             return
-        warnings, content = _check_go_peer(folder) if direction == "from-go" else ([], "")
+        warnings, content = check_go_peer(folder, {}) if direction == "from-go" else ([], "")
         peer = read_peer_folder(folder, os.environ)
         stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         if direction == "to-go":
@@ -107,37 +107,6 @@ def _migrate(
     took_s = time.monotonic() - started_s
     summary.notes.extend(warnings)
     _print_result(summary, migration, options, content, dry_run=dry_run, took_s=took_s)
-
-
-def _check_go_peer(folder: Folder) -> tuple[list[str], str]:
-    """Run the daemon's checks. Return the warnings, and what will become of the content."""
-    import os
-    from functools import partial
-
-    from node.config import load_config
-    from node.daemon.preflight import check_start, why_no_ipfs
-    from node.errors import ConfigError, FolderError
-    from node.migration.peer_folder import check_has_identity
-
-    check_has_identity(folder)
-    try:
-        config, warnings = check_start(folder, os.environ, partial(load_config, folder, os.environ))
-    except ConfigError as error:
-        raise FolderError(
-            f"the daemon would not start in {folder.path}. Nothing was changed.\n{error}"
-        ) from error
-    if config.values["cluster.enable_relay_hop"]:
-        warnings.append(
-            "This program is no relay. Members behind NAT that others reach through this peer lose "
-            "that route."
-        )
-    if problem := why_no_ipfs(config.ipfs):
-        warnings.append(f"This peer stores no content until its IPFS daemon answers: {problem}")
-        return (
-            warnings,
-            f"not checked: the IPFS daemon at {config.ipfs.node_multiaddr} did not answer",
-        )
-    return warnings, f"{config.ipfs.summary}, as before"
 
 
 def _print_resumed(migration: Migration, options: Options) -> None:

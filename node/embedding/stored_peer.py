@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import ExitStack
 from dataclasses import dataclass, replace
 
 from keys.cluster_secret import ClusterSecret
@@ -12,9 +11,9 @@ from keys.peer_id import PeerID
 from node.config import NodeConfig
 from node.errors import FolderError
 from node.maintenance.lost_state import check_for_loss
+from node.maintenance.raft_folder import locked
 from node.swarm.addresses import Peerstore
 from raft_over_libp2p.errors import StorageError
-from raft_over_libp2p.storage.filesystem import RealFileSystem
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,13 +69,8 @@ def check_not_running(config: NodeConfig) -> None:
     This check releases the locks at once, and serves only to give a clear error. ``DataFolder.open``
     takes them again and holds them, which is what keeps a second peer out.
     """
-    fs, own_lock = RealFileSystem(), f"{config.data_folder}/LOCK"
     try:
-        with ExitStack() as held:
-            # Only LOCK detects a peer in this process. If there is one, closing cluster.lock here
-            # would release that peer's POSIX lock, which keeps Go's commands out of the folder.
-            if fs.exists(own_lock):
-                held.callback(fs.lock(own_lock).close)
-            fs.lock(f"{config.folder.path}/cluster.lock", across_programs=True).close()
+        with locked(config):
+            pass
     except StorageError as error:
         raise FolderError(str(error)) from error

@@ -13,7 +13,7 @@ The pins come from exports, because only Go can read the CRDT store. Invariants:
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -26,6 +26,7 @@ from node.maintenance.export_files import ExportFile
 from node.maintenance.folder_setup import check_to_join
 from node.maintenance.imported_pins import PinTally, collected
 from node.maintenance.state_reset import install, take_over_pins_of_go
+from node.migration.go_settings import change_from_go
 from node.migration.steps import replace_file
 from node.swarm.addresses import Peerstore
 from raft_over_libp2p.storage.filesystem import RealFileSystem
@@ -52,39 +53,56 @@ class Conversion:
     peer_id: ServerID
     tally: PinTally
     config: NodeConfig
-    was_repinning: bool
+    notes: list[str]
+    """The settings that change, besides those of the consensus."""
+
+
+def raft_settings(folder: Folder, role: Role) -> dict[str, JSONValue]:
+    """Return the settings that make the CRDT peer in ``folder`` a Raft peer, by their full names.
+
+    Raises:
+        FolderError, ConfigError: the peer is no CRDT peer, or cannot have ``role``.
+
+    """
+    folder.check_initialised()
+    _check_crdt(ServiceJSON.read(folder.service_json), role)
+    check_to_join(Peerstore.of(role.join, source="--join"), str(folder.load_identity().peer_id))
+    return {
+        "consensus.raft.init_peerset": [],
+        "consensus.raft_node.bootstrap": not role.join,
+        "consensus.raft_node.join_multiaddresses": [*role.join],
+        "consensus.raft_node.non_voter": role.is_non_voter,
+    }
 
 
 def convert(
-    folder: Folder, exports: Sequence[ExportFile], role: Role, *, is_rehearsal: bool
+    folder: Folder,
+    settings: Mapping[str, JSONValue],
+    exports: Sequence[ExportFile],
+    *,
+    is_rehearsal: bool,
 ) -> Conversion:
-    """Convert the CRDT peer in ``folder``. A founder gets all pins that are in one of ``exports``.
+    """Convert the CRDT peer in ``folder``, with its ``raft_settings``.
+
+    A founder gets all pins that are in one of ``exports``.
 
     Raises:
         NodeError: the folder, a setting or an export cannot be used; Go can still start.
         StorageError: the Go peer is running, or the disk is full or failed.
 
     """
-    folder.check_initialised()
-    service = ServiceJSON.read(folder.service_json)
-    _check_crdt(service, role)
-    settings: dict[str, JSONValue] = {
-        "consensus.raft.init_peerset": [],
-        "consensus.raft_node.bootstrap": not role.join,
-        "consensus.raft_node.join_multiaddresses": [*role.join],
-        "consensus.raft_node.non_voter": role.is_non_voter,
-    }
     own = ServerID(str(folder.load_identity().peer_id))
-    check_to_join(Peerstore.of(role.join, source="--join"), own)
-    was_repinning = not load_config(folder, {}, settings=settings).cluster.disable_repinning
-    settings["cluster.disable_repinning"] = True
+    service = ServiceJSON.read(folder.service_json)
+    notes = list(change_from_go(service))
+    if not load_config(folder, {}, settings=settings).cluster.disable_repinning:
+        notes.append("cluster.disable_repinning becomes true. Reset it when all peers have joined")
+    settings = {**settings, "cluster.disable_repinning": True}
     config = load_config(folder, os.environ, settings=settings)
     if not config.cluster.disable_repinning:
         raise FolderError(
             "CLUSTER_DISABLEREPINNING would move the pins of peers that have not joined yet. Nothing "
             "was changed. Unset it until all peers have joined."
         )
-    Peerstore.read(config.cluster.peerstore)  # The daemon would refuse a malformed one.
     data = config.data_folder.absolute()
     raft_folder.check_movable(data)
     with (
@@ -93,7 +111,7 @@ def convert(
         collected(workspace, [export.pins(config.cluster) for export in exports]) as (pins, tally),
     ):
         if not is_rehearsal:
-            new = raft_folder.build(workspace, own, None if role.join else pins)
+            new = raft_folder.build(workspace, own, pins if config.is_bootstrapped else None)
             service.update(settings)
             try:
                 _keep_copies(config)
@@ -102,7 +120,7 @@ def convert(
                 _write_without_crdt(service)
             except OSError as error:
                 raise FolderError(f"{error}. Fix that, then run the same command again.") from error
-    return Conversion(peer_id=own, tally=tally, config=config, was_repinning=was_repinning)
+    return Conversion(peer_id=own, tally=tally, config=config, notes=notes)
 
 
 def _check_crdt(service: ServiceJSON, role: Role) -> None:

@@ -42,7 +42,8 @@ def locked(config: NodeConfig) -> Iterator[None]:
     """Keep Python and Go peers from running on the folder of ``config``. Raises ``DataDirLocked``."""
     fs, own_lock = RealFileSystem(), config.data_folder / "LOCK"
     with ExitStack() as held:
-        # Only LOCK detects a peer in this process. Closing cluster.lock would release that peer's lock.
+        # Only LOCK detects a peer in this process. If there is one, closing cluster.lock here
+        # would release that peer's POSIX lock, which keeps Go's commands out of the folder.
         if own_lock.exists():
             held.enter_context(closing(fs.lock(str(own_lock))))
         held.enter_context(

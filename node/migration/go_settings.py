@@ -40,7 +40,7 @@ def files_for_go(files: Mapping[str, bytes]) -> tuple[dict[str, bytes], list[str
 
 def files_from_go(files: Mapping[str, bytes]) -> tuple[dict[str, bytes], list[str]]:
     """Adapt the files of a Go peer. Go can still start with the result."""
-    return _with_settings(files, _change_from_go)
+    return _with_settings(files, change_from_go)
 
 
 def adapt_in_place(fs: FileSystem, peer: PeerFolder, adapt: Adapt) -> None:
@@ -93,7 +93,8 @@ def _change_proxy_for_go(service: ServiceJSON) -> Iterator[str]:
         yield "api.ipfsproxy gets the address of the IPFS daemon, because Go's proxy needs its own."
 
 
-def _change_from_go(service: ServiceJSON) -> Iterator[str]:
+def change_from_go(service: ServiceJSON) -> Iterator[str]:
+    """Change what this program would read differently from Go, and yield a note for each change."""
     for api, key in _LISTEN_KEYS:
         if not service.table(api.path).get(key, True):
             del service.table(api.path)[key]

@@ -19,7 +19,7 @@ MEMBER = f"/ip4/127.0.0.1/tcp/9096/p2p/{OTHER}"
 
 
 def crdt_peer(run: Run, tmp_path: Path, trusted: str = "*", **cluster: object) -> StoppedPeer:
-    assert 0 == run("init").code
+    assert 0 == run("init", "--ipfs", "none").code
     peer = StoppedPeer(run, tmp_path / "peer")
     service = json.loads(peer.folder.service_json.read_text())
     service["consensus"] = {"crdt": {"cluster_name": "c", "trusted_peers": [trusted]}}
@@ -59,6 +59,7 @@ def test_first_peer_gets_the_pins_of_all_exports_in_their_latest_version(
     assert (4, 2) == (rehearsed["pins"], rehearsed["conflicts"])
     assert "3 pins; lacks 1 that others have" in ran.out
     assert "the exports differ" in ran.err
+    assert "disable_repinning becomes true" in ran.err
     versions = {name: each["metadata"] for name, each in peer.exported().items()}
     assert {"a": {"s": "2"}, "b": {"s": "2"}, "first": None, "second": None} == versions
     config = load_config(peer.folder, {})
