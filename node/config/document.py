@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import stat
 from collections.abc import Collection
 from pathlib import Path
@@ -31,8 +32,13 @@ class _Object(dict[str, JSONValue]):
     """A JSON object that remembers its duplicate keys."""
 
     def __init__(self, pairs: list[tuple[str, JSONValue]]) -> None:
-        super().__init__(pairs)
-        self.pairs = pairs
+        self.pairs = [(key, _encodable(value)) for key, value in pairs]
+        super().__init__(self.pairs)
+
+
+def _encodable(value: JSONValue) -> JSONValue:
+    """Replace each escape of half a surrogate pair, as Go does."""
+    return re.sub("[\ud800-\udfff]", "\ufffd", value) if isinstance(value, str) else value
 
 
 def decode_text(content: bytes) -> str:

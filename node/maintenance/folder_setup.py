@@ -11,12 +11,12 @@ from typing import Final
 
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
+from node.config import load_config
 from node.config.folder import Folder
 from node.config.identity_variables import IDENTITY_VARIABLES, identity_of_environment
 from node.config.schema import JSONValue
 from node.config.sections.proxy import IPFSPROXY, PROXY_LISTEN
 from node.config.service_json import ServiceJSON
-from node.config.settings import load_config
 from node.errors import ConfigError, FolderError
 from node.maintenance.saved_variables import save_variables
 from node.swarm.addresses import Peerstore

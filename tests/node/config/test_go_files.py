@@ -151,8 +151,11 @@ def test_file_may_be_saved_on_windows(tmp_path: Path, encoding: str) -> None:
     assert "Zoë" == _load(tmp_path, text.encode(encoding)).cluster.peername
 
 
-def test_byte_that_is_not_utf_8_is_replaced_as_in_go(tmp_path: Path) -> None:
-    assert "Zo\ufffd" == _load(tmp_path, b'{"cluster": {"peername": "Zo\xeb"}}').cluster.peername
+@pytest.mark.parametrize("bad", [b"\xeb", rb"\ud800"])
+def test_bad_character_is_replaced_as_in_go(tmp_path: Path, bad: bytes) -> None:
+    assert (
+        "Zo\ufffd" == _load(tmp_path, b'{"cluster": {"peername": "Zo%s"}}' % bad).cluster.peername
+    )
 
 
 def test_keys_match_in_any_case_but_components_do_not(tmp_path: Path) -> None:

@@ -9,8 +9,7 @@ from multiaddr import Multiaddr
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.config import Folder
-from node.config.settings import load_config
+from node.config import Folder, load_config
 from node.errors import ConfigError
 from node.ipfs.daemon import _read_identity
 from node.maintenance.folder_setup import NewPeer, create_folder

@@ -1,0 +1,283 @@
+"""Builds the configuration of a peer from the values of its settings, and checks their combinations."""
+
+from __future__ import annotations
+
+import math
+import os
+import socket
+from collections.abc import Iterator, Mapping
+from dataclasses import fields, replace
+from pathlib import Path
+from typing import Any, Final, TypeAlias
+
+from node.config.folder import Folder
+from node.config.peer_multiaddr import split_peer_addresses
+from node.config.reader import NO_ADDRESS, SettingsReader
+from node.config.schema import BALANCED, INFORMERS, JSONValue, Kind
+from node.config.sections.proxy import as_api_table, proxy_contradictions, proxy_target
+from node.config.service_json import ServiceJSON
+from node.config.settings import (
+    NON_VOTER,
+    APIConfig,
+    ClusterConfig,
+    IPFSConfig,
+    MetricsConfig,
+    NodeConfig,
+    ReplicationFactors,
+    TrackerConfig,
+)
+from node.consensus_config import ConsensusConfig
+from node.errors import ConfigError
+from raft_over_libp2p.config import RaftConfig
+from raft_over_libp2p.errors import LocalProtocolError
+
+_Values: TypeAlias = Mapping[str, Any]
+"""The values of one component. ``node.config.values`` has checked their types."""
+_Tables: TypeAlias = Mapping[tuple[str, ...], _Values]
+_MIN_COMMIT_TIMEOUT_S: Final = 0.005
+"""The least that ``RaftConfig`` allows. hashicorp/raft allows 1 ms."""
+
+
+def load_config(
+    folder: Folder,
+    environ: Mapping[str, str] = os.environ,
+    *,
+    api_listen_multiaddrs: tuple[str, ...] = (),
+    listen_multiaddrs: tuple[str, ...] = (),
+    settings: Mapping[str, JSONValue] | None = None,
+    refusals: list[ConfigError] | None = None,
+) -> NodeConfig:
+    """Read the configuration of the peer in ``folder``.
+
+    Arguments override the environment, which overrides service.json, which overrides the defaults.
+    An API without a section is off. ``api_listen_multiaddrs`` switches the REST API on; as in Go, the
+    environment does not. ``settings`` replace values of service.json (``ServiceJSON.update``).
+
+    A caller that has more to check gives the list ``refusals``. The reasons are then added to it, and the
+    result has a default in place of each malformed value.
+
+    Raises:
+        ConfigError: the peer must not start with these settings. The message has all reasons.
+
+    """
+    service = ServiceJSON.read(folder.service_json)
+    service.update(settings or {})
+    if api_listen_multiaddrs and not service.has_api("restapi"):
+        service.set(("api",), "restapi", {})
+    reader = SettingsReader(service, environ)
+    tables, findings = reader.read_all(), reader.findings
+    cluster, raft = tables["cluster",], tables["consensus", "raft"]
+    own, stats = tables["consensus", "raft_node"], tables["observations", "metrics"]
+    api_listening = reader.read_flag("--api-listen", Kind.HTTP_ADDRESSES, api_listen_multiaddrs)
+    listening = reader.read_flag("--listen", Kind.MULTIADDRS, listen_multiaddrs)
+    for key, problem in _contradictions(tables):
+        reader.refuse_combination(key, problem)
+    if service.has_api("ipfsproxy"):
+        for key, problem in proxy_contradictions(tables):
+            reader.refuse_combination(key, problem)
+    raft_config = RaftConfig()
+    with findings.checking(service.path, "consensus.raft"):
+        raft_config = _raft_config(raft, own)
+    if refusals is None:
+        findings.raise_refusals()
+    else:
+        refusals += findings.refusals
+    config = NodeConfig(
+        folder=folder,
+        cluster=_cluster_config(folder, cluster, own),
+        api=_api_config("restapi", folder, service, tables),
+        pinning_service=_api_config("pinsvcapi", folder, service, tables),
+        proxy=_api_config("ipfsproxy", folder, service, tables),
+        proxy_target=proxy_target(tables),
+        ipfs=_ipfs_config(tables["ipfs_connector", "ipfshttp"], stats),
+        tracker=TrackerConfig(**_same_names(TrackerConfig, tables["pin_tracker", "stateless"])),
+        metrics=_metrics_config(service, tables),
+        metrics_multiaddr=stats["prometheus_endpoint"] if stats["enable_stats"] else "",
+        data_folder=folder.path / (raft["data_folder"] or "raft"),
+        init_peerset=raft["init_peerset"],
+        is_bootstrapped=own["bootstrap"],
+        join_multiaddrs=own["join_multiaddresses"],
+        is_non_voter=own["non_voter"],
+        consensus=ConsensusConfig(
+            # IPFS Cluster does not count the first attempt.
+            commit_retries=raft["commit_retries"] + 1,
+            commit_retry_delay_s=raft["commit_retry_delay"],
+            leader_timeout_s=raft["wait_for_leader_timeout"],
+            network_timeout_s=raft["network_timeout"],
+            dial_timeout_s=cluster["dial_peer_timeout"],
+            raft_max_snapshots=own["raft_max_snapshots"],
+            raft=raft_config,
+        ),
+        log_level=own["log_level"],
+        without_effect=findings.without_effect(),
+        values={
+            f"{'.'.join(path)}.{key}": value
+            for path, table in tables.items()
+            for key, value in table.items()
+        },
+    )
+    if api_listening:
+        config = replace(config, api=replace(config.api, listen_multiaddrs=api_listening))
+    if listening:
+        config = replace(config, cluster=replace(config.cluster, listen_multiaddrs=listening))
+    return config
+
+
+def _contradictions(tables: _Tables) -> Iterator[tuple[str, str]]:
+    """Yield the settings that this program does not support, or that contradict each other."""
+    cluster, raft = tables["cluster",], tables["consensus", "raft"]
+    own = tables["consensus", "raft_node"]
+    replication_problem = _replication(cluster).problem()
+    for is_wrong, key, problem in (
+        (not cluster["listen_multiaddress"], "cluster.listen_multiaddress", NO_ADDRESS),
+        (replication_problem, "cluster.replication_factor_min", replication_problem),
+        (
+            own["bootstrap"] and own["join_multiaddresses"],
+            "consensus.raft_node.join_multiaddresses",
+            "can only be used if raft_node.bootstrap is false",
+        ),
+        (
+            own["non_voter"] and not own["join_multiaddresses"],
+            NON_VOTER,
+            "can only be used by a peer that joins a cluster through the address of a member",
+        ),
+        (
+            own["previous_secret"] and not cluster["secret"],
+            "consensus.raft_node.previous_secret",
+            "can only be used if cluster.secret is set",
+        ),
+        (
+            not own["bootstrap"] and raft["init_peerset"],
+            "consensus.raft.init_peerset",
+            "must be [] if consensus.raft_node.bootstrap is false",
+        ),
+    ):
+        if is_wrong:
+            yield key, problem
+    for text in own["join_multiaddresses"]:
+        try:
+            split_peer_addresses([text])
+        except ValueError as error:
+            yield "consensus.raft_node.join_multiaddresses", str(error)
+    for name in ("restapi", "pinsvcapi"):
+        yield from _api_contradictions(f"api.{name}", tables["api", name])
+
+
+def _api_contradictions(name: str, api: _Values) -> Iterator[tuple[str, str]]:
+    problem = (
+        "a libp2p host of its own is not supported; remove it. HTTP over libp2p is served at the "
+        "addresses of cluster.listen_multiaddress"
+    )
+    for key in ("libp2p_listen_multiaddress", "id", "private_key"):
+        if api[key]:
+            yield f"{name}.{key}", problem
+    if bool(api["ssl_cert_file"]) != bool(api["ssl_key_file"]):
+        yield f"{name}.ssl_cert_file", "ssl_key_file must be set, too"
+
+
+def _replication(cluster: _Values) -> ReplicationFactors:
+    return ReplicationFactors(cluster["replication_factor_min"], cluster["replication_factor_max"])
+
+
+def _cluster_config(folder: Folder, table: _Values, own: _Values) -> ClusterConfig:
+    return ClusterConfig(
+        peername=table["peername"] or socket.gethostname(),
+        secret_hex=table["secret"],
+        previous_secret_hex=own["previous_secret"],
+        listen_multiaddrs=table["listen_multiaddress"],
+        announce_multiaddrs=table["announce_multiaddress"],
+        no_announce_multiaddrs=table["no_announce_multiaddress"],
+        follower_mode=table["follower_mode"],
+        peer_addresses=table["peer_addresses"],
+        peerstore=_peerstore_path(folder, table["peerstore_file"] or "peerstore"),
+        dial_timeout_s=table["dial_peer_timeout"],
+        replication_factor_min=table["replication_factor_min"],
+        replication_factor_max=table["replication_factor_max"],
+        mdns_interval_s=max(table["mdns_interval"], 0),
+        state_sync_interval_s=table["state_sync_interval"],
+        pin_recover_interval_s=table["pin_recover_interval"],
+        disable_repinning=table["disable_repinning"],
+        leave_on_shutdown=table["leave_on_shutdown"],
+    )
+
+
+def _peerstore_path(folder: Folder, name: str) -> Path:
+    """Go puts the file into the folder even if ``name`` is absolute."""
+    of_go = folder.path / name.lstrip("/")
+    return of_go if os.path.exists(of_go) else folder.path / name  # noqa: PTH110 - raises no error
+
+
+def _ipfs_config(table: _Values, stats: _Values) -> IPFSConfig:
+    return IPFSConfig(
+        **_same_names(IPFSConfig, table),
+        node_multiaddr=table["node_multiaddress"],
+        counts_blocks=stats["enable_stats"],
+    )
+
+
+def _metrics_config(service: ServiceJSON, tables: _Tables) -> MetricsConfig:
+    disk, queue = tables["informer", "disk"], tables["informer", "pinqueue"]
+    tags, allocate_by = tables["informer", "tags"], tables["allocator", "balanced"]["allocate_by"]
+    return MetricsConfig(
+        ping_interval_s=tables["cluster",]["monitor_ping_interval"],
+        check_interval_s=tables["monitor", "pubsubmon"]["check_interval"],
+        disk_metric_ttl_s=disk["metric_ttl"],
+        disk_metric_type=disk["metric_type"],
+        pinqueue_metric_ttl_s=queue["metric_ttl"],
+        pinqueue_weight_bucket_size=queue["weight_bucket_size"],
+        tags_metric_ttl_s=tags["metric_ttl"],
+        tags=tags["tags"],
+        allocate_by=allocate_by if service.uses(BALANCED) else ("freespace",),
+        informers=frozenset(each.path[1] for each in INFORMERS if service.uses(each)),
+    )
+
+
+def _api_config(name: str, folder: Folder, service: ServiceJSON, tables: _Tables) -> APIConfig:
+    table, own, cluster = tables["api", name], tables["consensus", "raft_node"], tables["cluster",]
+    table = as_api_table(table) if name == "ipfsproxy" else table
+    is_enabled = service.has_api(name)
+    read_timeout_s = table["read_timeout"] or math.inf
+    values = _same_names(APIConfig, table) | {
+        "section": f"api.{name}",
+        "is_enabled": is_enabled,
+        "listen_key": "listen_multiaddress" if name == "ipfsproxy" else "http_listen_multiaddress",
+        "listen_multiaddrs": table["http_listen_multiaddress"] if is_enabled else (),
+        "ssl_cert_file": folder.path / table["ssl_cert_file"] if table["ssl_cert_file"] else None,
+        "ssl_key_file": folder.path / table["ssl_key_file"] if table["ssl_key_file"] else None,
+        "read_timeout_s": read_timeout_s,
+        "read_header_timeout_s": table["read_header_timeout"] or read_timeout_s,
+        "write_timeout_s": table["write_timeout"] or math.inf,
+        "idle_timeout_s": table["idle_timeout"] or read_timeout_s,
+        "basic_auth": table["basic_auth_credentials"],
+        "cors_allowed_methods": _cors_methods(table),
+        "is_open": own["api_without_password"],
+        "host_names": own["api_host_names"],
+        "replication": _replication(cluster),
+        "operation_timeout_s": own["operation_timeout"],
+    }
+    return APIConfig(**values)
+
+
+def _cors_methods(table: _Values) -> tuple[str, ...]:
+    """In Go, no methods mean GET, HEAD and POST. Here, an origin with a wildcard gets no POST that way."""
+    has_wildcard = any("*" in origin for origin in table["cors_allowed_origins"])
+    methods: tuple[str, ...] = table["cors_allowed_methods"]
+    return methods or (("GET", "HEAD") if has_wildcard else ("GET", "HEAD", "POST"))
+
+
+def _raft_config(table: _Values, own: _Values) -> RaftConfig:
+    values = _same_names(RaftConfig, table) | _same_names(RaftConfig, own)
+    values["commit_timeout_s"] = max(values["commit_timeout_s"], _MIN_COMMIT_TIMEOUT_S)
+    if values["trusted_peers"] is not None:
+        values["trusted_peers"] = frozenset(values["trusted_peers"])
+    try:
+        return RaftConfig(**values)
+    except LocalProtocolError as error:
+        # The names in service.json have no unit.
+        raise ValueError(str(error).replace("_s ", " ")) from error
+
+
+def _same_names(config: type[Any], table: _Values) -> dict[str, Any]:
+    """Return the fields of ``config`` that are settings in ``table``, there without the unit ``_s``."""
+    keys = {field.name: field.name.removesuffix("_s") for field in fields(config)}
+    return {name: table[key] for name, key in keys.items() if key in table}
