@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from node.config.durations import parse_duration
 from node.config.findings import Findings
@@ -23,10 +23,12 @@ from node.config.schema import (
     Kind,
     Setting,
 )
-from node.config.service_json import ServiceJSON
 from node.config.skipped_addresses import SKIPPED_IN
 from node.config.unknown_keys import PROTECTIONS, describe_unknown, full_name, probably_meant
 from node.config.values import check, from_environment, is_unset
+
+if TYPE_CHECKING:
+    from node.config.service_json import ServiceJSON
 
 NO_ADDRESS: Final = (
     "must contain at least one address such as /ip4/0.0.0.0/tcp/9096, and not only QUIC"

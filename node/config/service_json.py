@@ -6,10 +6,12 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from keys.private_file import replace_private_file
 from node.config.document import read_document
 from node.config.findings import Findings
+from node.config.reader import SettingsReader
 from node.config.schema import BALANCED, COMPONENTS, INFORMERS, Component, JSONValue
 from node.config.sections.proxy import IPFSPROXY
 from node.config.unknown_keys import probably_meant
@@ -118,6 +120,13 @@ class ServiceJSON:
                 self.set(path, "basic_auth_credentials", passwords)
             if old.get("http_listen_multiaddress") == []:
                 self.set(path, "http_listen_multiaddress", [])
+
+    def values(self, component: Component, environ: Mapping[str, str]) -> dict[str, Any]:
+        """Return the checked values of one component. Raises ConfigError for a fault in any component."""
+        reader = SettingsReader(self, environ)
+        tables = reader.read_all()
+        reader.findings.raise_refusals()
+        return tables[component.path]
 
     def write(self) -> None:
         """Write the file atomically, with mode 0600."""

@@ -139,6 +139,14 @@ def test_environment_variable_overrides_service_json(tmp_path: Path) -> None:
     assert config.api.basic_auth == {"ann": "secret", "bob": "other:part"}
 
 
+def test_values_of_one_component_are_checked(tmp_path: Path) -> None:
+    service, cluster = ServiceJSON.read(_folder(tmp_path).service_json), COMPONENTS[0]
+
+    assert 7 == service.values(cluster, {"CLUSTER_DIALPEERTIMEOUT": "7s"})["dial_peer_timeout"]
+    with pytest.raises(ConfigError, match="is not a duration"):
+        service.values(cluster, {"CLUSTER_DIALPEERTIMEOUT": "7"})
+
+
 def test_trusted_peers_is_none_unless_it_is_set(tmp_path: Path) -> None:
     by_default = load_config(_folder(tmp_path), {})
     given = _load_with(tmp_path, "consensus.raft_node.trusted_peers", [PEER])
