@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 from node.config.durations import parse_duration
 from node.config.findings import Findings
@@ -27,9 +27,6 @@ from node.config.skipped_addresses import SKIPPED_IN
 from node.config.unknown_keys import PROTECTIONS, describe_unknown, full_name, probably_meant
 from node.config.values import check, from_environment, is_unset
 
-if TYPE_CHECKING:
-    from node.config.service_json import ServiceJSON
-
 NO_ADDRESS: Final = (
     "must contain at least one address such as /ip4/0.0.0.0/tcp/9096, and not only QUIC"
 )
@@ -37,10 +34,22 @@ NO_ADDRESS: Final = (
 _NOT_AN_OBJECT: Final = "the value (not shown) is not allowed; it must be an object"
 
 
+class _Service(Protocol):
+    """What the reader needs of ``ServiceJSON``."""
+
+    path: Path
+    document: dict[str, JSONValue]
+    findings: Findings
+
+    def table(self, path: tuple[str, ...]) -> dict[str, JSONValue]: ...
+    def has(self, path: tuple[str, ...]) -> bool: ...
+    def uses(self, component: Component) -> bool: ...
+
+
 class SettingsReader:
     """Reads the settings of one service.json and one environment."""
 
-    def __init__(self, service: ServiceJSON, environ: Mapping[str, str]) -> None:
+    def __init__(self, service: _Service, environ: Mapping[str, str]) -> None:
         self.findings = Findings([*service.findings.refusals], [*service.findings.ignored])
         self._service = service
         self._path = service.path
