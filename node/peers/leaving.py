@@ -45,6 +45,7 @@ if TYPE_CHECKING:
 
 LEAVE_S: Final = 5.0
 """For all attempts to leave. ``SHUTDOWN_S`` must also cover running requests and the last snapshot."""
+_JOINING_S: Final = 2.0
 _PROBE_S: Final = 1.0
 _TRANSFER_S: Final = 1.5
 _RETRY_S: Final = 0.1
@@ -105,9 +106,12 @@ class Departure(NamedTuple):
 
 async def leave(consensus: Consensus, client: RpcClient, note: AbsenceNote) -> Departure:
     """Remove this peer within ``LEAVE_S``. It must not be asking to be added any more."""
-    raft = consensus.raft
-    if note.exists and not is_confirmed_member(consensus):
-        return Departure(Outcome.UNKNOWN, "it had not finished joining")
+    raft, deadline = consensus.raft, trio.current_time() + LEAVE_S
+    if note.exists:  # A leader may be adding this peer right now.
+        with trio.move_on_after(_JOINING_S):
+            await until_member(consensus)
+        if not is_confirmed_member(consensus):
+            return Departure(Outcome.UNKNOWN, "it had not finished joining")
     if not raft.configuration().has(raft.server_id):
         return Departure(Outcome.NOT_DONE, "it is no member")
     try:
@@ -115,7 +119,7 @@ async def leave(consensus: Consensus, client: RpcClient, note: AbsenceNote) -> D
     except StorageError as error:
         departure = Departure(Outcome.NOT_DONE, str(error))
     else:
-        departure = await _remove_self(consensus, client, trio.current_time() + LEAVE_S)
+        departure = await _remove_self(consensus, client, deadline)
     if departure.outcome is Outcome.NOT_DONE:
         with suppress(StorageError):  # The next start deletes the note of a member.
             note.delete()

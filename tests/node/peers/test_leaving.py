@@ -21,6 +21,7 @@ from raft_over_libp2p.errors import DiskFull, RaftError
 from raft_over_libp2p.raft.single_error import single_error
 from tests.node.peers.test_join import FakeSwarm, line, serve
 from tests.node.world import PEERS, World, a_world, pin
+from tests.storage.fake_filesystem import FakeFileSystem
 
 A, B, C = PEERS
 
@@ -98,6 +99,19 @@ def test_leaving_fits_into_the_time_for_a_shutdown() -> None:
     assert limits.API_GRACE_S + LEAVE_S + SHUTDOWN_STEP_S < limits.SHUTDOWN_S
 
 
+def test_a_change_of_the_note_survives_every_crash() -> None:
+    disk, folder = FakeFileSystem(), PurePosixPath("/raft")
+    disk.mkdir("/raft")
+    disk.sync_directory("/")
+
+    AbsenceNote(disk, folder).write(is_non_voter=True)
+    written = {AbsenceNote(image, folder).is_non_voter for image in disk.crash_images(100)}
+    AbsenceNote(disk, folder).delete()
+    deleted = {AbsenceNote(image, folder).exists for image in disk.crash_images(100)}
+
+    assert ({True}, {False}) == (written, deleted)
+
+
 @pytest.mark.parametrize("role", ["leader", "follower", "non-voter"])
 async def test_a_peer_leaves_and_returns_in_the_same_history(
     autojump_clock: trio.abc.Clock, role: str
@@ -123,6 +137,18 @@ async def test_a_peer_leaves_and_returns_in_the_same_history(
         assert back.state().get(pin("meanwhile").cid)
         assert log_id == back.history().log_id
         assert (role != "non-voter") == world.leader.raft.configuration().is_voter(str(peer))
+
+
+async def test_a_peer_that_stops_while_it_is_added_still_leaves(
+    autojump_clock: trio.abc.Clock,
+) -> None:
+    async with running(A, B) as pods, trio.open_nursery() as nursery:
+        await pods.start(C)
+        pods.note(C).write(is_non_voter=False)
+        assert Outcome.UNKNOWN is (await pods.leave(C)).outcome
+
+        nursery.start_soon(pods.world.leader.log_add_peer, line(C))
+        assert Departure(Outcome.DONE) == await pods.leave(C)
 
 
 async def test_the_last_voter_stays(autojump_clock: trio.abc.Clock) -> None:
