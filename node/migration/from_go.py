@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import ExitStack, contextmanager
 
 from keys.peer_id import PeerID
 from node.config.folder import PINNED_BY_GO
@@ -96,11 +96,25 @@ def migrate_from_go(
     return summary, migration
 
 
+@contextmanager
 def _summarise(
     fs: FileSystem, go: GoFolder, peer: PeerFolder, migration: Migration
-) -> AbstractContextManager[tuple[FolderSummary, PinState]]:
+) -> Iterator[tuple[FolderSummary, PinState]]:
     check_pinset_space(fs, parent_of(migration.staged), go.state.size_bytes, "the converted folder")
-    return summarise(go, peer.peer_id, migration.scratch)
+    with summarise(go, peer.peer_id, migration.scratch) as found:
+        _check_owner(go, peer)
+        yield found
+
+
+def _check_owner(go: GoFolder, peer: PeerFolder) -> None:
+    """Refuse a log that may be another peer's. Go records no owner, so only the members show it."""
+    members = go.state.configuration
+    if members.servers and not members.has(peer.peer_id):
+        raise FolderError(
+            f"{peer.peer_id} is not among the members in the log of {peer.raft}. Nothing was changed. "
+            "If the Go peer ran with CLUSTER_ID and CLUSTER_PRIVATEKEY, set them for this command, "
+            "too. If the peer was removed, move that folder away, and join with `daemon --bootstrap`."
+        )
 
 
 def held_cids(pinset: PinState, own: bytes) -> Iterator[bytes]:

@@ -86,6 +86,14 @@ class TestFromGo:
         assert "nothing was changed" in lines["dry run"]
         assert {"snapshot", "log", "pins", "raft.db", "step 1", "step 5"} <= set(lines)
 
+    def test_migrate_gives_the_log_to_no_other_identity(self, run: Run, go_peer: Path) -> None:
+        (go_peer / "identity.json").write_text(Identity.generate().to_json())
+
+        ran = run("migrate", "from-go", str(go_peer))
+
+        assert (2, True) == (ran.code, (go_peer / "raft/raft.db").is_file())
+        assert "CLUSTER_ID and CLUSTER_PRIVATEKEY" in ran.err
+
     def test_migrate_from_go_in_place_keeps_the_data(self, run: Run, go_peer: Path) -> None:
         kept = {
             name: data_of(go_peer / name) for name in ("identity.json", "service.json", "peerstore")
