@@ -19,7 +19,6 @@ MAX_SOCKET_PATH_BYTES: Final = 107 if sys.platform == "linux" else 103
 """``sun_path`` without its last byte."""
 _MAX_PORT: Final = 65535
 _MAX_ADDRESS_CHARS: Final = 1024
-_EXAMPLES: Final = "write, for example, /ip4/127.0.0.1/tcp/5001 or /unix/run/ipfs.sock"
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,11 +61,11 @@ class UnixEndpoint:
 Endpoint: TypeAlias = TCPEndpoint | UnixEndpoint
 
 
-def parse_endpoint(text: str) -> Endpoint:
+def parse_endpoint(text: str, *, example_port: int = 9094) -> Endpoint:
     """Return the place that the multiaddr ``text`` names.
 
     Raises:
-        ValueError: no HTTP server can be there.
+        ValueError: no HTTP server can be there. The message may show ``example_port``.
 
     """
     if len(text) > _MAX_ADDRESS_CHARS:
@@ -83,7 +82,8 @@ def parse_endpoint(text: str) -> Endpoint:
             host = _ascii_name(name)
         case _:
             raise ValueError(
-                f"{text!r} is not a multiaddr of a TCP port or a Unix socket; {_EXAMPLES}"
+                f"{text!r} is not a multiaddr of a TCP port or a Unix socket; write, for example, "
+                f"/ip4/127.0.0.1/tcp/{example_port} or /unix/run/api.sock"
             )
     if not (port.isascii() and port.isdigit() and int(port) <= _MAX_PORT):
         raise ValueError(f"{port!r} is not a TCP port")
@@ -105,7 +105,7 @@ def _ip_address(kind: str, text: str) -> str:
 
 def _socket_path(path: str) -> str:
     if not path or not path.isprintable():
-        raise ValueError(f"{path!r} is not the path of a socket; {_EXAMPLES}")
+        raise ValueError(f"{path!r} is not the path of a socket")
     if (size := len(os.fsencode(path))) > MAX_SOCKET_PATH_BYTES:
         raise ValueError(
             f"the path {path} has {size} bytes, and that of a Unix socket may have "

@@ -19,6 +19,11 @@ _HEADER_NAME: Final = re.compile(r"[0-9A-Za-z!#$%&'*+.^_`|~-]+")
 _HEADER_VALUE: Final = re.compile(r"[\t\x20-\x7e\x80-\xff]*")
 _ZERO_DURATION: Final = re.compile(r"[-+]?(0|([0.]+[nuµμm]?[smh])+)")
 _OCTAL: Final = re.compile(r"[-+]?0[0-9_]+")
+_EXAMPLE_PORTS: Final = {
+    Kind.OPTIONAL_MULTIADDR: 5001,
+    Kind.HTTP_ADDRESS: 8888,
+    Kind.HTTP_ADDRESSES: 9094,
+}
 _MAX_SHOWN_CHARS: Final = 80
 _SHORTEST_S: Final = 0.001
 """Go allows any positive duration. A shorter one than this would keep the event loop busy."""
@@ -166,7 +171,7 @@ def _multiaddrs(setting: Setting, value: JSONValue) -> tuple[str, ...]:
 def _http_address(setting: Setting, value: JSONValue) -> str:
     if not isinstance(value, str):
         raise _not_allowed(setting, value)
-    parse_endpoint(value)
+    parse_endpoint(value, example_port=_EXAMPLE_PORTS[setting.kind])
     return value
 
 

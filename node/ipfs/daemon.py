@@ -211,9 +211,8 @@ class IPFSDaemon(BlockCommands):
         query = {"arg": list(texts), "recursive": "true", "name": name, "offline": "true"}
         try:
             named = await self._ask("pin/add", query, lambda answer: set(answer.get("Pins") or ()))
-        except (
-            IPFSError
-        ) as error:  # It names the missing root, which is then pinned and counted alone.
+        except IPFSError as error:
+            # The error names the missing root, which a later call pins and counts alone.
             places = (place for place, text in enumerate(texts) if text in str(error))
             self.activity.pinned_at_once(next(places, 0))
             raise

@@ -178,6 +178,10 @@ class APIServer:
 
 
 def _check_access(config: APIConfig, multiaddr: str, bound: Binding) -> None:
+    endpoint = parse_endpoint(multiaddr)
+    if isinstance(endpoint, TCPEndpoint) and endpoint.tls_name and config.ssl_cert_file is None:
+        problem = f"{multiaddr} asks for TLS, but there is no certificate for this port"
+        raise ConfigError(config.section, config.listen_key, problem)
     if config.basic_auth or config.is_open or is_local(bound.address):
         return
     raise ConfigError(
@@ -206,9 +210,6 @@ def _listen(multiaddr: str, config: APIConfig) -> Binding:
         endpoint = parse_endpoint(multiaddr)
     except ValueError as error:
         raise ConfigError(config.section, config.listen_key, str(error)) from error
-    if isinstance(endpoint, TCPEndpoint) and endpoint.tls_name and config.ssl_cert_file is None:
-        problem = f"{multiaddr} asks for TLS, but there is no certificate for this port"
-        raise ConfigError(config.section, config.listen_key, problem)
     try:
         return Binding.listen(endpoint)
     except OSError as error:

@@ -10,6 +10,7 @@ import stat
 import warnings
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import httpx
@@ -137,6 +138,12 @@ def test_address_that_asks_for_tls_needs_a_certificate(tmp_path: Path) -> None:
 
     with pytest.raises(ConfigError, match="asks for TLS, but there is no certificate"):
         APIServer.bind(config)
+    cert, key = self_signed(tmp_path)
+    with (
+        closing(APIServer.bind(replace(config, ssl_cert_file=cert, ssl_key_file=key))) as server,
+        pytest.raises(ConfigError, match="asks for TLS"),
+    ):
+        server.prepare(config)  # A reload must not switch the encryption off.
 
 
 # -- clients
