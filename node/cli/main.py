@@ -31,7 +31,7 @@ _COMMANDS: Final = {
     "recover-cluster": ("node.cli.recovery", "Continue after most voters are permanently lost."),
     "snapshot": ("node.cli.snapshot", "Save, check and restore a backup of the cluster."),
     "state": ("node.cli.state", "Export, replace or reset the pinset of a stopped peer."),
-    "version": ("node.cli.version", "Show a running peer's version."),
+    "version": ("node.cli.peers", "Show a running peer's version."),
     "completion": ("node.cli.completion", "Print a script for completion with the Tab key."),
     "help": ("node.cli.help", "Show the list of commands, or the help of one."),
 }

@@ -35,6 +35,15 @@ def id_command(options: Options) -> None:
         _print_peer(peer)
 
 
+@click.command("version")
+@api_options
+def version_command(options: Options) -> None:
+    """Show a running peer's version."""
+    with options.client() as client:
+        version = client.get("/version")
+    print_answer(version, str(version.get("version", "")), is_json=options.is_json)
+
+
 @click.group("peers")
 def peers_command() -> None:
     """List, add, promote, demote, drain and remove members of the cluster."""

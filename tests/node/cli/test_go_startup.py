@@ -239,13 +239,12 @@ def test_init_refuses_crdt_and_a_url_with_advice(
     assert "hidden" not in ran.err
 
 
-def test_version_and_help_need_no_daemon(run: Run) -> None:
+def test_the_version_flag_and_help_need_no_daemon(run: Run) -> None:
     run("init", "--randomports")
     own = version("raft-over-libp2p")
 
-    assert (0, f"{own}\n") == run("version")[:2]
     assert own in run("-v").out
-    assert 5 == run("version", "-l", load_config(Folder.find(None)).api.listen_multiaddrs[0]).code
+    assert 5 == run("version").code  # Scripts use this command to see whether the daemon runs.
     assert run("--help") == run("help")
     assert run("pin", "add", "--help") == run("help", "pin", "add")
     assert 2 == run("help", "init", "more").code
