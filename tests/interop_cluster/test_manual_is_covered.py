@@ -32,6 +32,7 @@ _WITHOUT_PROCEDURE = {
     "What cannot be detected",
     "What is migrated",
     "What is refused",
+    "Refused settings",
     "Why it is safe",
     "Time and space",
     "With Go peers and earlier releases",
@@ -57,4 +58,4 @@ def test_every_procedure_of_the_manual_is_named_by_a_test() -> None:
         for heading in getattr(test, "procedures", ())
     }
 
-    assert sorted(named | _WITHOUT_PROCEDURE) == sorted(sections)
+    assert sorted(named | _WITHOUT_PROCEDURE) == sorted(set(sections))

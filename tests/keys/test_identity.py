@@ -154,7 +154,7 @@ def test_error_for_missing_identity_shows_its_path(tmp_path: Path) -> None:
 
 
 def test_error_for_binary_identity_file_shows_its_path(go_file: Path) -> None:
-    go_file.write_bytes(b"\xff\xfe")
+    go_file.write_bytes(b"\xff\xfd")
     with pytest.raises(InvalidIdentity, match=f"{go_file}: is not JSON"):
         Identity.load(go_file)
 

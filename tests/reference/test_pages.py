@@ -70,6 +70,11 @@ def test_errors_page_lists_the_exit_codes() -> None:
     assert list(ExitCode) == [int(row[0]) for row in _error_rows("Exit codes")]
 
 
+def _outcome_of(call: ast.Call) -> str:
+    given = [each.value for each in call.keywords if each.arg == "outcome"]
+    return given[0].value if given and isinstance(given[0], ast.Constant) else "not-done"
+
+
 def test_errors_page_lists_the_http_statuses() -> None:
     calls = (
         node
@@ -78,12 +83,16 @@ def test_errors_page_lists_the_http_statuses() -> None:
         for node in ast.walk(ast.parse(source))
         if isinstance(node, ast.Call) and getattr(node.func, "id", "") == "APIError"
     )
-    raised = {call.args[0].value for call in calls if isinstance(call.args[0], ast.Constant)}
+    raised = {
+        (call.args[0].value, _outcome_of(call))
+        for call in calls
+        if isinstance(call.args[0], ast.Constant)
+    }
     unexpected = http_errors.Failure.of(Exception())
 
     assert {
         *((status, outcome) for _, status, outcome, _ in http_errors._ANSWERS),
-        *((status, "not-done") for status in raised),
+        *raised,
         (405, "not-done"),  # from Starlette
         (unexpected.status, unexpected.outcome),
     } == {(int(row[0]), row[1].strip("`")) for row in _error_rows("HTTP statuses")}

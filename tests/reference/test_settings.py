@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import json
-from contextlib import closing
 from dataclasses import replace
 from functools import partial
-from operator import attrgetter
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +14,7 @@ from node.config import Folder, NodeConfig, ServiceJSON, load_config
 from node.config.durations import parse_duration
 from node.config.schema import COMPONENTS, Effect, JSONValue, Kind, Setting
 from node.daemon.reload import ReloadableAPI, Reloader
-from node.http.server.server import APIServer
+from node.http.services import bind_servers
 from node.monitoring.events import Events
 from tests.node.certificates import self_signed
 from tests.node.fake_ipfs import PEER_IDS
@@ -25,7 +23,7 @@ SETTINGS: Final = {f"{c.name}.{s.key}": s for c in COMPONENTS for s in c.setting
 
 _ADDRESS: Final = f"/ip4/127.0.0.1/tcp/1/p2p/{PEER_IDS[0]}"
 _OTHER_VALUES: Final[dict[Kind, JSONValue]] = {
-    Kind.TEXT: "other",
+    Kind.TEXT: "/other",
     Kind.SECRET: "ab" * 32,
     Kind.PRIVATE_KEY: "AAAA",
     Kind.TEXTS: ["other"],
@@ -48,6 +46,8 @@ def _other_value(setting: Setting, value: JSONValue) -> JSONValue:
     match setting.kind:
         case Kind.FLAG:
             return not value
+        case Kind.OPTIONAL_MULTIADDR if not value:
+            return "/ip4/127.0.0.1/tcp/1"
         case Kind.NUMBER:
             return value + 1
         case Kind.DURATION:
@@ -66,6 +66,8 @@ def _first_values(name: str, folder: Path) -> dict[str, JSONValue]:
         "consensus.raft_node.bootstrap": not name.endswith("join_multiaddresses"),
         "api.restapi.http_listen_multiaddress": "/ip4/127.0.0.1/tcp/0",
         "api.pinsvcapi.http_listen_multiaddress": "/ip4/127.0.0.1/tcp/0",
+        "api.ipfsproxy.listen_multiaddress": "/ip4/127.0.0.1/tcp/0",
+        "observations.metrics.prometheus_endpoint": "/ip4/127.0.0.1/tcp/0",
     }
     section, _, key = name.rpartition(".")
     if key == "non_voter":
@@ -98,20 +100,14 @@ async def test_changed_setting_has_its_stated_effect(name: str, tmp_path: Path) 
     first, events, levels = read(), Events(), []
     _write(tmp_path, values | {name: _other_value(setting, values.get(name, setting.default))})
 
-    with (
-        closing(APIServer.bind(first.api)) as api,
-        closing(APIServer.bind(first.pinning_service)) as pinning,
-    ):
-        apis = [
-            ReloadableAPI(api, attrgetter("api"), lambda _: None),
-            ReloadableAPI(pinning, attrgetter("pinning_service"), lambda _: None),
-        ]
+    with bind_servers(first) as servers:
+        apis = [ReloadableAPI(servers[each], each.config_in, lambda _: None) for each in servers]
         await Reloader(first, read, events, apis=apis, set_log_level=levels.append).reload()
 
     said = [event.text for event in events.latest()]
     if said[0].startswith("nothing was reloaded"):
         assert (Effect.REFUSED, True) == (setting.effect, f"{name}: " in said[0]), said
-    elif levels or (api.config, pinning.config) != (first.api, first.pinning_service):
+    elif levels or any(api.server.config != api.config_in(first) for api in apis):
         assert (Effect.RELOADED, f"reloaded; changed settings: {name}") == (setting.effect, said[0])
     elif _used_parts(read()) != _used_parts(first):
         assert (Effect.RESTART, f"restart the daemon to change {name}") == (setting.effect, said[1])

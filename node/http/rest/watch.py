@@ -68,6 +68,6 @@ class _EventStream:
 def _encode(event: Event) -> bytes:
     try:
         name, data = event_to_json(event)
-    except ValueError as error:  # A Go peer can commit a pin that has no JSON form.
+    except ValueError as error:  # The origins in a snapshot are not checked.
         name, data = event_to_json(EventsMissed(f"a pin cannot be sent: {error}"))
     return f"event: {name}\ndata: {json.dumps(data, separators=(',', ':'))}\n\n".encode()

@@ -204,7 +204,12 @@ async def test_replies_that_end_within_an_object_leave_the_outcome_unknown(
 
 @pytest.mark.parametrize(
     "arguments",
-    [b"\xc1", b"\x01\x81", b"\xdb\x7f\xff\xff\xff", b"\xdb\x00\x28\x00\x00" + bytes(0x280000)],
+    [
+        b"\xc1",
+        b"\x01\x81",
+        b"\xdb\x7f\xff\xff\xff",
+        msgpack.packb(bytes(limits.MAX_STREAM_MESSAGE_BYTES)),
+    ],
     ids=["no msgpack", "half an object", "2 GiB announced", "over the limit"],
 )
 async def test_malformed_argument_of_streaming_call_resets_its_stream(
@@ -212,8 +217,8 @@ async def test_malformed_argument_of_streaming_call_resets_its_stream(
 ) -> None:
     near, far = pair()
     await near.write(encode_service_id(service("count")), 1)
-    for start in range(0, len(arguments), 65536):
-        await near.write(arguments[start : start + 65536], 1)
+    for start in range(0, len(arguments), 2**17):
+        await near.write(arguments[start : start + 2**17], 1)
     await near.close()
     with trio.fail_after(5):
         await methods.server().handle(far, CALLER)

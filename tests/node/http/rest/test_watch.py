@@ -29,7 +29,7 @@ async def test_stream_has_events_and_comments_and_ends_with_the_watch(autojump_c
     async with trio.open_nursery() as nursery:
         nursery.start_soon(route.app, {"type": "http", "method": "GET"}, None, send)
         await trio.sleep(KEEP_ALIVE_S + 1)
-        watch.put(PinAdded(pin(1, expire_at=10**30)))
+        watch.put(PinAdded(pin(1, origins=(b"\xff",))))
         watch.put(PinRemoved("a\n\nevent: forged"))
         watch.close()
 

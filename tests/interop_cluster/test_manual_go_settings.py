@@ -8,6 +8,7 @@ from typing import Final
 import pytest
 
 from tests.interop_cluster.cluster import Member, open_cluster, replace
+from tests.interop_cluster.manual import follows
 from tests.node.config.go_service import patched
 
 pytestmark = pytest.mark.ipfs_cluster
@@ -26,6 +27,7 @@ def _refusal(member: Member, cid: str) -> tuple[int, str]:
     return response.status_code, response.json()["message"].partition(". Nothing")[0]
 
 
+@follows("Follower mode")
 def test_follower_without_tags_refuses_writes_and_stores_content(
     network: None, tmp_path: Path
 ) -> None:
