@@ -13,12 +13,13 @@ import base64
 import hmac
 import json
 import os
+import re
 import secrets
 import warnings
 from pathlib import Path
 from typing import Final, NoReturn
 
-from keys.errors import InvalidIdentity, UnsafeFile
+from keys.errors import InvalidIdentity, InvalidPeerID, UnsafeFile
 from keys.key_types import (
     SEED_BYTES,
     KeyType,
@@ -179,9 +180,7 @@ def _identity_of_file(path: Path) -> Identity | str:
     except UnsafeFile as error:
         return str(error)
     try:
-        return _identity_of_json(
-            content.decode(json.detect_encoding(content))
-        )  # It may have a BOM.
+        return _identity_of_json(content.decode(json.detect_encoding(content)))
     except UnicodeDecodeError:
         return "is not JSON text"
 
@@ -194,17 +193,27 @@ def _identity_of_json(text: str) -> Identity | str:
         return "is not well-formed JSON"
     if not isinstance(fields, dict):
         return "is not a JSON object with id and private_key"
+    fields = {name.casefold(): value for name, value in fields.items()}  # Go matches in any case.
     peer_id, private_key = fields.get("id"), fields.get("private_key")
     if not isinstance(peer_id, str) or not isinstance(private_key, str):
         return "has no id or no private_key (both must be text)"
     try:
-        message = base64.b64decode(private_key, validate=True)
+        # Go skips line breaks, which the command `base64` writes.
+        message = base64.b64decode(re.sub("[\r\n]", "", private_key), validate=True)
     except ValueError:
         return "private_key is not base64"
     found = _identity_of_protobuf(message)
-    if isinstance(found, Identity) and peer_id != str(found.peer_id):
+    if isinstance(found, Identity) and not _is_text_of(found.peer_id, peer_id):
         return f"id does not match private_key, which belongs to {found.peer_id}"
     return found
+
+
+def _is_text_of(peer_id: PeerID, text: str) -> bool:
+    """Tell whether ``text`` is ``peer_id``, in base58 or as a CID."""
+    try:
+        return PeerID.parse(text) == peer_id
+    except InvalidPeerID:
+        return False
 
 
 def _identity_of_protobuf(message: bytes) -> Identity | str:

@@ -60,6 +60,14 @@ def test_identity_with_public_key_written_twice_is_accepted() -> None:
     assert identity == Identity.from_json(json_with(data, str(identity.peer_id)))
 
 
+def test_identity_may_be_written_in_each_way_that_go_reads() -> None:
+    identity = Identity(SEED)
+    as_cid = "f0172" + identity.peer_id.multihash.hex()
+    wrapped = base64.encodebytes(identity.private_key_protobuf()).decode()
+
+    assert identity == Identity.from_json(json.dumps({"ID": as_cid, "Private_Key": wrapped}))
+
+
 def test_saved_identity_is_readable_by_its_owner_only(tmp_path: Path) -> None:
     old_umask = os.umask(0)
     try:
