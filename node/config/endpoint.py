@@ -72,6 +72,11 @@ def parse_endpoint(text: str, *, example_port: int = 9094) -> Endpoint:
         raise ValueError(f"an address of {len(text)} characters is too long")
     if text.startswith("/unix/"):
         return UnixEndpoint(_socket_path(text.removeprefix("/unix").rstrip("/")))
+    if "@" in text:  # The address is not shown, because it may contain a password.
+        raise ValueError(
+            "an address cannot contain a user or a password; write, for example, "
+            f"/ip4/127.0.0.1/tcp/{example_port}"
+        )
     # The package multiaddr would refuse a name with an underscore, as containers have them.
     match text.rstrip("/").split("/"):
         case ["", "ip6zone", zone, "ip6" as kind, address, "tcp", port, *later]:

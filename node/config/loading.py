@@ -26,6 +26,7 @@ from node.config.settings import (
     ReplicationFactors,
     TrackerConfig,
 )
+from node.config.skipped_addresses import without_covered
 from node.consensus_config import ConsensusConfig
 from node.errors import ConfigError
 from raft_over_libp2p.config import RaftConfig
@@ -118,7 +119,7 @@ def load_config(
     )
     if api_listening:
         config = replace(config, api=replace(config.api, listen_multiaddrs=api_listening))
-    if listening:
+    if listening := without_covered(listening):
         config = replace(config, cluster=replace(config.cluster, listen_multiaddrs=listening))
     return config
 
@@ -184,7 +185,7 @@ def _cluster_config(folder: Folder, table: _Values, own: _Values) -> ClusterConf
         peername=table["peername"] or socket.gethostname(),
         secret_hex=table["secret"],
         previous_secret_hex=own["previous_secret"],
-        listen_multiaddrs=table["listen_multiaddress"],
+        listen_multiaddrs=without_covered(table["listen_multiaddress"]),
         announce_multiaddrs=table["announce_multiaddress"],
         no_announce_multiaddrs=table["no_announce_multiaddress"],
         follower_mode=table["follower_mode"],

@@ -24,14 +24,21 @@ from node.config.schema import (
     Setting,
 )
 from node.config.skipped_addresses import SKIPPED_IN
-from node.config.unknown_keys import PROTECTIONS, describe_unknown, full_name, probably_meant
-from node.config.values import check, from_environment, is_unset
+from node.config.unknown_keys import (
+    PROTECTIONS,
+    describe_unknown,
+    full_name,
+    probably_meant,
+    protections_in,
+)
+from node.config.values import FALSE_TEXTS, check, from_environment, is_unset
 
 NO_ADDRESS: Final = (
     "must contain at least one address such as /ip4/0.0.0.0/tcp/9096, and not only QUIC"
 )
 
 _NOT_AN_OBJECT: Final = "the value (not shown) is not allowed; it must be an object"
+_KNOWN_VARIABLES: Final = frozenset(c.variable(s) for c in COMPONENTS for s in c.settings)
 
 
 class _Service(Protocol):
@@ -60,13 +67,15 @@ class SettingsReader:
         }
         """The variables that no setting has taken yet."""
         self._malformed: set[str] = set()
+        self._misplaced: dict[str, str] = {}
+        """For each protection that an unknown key resembles, the full name of that key."""
 
     def read_all(self) -> dict[tuple[str, ...], dict[str, Any]]:
         """Return the checked values of each component, by its path."""
         tables = {component.path: self._read_component(component) for component in COMPONENTS}
         self._check_sections()
-        for component in filter(self._service.uses, COMPONENTS):
-            self._check_variables(component, tables[component.path])
+        used = [(each, tables[each.path]) for each in COMPONENTS if self._service.uses(each)]
+        self._check_protections(used)
         self.findings.ignored += self._variables
         return tables
 
@@ -200,19 +209,42 @@ class SettingsReader:
     def _unknown(self, place: str, key: str, value: JSONValue, known: tuple[str, ...]) -> None:
         with self.findings.checking(self._path, full_name(place, key)):
             self.findings.ignored.append(describe_unknown(place, key, value, known))
+            for meant in protections_in(key, value):
+                self._misplaced.setdefault(meant, full_name(place, key))
 
-    def _check_variables(self, component: Component, values: Mapping[str, object]) -> None:
-        """Refuse an unknown variable that resembles a protection which is off."""
-        prefix = f"{component.env_prefix}_"
-        for name, text in self._variables.items():
-            owner = max(
-                (each.env_prefix for each in COMPONENTS if name.startswith(f"{each.env_prefix}_")),
-                key=len,
-            )
-            if owner != component.env_prefix or not text:
-                continue
-            meant = probably_meant(name.removeprefix(prefix), component.keys)
+    def _check_protections(self, used: list[tuple[Component, dict[str, Any]]]) -> None:
+        """Refuse each unknown key or variable that resembles a protection which is off."""
+        on = {key for _, values in used for key in PROTECTIONS if values.get(key)}
+        variables = [
+            name
+            for name, text in self._variables.items()
+            if name not in _KNOWN_VARIABLES and text and text not in FALSE_TEXTS
+        ]
+        for component, values in used:
             for setting in component.settings:
-                if setting.key == meant and meant in PROTECTIONS and not values[meant]:
-                    problem = f"unknown variable; did you mean {component.variable(setting)}?"
-                    self.findings.refuse("environment", name, problem)
+                key, name = setting.key, f"{component.name}.{setting.key}"
+                if key not in PROTECTIONS or values[key] or name in self._malformed:
+                    continue
+                if key not in on and key in self._misplaced:
+                    problem = f"is unknown, so {name} is not set. Correct or remove it"
+                    self.findings.refuse(self._path, self._misplaced.pop(key), problem)
+                for variable in [*variables]:
+                    api = _api_of(variable)
+                    is_for_it = api is component if api and key in api.keys else key not in on
+                    if is_for_it and _resembles(variable, key):
+                        variables.remove(variable)
+                        problem = f"unknown variable; did you mean {component.variable(setting)}?"
+                        self.findings.refuse("environment", variable, problem)
+
+
+def _api_of(variable: str) -> Component | None:
+    """Return the API with whose prefix ``variable`` begins. Each API has protections of its own."""
+    apis = (each for each in COMPONENTS if each.path[0] == "api")
+    return next((each for each in apis if variable.startswith(f"{each.env_prefix}_")), None)
+
+
+def _resembles(variable: str, protection: str) -> bool:
+    """Tell whether the name of ``variable`` ends in something like ``protection``."""
+    words = variable.split("_", 3)
+    ends = ("_".join(words[start:]) for start in range(1, len(words)))
+    return any(probably_meant(end, sorted(PROTECTIONS)) == protection for end in ends)

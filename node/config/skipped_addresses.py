@@ -13,6 +13,7 @@ from pinstate.multiaddr_check import parse_multiaddr
 from raft_over_libp2p.host.endpoint import why_cannot_dial, why_cannot_listen
 
 _MAX_ADDRESS_CHARS: Final = 1024
+_WILDCARDS: Final = {"ip4": "0.0.0.0", "ip6": "::"}  # noqa: S104 - only compared
 
 
 def is_peer_address(text: str) -> bool:
@@ -23,6 +24,20 @@ def is_peer_address(text: str) -> bool:
         return is_cluster_name(text) or bool(dialable_peer_address(text))
     except ValueError:
         return False
+
+
+def without_covered(addresses: tuple[str, ...]) -> tuple[str, ...]:
+    """Leave out each address to listen on for which a wildcard, such as 0.0.0.0, has the same port.
+
+    Go listens on both with SO_REUSEPORT. Here the second one would find the port taken.
+    """
+
+    def is_covered(address: str) -> bool:
+        _, kind, _, *rest = address.split("/")
+        wildcard = "/".join(("", kind, _WILDCARDS.get(kind, ""), *rest))
+        return wildcard != address and wildcard in addresses and rest[:2] != ["tcp", "0"]
+
+    return tuple(address for address in addresses if not is_covered(address))
 
 
 def _is_valid_in_go(text: str) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import difflib
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
 from node.config.schema import JSONValue
@@ -81,6 +81,15 @@ def probably_meant(name: str, known: Iterable[str]) -> str | None:
         if key in GUARDS and (is_shortened or all(word in letters for word in key.split("_"))):
             return key
     return None
+
+
+def protections_in(key: str, value: JSONValue, depth: int = 2) -> Iterator[str]:
+    """Yield the protections that an unknown ``key``, or a key below it, was probably meant to set."""
+    if value and (meant := probably_meant(key, sorted(PROTECTIONS))):
+        yield meant
+    if depth and isinstance(value, dict):
+        for name, below in value.items():
+            yield from protections_in(name, below, depth - 1)
 
 
 def sets_a_guard(value: JSONValue, depth: int = 2) -> bool:

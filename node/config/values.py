@@ -65,14 +65,14 @@ def from_environment(setting: Setting, text: str) -> JSONValue:
 
 
 # As in Go's strconv.ParseBool.
-_TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
-_FALSE: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})
+_TRUE_TEXTS: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
+FALSE_TEXTS: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})
 
 
 def _flag_from_text(text: str) -> JSONValue:
-    if text not in _TRUE | _FALSE:
+    if text not in _TRUE_TEXTS | FALSE_TEXTS:
         raise ValueError(text)
-    return text in _TRUE
+    return text in _TRUE_TEXTS
 
 
 def _number_from_text(text: str) -> JSONValue:
@@ -204,7 +204,7 @@ def _tags(setting: Setting, value: JSONValue) -> dict[str, str]:
     pairs = {} if value is None else value
     if not isinstance(pairs, dict):
         raise _not_allowed(setting, value)
-    tags = {name: text for name, text in pairs.items() if isinstance(text, str)}
+    tags = {name: text or "" for name, text in pairs.items() if isinstance(text, str | None)}
     if len(tags) != len(pairs):
         raise _not_allowed(setting, value)
     return tags

@@ -45,6 +45,7 @@ IPFSPROXY: Final = Component(
             "",
             "The IPFS daemon that gets the commands which the cluster does not run itself. With "
             f'`""`, it is that of `{_CONNECTOR}`.',
+            is_unset_when_zero=True,
         ),
         flag("node_https", "Whether that daemon speaks HTTPS.", is_optional=True),
         *map(_own, ("basic_auth_credentials", "ssl_cert_file", "ssl_key_file")),

@@ -11,7 +11,7 @@ import pytest
 
 from node.config import Folder, NodeConfig, ServiceJSON, load_config
 from node.errors import ConfigError
-from tests.node.config.go_service import go_service
+from tests.node.config.go_service import go_service, patched
 
 PEER = "12D3KooWMouSYH5NswSHYzd2CaDBS7XPvHCyHswANCS2W24r74E6"
 TCP = "/ip4/192.0.2.1/tcp/9096"
@@ -103,6 +103,61 @@ def test_near_miss_of_a_variable_is_refused_only_if_the_protection_is_off(tmp_pa
     assert {*typo} == _ignored(
         tmp_path, _patch("api.restapi.basic_auth_credentials", PASSWORD), **typo
     )
+
+
+@pytest.mark.parametrize(
+    ("unknown", "below", "value", "meant"),
+    [
+        ("ipfs_connector.ipfs", ".unpin_disable", True, "ipfs_connector.ipfshttp.unpin_disable"),
+        ("kubo", ".ipfshttp.unpin_disable", True, "ipfs_connector.ipfshttp.unpin_disable"),
+        ("cluster.unpin_disabled", "", True, "ipfs_connector.ipfshttp.unpin_disable"),
+        ("consensus.raft.followerMode", "", True, "cluster.follower_mode"),
+        ("api.restapi.auth", ".basic_auth_creds", PASSWORD, "api.restapi.basic_auth_credentials"),
+    ],
+)
+def test_protection_in_an_unknown_place_is_refused_only_while_it_is_off(
+    tmp_path: Path, unknown: str, below: str, value: object, meant: str
+) -> None:
+    misplaced = _patch(unknown + below, value)
+
+    with pytest.raises(ConfigError, match=f" {unknown}: is unknown, so {meant} is not set"):
+        _load(tmp_path, misplaced)
+    assert {unknown} == _ignored(tmp_path, patched(misplaced, _patch(meant, value)))
+
+
+@pytest.mark.parametrize(
+    ("variable", "meant"),
+    [
+        ("CLUSTER_UNPINDISABLE", "IPFSHTTP_UNPINDISABLE"),
+        ("CLUSTER_IPFS_HTTP_UNPIN_DISABLE", "IPFSHTTP_UNPINDISABLE"),
+        ("CLUSTER_RAFT_FOLLOWERMODE", "FOLLOWERMODE"),
+        ("CLUSTER_API_BASICAUTHCREDS", "RESTAPI_BASICAUTHCREDENTIALS"),
+        ("CLUSTER_PINSVCAPI_BASICAUTH", "PINSVCAPI_BASICAUTHCREDENTIALS"),
+    ],
+)
+def test_variable_of_a_protection_with_a_wrong_prefix_is_refused(
+    tmp_path: Path, variable: str, meant: str
+) -> None:
+    with pytest.raises(ConfigError, match=rf"{variable}: .* did you mean CLUSTER_{meant}\?$"):
+        _load(tmp_path, {}, **{variable: "true"})
+    assert {variable} == _ignored(tmp_path, {}, **{variable: "false"})
+
+
+def test_password_for_an_api_that_is_off_is_only_named(tmp_path: Path) -> None:
+    password = {"CLUSTER_PINSVCAPI_BASICAUTHCREDENTIALS": "ann:secret"}
+
+    assert {*password} == _ignored(tmp_path, {"api": {"pinsvcapi": None}}, **password)
+
+
+def test_null_in_a_tag_or_as_the_daemon_of_the_proxy_is_empty(tmp_path: Path) -> None:
+    service = go_service({})
+    service["informer"]["tags"]["tags"] = {"region": None}
+    service["api"]["ipfsproxy"]["node_multiaddress"] = None
+
+    config = _load(tmp_path, json.dumps(service))
+
+    assert {"region": ""} == config.metrics.tags
+    assert config.ipfs.node_multiaddr == config.proxy_target.node_multiaddr
 
 
 def test_warning_shows_no_misplaced_secret_and_has_a_limit(tmp_path: Path) -> None:
@@ -236,6 +291,15 @@ def test_no_cors_methods_let_only_named_origins_post(
     assert (True, may_post) == ("GET" in methods, "POST" in methods)
 
 
+def test_password_in_the_address_of_kubo_is_not_shown(tmp_path: Path) -> None:
+    url = "http://ann:hidden@localhost:5001"
+
+    with pytest.raises(ConfigError, match="cannot contain a user or a password") as caught:
+        _load(tmp_path, {}, CLUSTER_IPFSHTTP_NODEMULTIADDRESS=url)
+
+    assert "hidden" not in str(caught.value)
+
+
 def test_empty_password_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="a password is empty"):
         _load(tmp_path, _patch("api.restapi.basic_auth_credentials", PASSWORD | {"bob": ""}))
@@ -315,6 +379,13 @@ def test_address_of_a_peer_without_its_id_is_skipped(tmp_path: Path) -> None:
     patch = _patch("cluster.peer_addresses", [TCP, "/dnsaddr/localhost"])
 
     assert ("/dnsaddr/localhost",) == _load(tmp_path, patch).cluster.peer_addresses
+
+
+def test_address_that_a_wildcard_covers_is_not_bound_again(tmp_path: Path) -> None:
+    kept = ["/ip4/0.0.0.0/tcp/9096", "/ip4/127.0.0.1/tcp/9196", "/ip6/::1/tcp/9096"]
+    patch = _patch("cluster.listen_multiaddress", ["/ip4/127.0.0.1/tcp/9096", *kept])
+
+    assert tuple(kept) == _load(tmp_path, patch).cluster.listen_multiaddrs
 
 
 def test_listen_option_skips_quic_but_needs_another_address(tmp_path: Path) -> None:
