@@ -6,7 +6,9 @@ warning, because it may be gone at the start. For example, systemd may create th
 
 from __future__ import annotations
 
+import errno
 import re
+import socket
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import Final
@@ -23,6 +25,8 @@ from node.ipfs.daemon import IPFSDaemon, short_question
 from node.swarm.addresses import Peerstore
 
 _TCP_PORT: Final = re.compile(r"^(/(?!unix/).*?/tcp/)[0-9]{1,5}\b")
+_FAMILIES: Final = {"ip4": socket.AF_INET, "ip6": socket.AF_INET6}
+_NOT_LOCAL: Final = frozenset({errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
 
 
 def check_start(
@@ -38,7 +42,8 @@ def check_start(
     """
     refusals: list[ConfigError] = []
     config = read_config(refusals=refusals)
-    ignored, warnings = [*config.without_effect], []
+    config, warnings = _without_foreign_addresses(config)
+    ignored = [*config.without_effect]
     try:
         folder.load_identity(environ)
     except ConfigError as error:
@@ -60,6 +65,38 @@ def check_start(
     if ignored:
         warnings.append(f"no effect on this peer: {', '.join(ignored)}")
     return config, warnings
+
+
+def _without_foreign_addresses(config: NodeConfig) -> tuple[NodeConfig, list[str]]:
+    """Skip the addresses of the swarm that this machine lacks, as Go does, unless it lacks all of them.
+
+    Return the settings, and the warnings.
+    """
+    given = config.cluster.listen_multiaddrs
+    lacking = {address: why for address in given if (why := _why_not_local(address))}
+    names = [
+        f"{address} in cluster.listen_multiaddress ({why})" for address, why in lacking.items()
+    ]
+    usable = tuple(address for address in given if address not in lacking)
+    if not usable:
+        return config, [
+            f"the daemon would not start now: cannot listen on {each}" for each in names
+        ]
+    cluster = replace(config.cluster, listen_multiaddrs=usable)
+    return replace(config, cluster=cluster, without_effect=(*config.without_effect, *names)), []
+
+
+def _why_not_local(address: str) -> str | None:
+    """Return why no socket can have the IP address in ``address``; None if one can, or for a name."""
+    _, kind, host, *_ = address.split("/")
+    if kind not in _FAMILIES:
+        return None
+    try:
+        with socket.socket(_FAMILIES[kind]) as probe:
+            probe.bind((host, 0))
+    except OSError as error:
+        return error.strerror if error.errno in _NOT_LOCAL else None
+    return None
 
 
 def _faults_of_server(config: APIConfig) -> Iterator[NodeError]:

@@ -118,7 +118,8 @@ async def _run(daemon: Daemon, peer: StoredPeer, connections: ConnectionLimits) 
         except* DatabaseDamaged as errors:
             logger.warning("%s. The peer starts again, and rebuilds it", _first_of(errors))
         if not signals.stop.is_set():
-            peer = StoredPeer.read(daemon.read_config(), daemon.environ)
+            config, _ = check_start(daemon.folder, daemon.environ, daemon.read_config)
+            peer = StoredPeer.read(config, daemon.environ)
             await _run_once(daemon, peer, connections, signals)
 
 

@@ -8,6 +8,7 @@ import socketserver
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from threading import Thread
@@ -16,6 +17,7 @@ from typing import Any
 import pytest
 
 from node.config import Folder, load_config
+from node.daemon.preflight import check_start
 from node.embedding.stored_peer import StoredPeer
 from node.http.services import bind_servers
 from tests.node.certificates import self_signed
@@ -25,6 +27,7 @@ from tests.node.migration.test_migrate import CLUSTER, GO_ID, LEADER_ID, look, m
 
 _FREE = {"http_listen_multiaddress": "/ip4/127.0.0.1/tcp/0"}
 _ALONE = {
+    "cluster": {"listen_multiaddress": "/ip4/127.0.0.1/tcp/0"},
     "api": {"restapi": _FREE, "pinsvcapi": _FREE, "ipfsproxy": None},
     "ipfs_connector": {"ipfshttp": {"node_multiaddress": ""}},
 }
@@ -83,6 +86,21 @@ def test_absent_pinning_service_stays_off(run: Run, tmp_path: Path) -> None:
     _, peer = _migrate(run, _go_peer(tmp_path, patch))
 
     assert () == peer.config.pinning_service.listen_multiaddrs
+
+
+@pytest.mark.parametrize("usable", [["/ip4/127.0.0.1/tcp/9096"], []])
+def test_address_that_the_machine_lacks_is_skipped_unless_it_is_the_only_one(
+    run: Run, tmp_path: Path, usable: list[str]
+) -> None:
+    lacking = "/ip4/192.0.2.1/tcp/9096"
+    folder = Folder(_go_peer(tmp_path, {"cluster": {"listen_multiaddress": [lacking, *usable]}}))
+
+    said, _ = _migrate(run, folder.path)
+
+    config, _ = check_start(folder, {}, partial(load_config, folder, {}))
+    assert (usable or [lacking]) == list(config.cluster.listen_multiaddrs)
+    assert f"{lacking} in cluster.listen_multiaddress" in said
+    assert (not usable) == ("would not start now" in said)
 
 
 def test_absent_allocator_uses_free_space(run: Run, tmp_path: Path) -> None:
