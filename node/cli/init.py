@@ -159,8 +159,8 @@ def init_command(
     was_member = folder.member_file.exists()
     made = create_folder(folder, peer)
     config = load_config(folder)
-    if made.unsaved_variables:
-        warn(f"not saved in service.json: {', '.join(made.unsaved_variables)}")
+    if unsaved := [name for name in made.unsaved_variables if name in os.environ]:
+        warn(f"not saved in service.json: {', '.join(unsaved)}")
     if not config.cluster.secret_hex:
         warn(NO_SECRET_WARNING)
     if was_member and made.members:
@@ -189,8 +189,7 @@ def _refuse_unsupported(consensus: str | None, source: str | None) -> None:
         raise click.UsageError(
             "--consensus crdt is not supported: this peer speaks only Raft. For a new cluster, use "
             "--consensus raft (in a container, IPFS_CLUSTER_CONSENSUS=raft). To convert a CRDT cluster, "
-            "stop it, and give the output of `ipfs-cluster-service state export` to `raft-node state "
-            "import` (docs/migration.md)"
+            "use `raft-node migrate from-crdt` (docs/from-crdt.md)"
         )
     if source is not None:
         # The argument is not shown, because a URL may contain a password.
@@ -241,7 +240,7 @@ def _read_secret(*, is_asked: bool, is_needed: bool) -> str | None:
     The secret is never an argument, which other users could read.
     """
     given = os.environ.get("CLUSTER_SECRET")
-    if given is not None or not (is_asked or is_needed):
+    if given or (not is_asked and (given is not None or not is_needed)):
         return given
     if not is_asked and not sys.stdin.isatty():
         raise click.UsageError(

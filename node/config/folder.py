@@ -12,7 +12,8 @@ from keys.errors import InvalidIdentity
 from keys.identity import Identity
 from node import limits
 from node.config.identity_variables import identity_of_environment
-from node.errors import FolderError
+from node.config.service_json import ServiceJSON
+from node.errors import ConfigError, FolderError
 from raft_over_libp2p.deprecation import warn_deprecated
 
 DEFAULT_FOLDER: Final = "~/.raft-node"
@@ -136,6 +137,15 @@ class Folder:
                 f"{data_folder / 'raft.db'} is the Raft log of a Go peer (ipfs-cluster-service). "
                 "Convert the folder with `raft-node migrate from-go`, or use an empty one."
             )
+        if data_folder == self.raft or not data_folder.is_relative_to(self.path):
+            return
+        of_go = data_folder.relative_to(self.path)  # Go begins at its working directory.
+        if not data_folder.exists() and os.path.isfile(of_go / "raft.db"):  # noqa: PTH113
+            raise FolderError(
+                f"{of_go.absolute()} has the Raft log of a Go peer, which began the relative "
+                "consensus.raft.data_folder at its working directory. Write the whole path into "
+                f"{self.service_json}, and run `raft-node migrate from-go`."
+            )
 
 
 def _folder_at(path: str | Path) -> Folder:
@@ -150,8 +160,22 @@ def _has_peer(folder: Folder) -> bool:
 
 def _has_go_data(folder: Folder) -> bool:
     has_store = any(os.path.exists(folder.path / name) for name in _GO_DATA)  # noqa: PTH110
-    is_ours = os.path.exists(folder.raft / "FORMAT")  # noqa: PTH110
-    return os.path.isfile(folder.raft / "raft.db") or (has_store and not is_ours)  # noqa: PTH113
+    named = _data_folder_setting(folder)
+    data = folder.path / (named or "raft")
+    # Go begins a relative path at its working directory, so its log may be anywhere.
+    may_be_elsewhere = bool(named) and not Path(named).is_absolute()
+    is_ours = os.path.exists(data / "FORMAT")  # noqa: PTH110
+    has_log = os.path.isfile(data / "raft.db")  # noqa: PTH113
+    return has_log or ((has_store or may_be_elsewhere) and not is_ours)
+
+
+def _data_folder_setting(folder: Folder) -> str:
+    try:
+        service = ServiceJSON.read(folder.service_json)
+    except ConfigError:
+        return ""
+    named = service.table(("consensus", "raft")).get("data_folder")
+    return named if isinstance(named, str) else ""
 
 
 def _advice_on_go_folder(missing: Folder) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import tempfile
 from collections.abc import Mapping
 from contextlib import suppress
@@ -10,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from keys.cluster_secret import ClusterSecret
+from keys.errors import InvalidIdentity
 from keys.identity import Identity
 from node.config import load_config
 from node.config.folder import Folder
@@ -79,11 +81,10 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
 
     """
     _check_unused(folder, peer)
-    if peer.is_rewritten and folder.identity_json.exists():
-        identity = folder.load_identity(peer.environ)
-    else:
-        given = peer.identity or identity_of_environment(peer.environ, Identity.generate)
-        identity = given or Identity.generate()
+    earlier = _earlier_settings(folder)
+    stored = _stored_identity(folder, earlier)
+    first = stored or peer.identity or Identity.generate()
+    identity = identity_of_environment(peer.environ, lambda: first) or first
     if peer.is_rewritten and peer.secret_hex is None and folder.service_json.exists():
         peer = replace(peer, secret_hex=load_config(folder, {}).cluster.secret_hex)
     own = str(identity.peer_id)
@@ -97,18 +98,35 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
         folder.path.mkdir(parents=True, exist_ok=True, mode=0o700)
         with tempfile.TemporaryDirectory(prefix=".init-", dir=folder.path) as temporary:
             new = Folder(Path(temporary))
-            created = _write(new, peer, identity, founders, to_join, _earlier_settings(folder))
+            created = _write(new, peer, identity, founders, to_join, earlier)
             # CLUSTER_PEERSTOREFILE may name another file.
             peerstore = str(load_config(new, {}).values["cluster.peerstore_file"])
             founders.merged(to_join).write(folder.path / (peerstore or folder.peerstore))
+            if stored and not folder.identity_json.exists():  # Only the old service.json has it.
+                stored.save(folder.identity_json)
             new.service_json.replace(folder.service_json)
-            if not folder.identity_json.exists():  # CLUSTER_PRIVATEKEY must not destroy a key.
+            if not stored:  # CLUSTER_PRIVATEKEY must not destroy a key.
                 new.identity_json.replace(folder.identity_json)
         if created.members:  # The operator asks for a new cluster.
             folder.member_file.unlink(missing_ok=True)
     except OSError as error:
         raise FolderError(f"cannot create a peer in {folder.path}: {error}") from error
+    if stored and stored != identity:
+        unsaved = (*created.unsaved_variables, *sorted(IDENTITY_VARIABLES))
+        return replace(created, unsaved_variables=unsaved)
     return created
+
+
+def _stored_identity(folder: Folder, earlier: ServiceJSON | None) -> Identity | None:
+    """Return the identity in identity.json, else that in a service.json of IPFS Cluster before 0.11."""
+    if folder.identity_json.exists():
+        return folder.load_identity({})
+    if earlier is None or not earlier.table(("cluster",)).get("private_key"):
+        return None
+    try:
+        return Identity.from_json(json.dumps(earlier.table(("cluster",))))
+    except InvalidIdentity as error:
+        raise ConfigError(earlier.path, "cluster.private_key", str(error)) from None
 
 
 def _check_unused(folder: Folder, peer: NewPeer) -> None:
@@ -120,15 +138,22 @@ def _check_unused(folder: Folder, peer: NewPeer) -> None:
                 "Choose another folder with -c, or replace the configuration with --force, "
                 "which keeps the identity and the secret."
             )
-    data = folder.raft
-    with suppress(ConfigError):
-        data = load_config(folder, peer.environ).data_folder
-    if data.exists() and not is_fresh(folder, data, peer.environ):
-        raise FolderError(
-            f"{data} holds the log of a cluster that this peer is or was part of. Nothing "
-            f"was changed. Choose another folder with -c. Or remove the peer from that cluster, "
-            f"unless it is the only member, and run `raft-node state cleanup` or move {data} away."
-        )
+    for data in _data_folders(folder, peer.environ):
+        if data.exists() and not is_fresh(folder, data, peer.environ):
+            raise FolderError(
+                f"{data} holds the log of a cluster that this peer is or was part of. Nothing "
+                f"was changed. Choose another folder with -c. Or remove the peer from that cluster, "
+                f"unless it is the only member, and run `raft-node state cleanup` or move {data} away."
+            )
+
+
+def _data_folders(folder: Folder, environ: Mapping[str, str]) -> list[Path]:
+    """Return where the log is with and without the variables, even if other settings are refused."""
+    try:
+        found = {load_config(folder, each, refusals=[]).data_folder for each in ({}, environ)}
+    except ConfigError:
+        return [folder.raft]
+    return sorted(found)
 
 
 def is_fresh(folder: Folder, path: Path, environ: Mapping[str, str]) -> bool:

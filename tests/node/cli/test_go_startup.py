@@ -10,9 +10,11 @@ from pathlib import Path
 import pytest
 
 from keys.identity import Identity
-from node.config import Folder, load_config
+from node.config import Folder, ServiceJSON, load_config
 from node.daemon.bootstrap import why_not_joined
 from node.daemon.run import Daemon
+from node.embedding.stored_peer import StoredPeer
+from node.errors import FolderError
 from node.monitoring.log_levels import LogLevels
 from node.monitoring.log_output import LogOutput
 from raft_over_libp2p.storage.data_folder import DataFolder
@@ -79,6 +81,24 @@ def test_the_order_of_the_folders(
         file.touch()
 
     assert tmp_path / expected == Folder.find(None, environ).path
+
+
+@pytest.mark.parametrize("is_relative", [True, False])
+def test_a_go_peer_with_its_log_elsewhere_is_neither_chosen_nor_started_empty(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_relative: bool
+) -> None:
+    go, log = tmp_path / ".ipfs-cluster", tmp_path / "log"
+    set_all(
+        monkeypatch, HOME=str(tmp_path), CLUSTER_RAFT_DATAFOLDER="log" if is_relative else str(log)
+    )
+    monkeypatch.chdir(tmp_path)
+    run("init", "-c", str(go))
+    log.mkdir()
+    (log / "raft.db").touch()
+
+    assert tmp_path / ".raft-node" == Folder.find(None, {}).path
+    with pytest.raises(FolderError, match="the Raft log of a Go peer"):
+        StoredPeer.read(load_config(Folder(go), {}), {})
 
 
 def test_a_daemon_without_a_folder_points_to_that_of_a_go_peer(
@@ -181,10 +201,53 @@ def test_init_saves_the_given_identity_but_never_replaces_a_key(
     )
 
     assert 0 == run("init", "-c", str(tmp_path / "new")).code
-    assert str(GIVEN.peer_id) in run("init", "-f").out
+    forced = run("init", "-f")
+    assert str(GIVEN.peer_id) in forced.out
+    assert "not saved in service.json: CLUSTER_ID, CLUSTER_PRIVATEKEY" in forced.err
 
     assert GIVEN == Folder(tmp_path / "new").load_identity({})
     assert (first, GIVEN) == (folder.load_identity({}), folder.load_identity())
+
+
+def test_init_with_force_keeps_the_identity_in_an_old_service_json(
+    run: Run, folder: Folder
+) -> None:
+    folder.path.mkdir()
+    ServiceJSON(folder.service_json, {"cluster": json.loads(GIVEN.to_json())}).write()
+
+    assert 0 == run("init", "-f").code
+
+    assert GIVEN == folder.load_identity({})
+
+
+@pytest.mark.parametrize(
+    "variables", [{"CLUSTER_FOLLOWERMODE": "yes"}, {"CLUSTER_RAFT_DATAFOLDER": "other"}, {}]
+)
+def test_init_with_force_finds_the_log_in_spite_of_other_faults(
+    run: Run, folder: Folder, monkeypatch: pytest.MonkeyPatch, variables: dict[str, str]
+) -> None:
+    run("init")
+    service = ServiceJSON.read(folder.service_json)
+    service.set(("consensus", "raft"), "data_folder", "log")
+    service.set(("cluster",), "dial_peer_timeout", "3s" if variables else "soon")
+    service.write()
+    DataFolder.open(folder.path / "log", ServerID(str(OTHER.peer_id))).close()
+    set_all(monkeypatch, CLUSTER_SECRET="ab" * 32, **variables)
+
+    assert f"belongs to peer {OTHER.peer_id}" in run("init", "-f").err
+
+    assert service == ServiceJSON.read(folder.service_json)
+
+
+def test_custom_secret_asks_if_the_variable_is_empty(
+    run: Run, folder: Folder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("CLUSTER_SECRET", "")
+    monkeypatch.setattr("click.prompt", lambda *_, **__: "ab" * 32)
+
+    assert 0 == run("init", "-s").code
+
+    assert "ab" * 32 == load_config(folder, {}).cluster.secret_hex
 
 
 @pytest.mark.parametrize("command", ["daemon", "init -f"])
@@ -227,7 +290,7 @@ def test_init_takes_the_flags_of_go(run: Run, folder: Folder) -> None:
 
 @pytest.mark.parametrize(
     ("arguments", "advice"),
-    [("--consensus crdt", "state import"), ("http://u:hidden@localhost/", "a copy of that file")],
+    [("--consensus crdt", "from-crdt"), ("http://u:hidden@localhost/", "a copy of that file")],
 )
 def test_init_refuses_crdt_and_a_url_with_advice(
     run: Run, folder: Folder, arguments: str, advice: str
