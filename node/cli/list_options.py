@@ -42,17 +42,7 @@ def _time_zone(name: str) -> tzinfo | None:
         raise ValueError(f"{name!r} is not a zone such as UTC, +09:00 or Europe/Berlin") from None
 
 
-list_options = combined(
-    click.option(
-        "--dry-run", is_flag=True, help="Show what a list would change, and change nothing."
-    ),
-    click.option(
-        "--skip",
-        type=click.IntRange(min=0),
-        default=0,
-        metavar="N",
-        help="Skip the first N lines of the list.",
-    ),
+dialect_options = combined(
     click.option(
         "--format",
         type=click.Choice(["plain", "ipfs-pin-ls", "csv"]),
@@ -75,6 +65,19 @@ list_options = combined(
         metavar="ZONE",
         help="The zone of times in a list that name none, such as Europe/Berlin or +09:00 [UTC].",
     ),
+)
+list_options = combined(
+    click.option(
+        "--dry-run", is_flag=True, help="Show what a list would change, and change nothing."
+    ),
+    click.option(
+        "--skip",
+        type=click.IntRange(min=0),
+        default=0,
+        metavar="N",
+        help="Skip the first N lines of the list.",
+    ),
+    dialect_options,
 )
 
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
 from node.cli.console import print_fields, print_json, warn
+from node.cli.list_options import dialect_of, dialect_options
 from node.cli.options import Options, folder_option, folder_options
 from node.cli.recovery import progress_lines, storage_errors
 from node.errors import NodeError
@@ -116,6 +117,7 @@ def _peer_ids(_context: click.Context, _option: click.Parameter, text: str) -> t
     metavar="IDS",
     help="Allocate all pins to these peer IDs, separated by commas.",
 )
+@dialect_options
 @folder_options
 def import_command(
     options: Options,
@@ -125,6 +127,7 @@ def import_command(
     replication_min: int,
     replication_max: int,
     allocations: tuple[bytes, ...],
+    **flags: Any,
 ) -> None:
     """Start a new cluster with the pins in FILE or on standard input.
 
@@ -144,7 +147,7 @@ def import_command(
     overrides = Overrides(
         replication_min=replication_min, replication_max=replication_max, allocations=allocations
     )
-    export = ExportFile(file, warn, overrides)
+    export = ExportFile(file, warn, overrides, dialect_of(flags))
     with storage_errors(disk_full=RUN_AGAIN, disk_failed=RUN_AGAIN), progress_lines():
         reset, tally = import_pins(options.folder(), export)
     warn_about_pins(tally)

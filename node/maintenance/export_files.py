@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import BinaryIO, Final
 
 from node.config.settings import ClusterConfig
@@ -35,6 +35,7 @@ class ExportFile:
     report: Callable[[str], None]
     """Is told how a list was read that is not a current export."""
     overrides: Overrides = Overrides()
+    dialect: Dialect = field(default_factory=Dialect)
 
     @property
     def name(self) -> str:
@@ -44,7 +45,7 @@ class ExportFile:
         """Yield all pins, also expired ones. Raises ``NodeError`` at the first one that is malformed."""
         try:
             with seekable(self.file) as file:
-                pin_list = PinList(file, Dialect())
+                pin_list = PinList(file, self.dialect)
                 for entry in pin_list:
                     try:
                         yield self._completed(entry.pin, defaults)

@@ -124,6 +124,18 @@ def test_import_completes_a_short_pin_and_takes_the_last_of_two(peer: StoppedPee
     assert {"short": pin_to_json(pin("new").replace(name="short", origins=()))} == peer.exported()
 
 
+def test_import_has_the_flags_that_its_refusals_name(peer: StoppedPeer) -> None:
+    sheet = f"cid;name;expire_at\n{pin('new').cid_text};Köln;01/02/2131 09:00\n".encode("cp1252")
+    flags = ["-f", "--format", "csv", "--time-zone", "+09:00"]
+    for flag in (["--encoding", "cp1252"], ["--date-order", "dmy"]):
+        assert flag[0] in peer.state("import", *flags, stdin=sheet).err
+        flags += flag
+
+    assert 0 == peer.state("import", *flags, stdin=sheet).code
+
+    assert "2131-02-01T00:00:00Z" == peer.exported()["Köln"]["expire_at"]
+
+
 def test_import_overrides_factors_and_allocations(peer: StoppedPeer) -> None:
     ran = peer.state("import", "-f", "--rmin", "2", "--rmax", "3", "--allocs", OTHER, stdin=NEW)
 
