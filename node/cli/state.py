@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
@@ -127,7 +127,7 @@ def import_command(
     replication_min: int,
     replication_max: int,
     allocations: tuple[bytes, ...],
-    **flags: Any,
+    **flags: object,
 ) -> None:
     """Start a new cluster with the pins in FILE or on standard input.
 

@@ -123,7 +123,8 @@ def consensus_methods(consensus: ServedConsensus) -> dict[str, Method]:
 
     async def non_voters(_caller: PeerID, _argument: bytes) -> bytes:
         members = consensus.raft.configuration()
-        return encode_object({"ids": [each for each in members.ids if not members.is_voter(each)]})
+        ids = [each for each in members.ids if not members.is_voter(each)]
+        return encode_object({"ids": ids, "cluster_id": consensus.raft.status().cluster_id})
 
     return {
         str(LOG_IF_UNCHANGED): log_if_unchanged,

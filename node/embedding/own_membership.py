@@ -9,7 +9,8 @@ a log and the absence note      asks all members that it knows of, and keeps its
 a log without the note          only connects to the addresses
 ==============================  =========================================================
 
-``node.peers.leaving`` has the invariants.
+``node.peers.leaving`` has the invariants, and ``node.embedding.same_history`` says which clusters a peer
+with a log asks.
 """
 
 from __future__ import annotations
@@ -23,13 +24,16 @@ from multiaddr import Multiaddr
 from keys.peer_id import PeerID
 from node.config.peer_multiaddr import split_peer_addresses
 from node.consensus import Consensus
+from node.embedding.same_history import HistoryCheck
 from node.embedding.stored_peer import StoredPeer
 from node.errors import ConfigError
 from node.monitoring.events import Events
+from node.peers.absence_note import Absence, AbsenceNote
 from node.peers.join import Joiner
-from node.peers.leaving import AbsenceNote, Outcome, is_confirmed_member, leave, until_member
+from node.peers.leaving import Outcome, is_confirmed_member, leave, until_member
 from node.rpc.client import RpcClient
 from node.swarm.addresses import SwarmAddresses, own_addresses
+from node.swarm.stream_host import SwarmStreams
 from raft_over_libp2p.host import DialFailed, PeerSwarm
 from raft_over_libp2p.host.endpoint import dnsaddr_name
 from raft_over_libp2p.storage.filesystem import RealFileSystem
@@ -98,7 +102,7 @@ class OwnMembership:
         has_lost_state = self._consensus.status().has_lost_state
         joiner = self._joiner(asks_all=has_lost_state, is_non_voter=config.is_non_voter)
         if config.join_multiaddrs:
-            self.note.write(is_non_voter=config.is_non_voter)
+            self.note.write(Absence(is_non_voter=config.is_non_voter))
             await joiner.join()
             self.note.delete()
         else:
@@ -106,8 +110,10 @@ class OwnMembership:
             await joiner.wait_for_removal()
 
     async def _rejoin(self) -> None:
-        joiner = self._joiner(asks_all=True, is_non_voter=self.note.is_non_voter)
-        await joiner.rejoin(partial(until_member, self._consensus))
+        joiner = self._joiner(asks_all=True, is_non_voter=self.note.read().is_non_voter)
+        streams = SwarmStreams(self._swarm.host, self._swarm.dial)
+        check = HistoryCheck(self._consensus, streams, self._client, self.note)
+        await joiner.rejoin(partial(until_member, self._consensus), check.objection)
         self.note.delete()
 
     def _joiner(self, *, asks_all: bool, is_non_voter: bool) -> Joiner:

@@ -21,7 +21,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
 from multiaddr import Multiaddr
@@ -68,6 +68,9 @@ _DIAL_S: Final = 5.0
 _FIRST_PAUSE_S: Final = 1.0
 _LONGEST_PAUSE_S: Final = 15.0
 _REPORT_EVERY_S: Final = 2.0
+
+_Objection: TypeAlias = Callable[[PeerDescription], Awaitable[str]]
+"""Returns why a peer with a log must not ask the described cluster, or an empty text."""
 
 
 class _AttemptFailed(Exception):
@@ -123,33 +126,41 @@ class Joiner:
                 "this peer is a voter in spite of non_voter; see `raft-node peers demote`"
             )
 
-    async def rejoin(self, until_member: Callable[[], Awaitable[None]]) -> None:
+    async def rejoin(
+        self, until_member: Callable[[], Awaitable[None]], objection: _Objection
+    ) -> None:
         """Have this peer, which has a log, added again. Return when ``until_member`` does.
 
         It never gives up: the peer may still be a voter that the others need for an election.
         """
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._keep_asking)
+            nursery.start_soon(self._keep_asking, objection)
             await until_member()
             nursery.cancel_scope.cancel()
         self._report("this peer is a member of its cluster")
 
-    async def _keep_asking(self) -> None:
-        known = set(map(str, self._status().core.configuration.ids)) - {str(self._own_id)}
+    async def _keep_asking(self, objection: _Objection) -> None:
         pause_s = _FIRST_PAUSE_S
         while True:
             failures: list[str] = []
             for member in await with_peer_ids(self._swarm, self._members, failures.append):
                 try:
                     description = await self._visit(member)
-                    _check_same_cluster(description, known)
+                    await self._check_cluster(description, objection)
                     await self._ask(member, description)
                 except _AttemptFailed as error:
                     failures.append(str(error))
             await trio.sleep(pause_s)
-            reason = "; ".join(failures) or "no leader has confirmed its membership"
+            reason = "; ".join(dict.fromkeys(failures)) or "no leader has confirmed its membership"
             self._report(f"this peer has not joined again yet: {reason}")
             pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
+
+    async def _check_cluster(self, description: PeerDescription, objection: _Objection) -> None:
+        members = description.cluster_peers
+        if description.id not in members:
+            raise _AttemptFailed(f"{description.id} is no member itself")
+        if str(self._own_id) not in members and (why := await objection(description)):
+            raise _AttemptFailed(why)
 
     async def wait_for_removal(self) -> None:
         """Return when this peer, if it has lost its state, knows that its removal is committed."""
@@ -371,18 +382,6 @@ class Joiner:
             ):
                 return suffrage
             await trio.sleep(0.05)
-
-
-def _check_same_cluster(description: PeerDescription, known: set[str]) -> None:
-    """Refuse a cluster without any ``known`` member. A Go leader would add a peer with a foreign log."""
-    if description.id not in description.cluster_peers:
-        raise _AttemptFailed(f"{description.id} is no member itself")
-    if known.isdisjoint(description.cluster_peers):
-        raise _AttemptFailed(
-            f"the cluster of {description.id} has none of the members in this peer's log. If it is "
-            "the same cluster, run `raft-node peers add` there; otherwise stop this peer and run "
-            "`raft-node state cleanup`"
-        )
 
 
 def _progress(status: RaftStatus) -> str:

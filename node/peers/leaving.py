@@ -7,7 +7,9 @@ Invariants
 2. The note is durable before the peer asks to be removed, and before a new peer asks to be added.
    So a peer that is no member through its own doing has the note, wherever it crashed.
 3. The note is deleted only when the peer is a member, or when its removal was definitely not done.
-4. A peer with a log asks to be added only while it has the note. So ``peers rm`` lasts.
+4. A peer with a log asks to be added only while it has the note. A peer that was removed while it
+   was down still finds itself in its log, but has no leader. So it writes the note only while it has a
+   leader, and ``peers rm`` lasts.
 5. The leader never removes the last voter. The peer does not ask unless a majority of the other
    voters responds: without them nothing could be committed any more, even after its return.
 
@@ -19,12 +21,12 @@ from __future__ import annotations
 
 from contextlib import suppress
 from enum import Enum
-from pathlib import PurePath
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
 from keys.peer_id import PeerID
+from node.peers.absence_note import AbsenceNote, absence_of
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import CLUSTER_VERSION
 from node.rpc.wire import EMPTY_STRUCT
@@ -37,7 +39,6 @@ from raft_over_libp2p.errors import (
     RaftError,
     StorageError,
 )
-from raft_over_libp2p.storage.filesystem import FileSystem, read_file, replace_file
 from raft_over_libp2p.types import Suffrage
 
 if TYPE_CHECKING:
@@ -50,40 +51,6 @@ _PROBE_S: Final = 1.0
 _TRANSFER_S: Final = 1.5
 _RETRY_S: Final = 0.1
 _SYNC_S: Final = 5.0
-_MAX_NOTE_BYTES: Final = 4096
-_VOTER: Final = b"voter\n"
-_NON_VOTER: Final = b"non-voter\n"
-
-
-class AbsenceNote:
-    """A file that says that this peer wants to be a member, and may be none.
-
-    It lies in the data folder, so it is moved away with the log. Methods raise ``StorageError``.
-    """
-
-    def __init__(self, fs: FileSystem, data_folder: PurePath) -> None:
-        self._fs = fs
-        self._folder = str(data_folder)
-        self._path = str(data_folder / "ABSENT")
-
-    @property
-    def exists(self) -> bool:
-        return self._fs.exists(self._path)
-
-    @property
-    def is_non_voter(self) -> bool:
-        """Whether the peer is to be added without a vote. The note must exist."""
-        return read_file(self._fs, self._path, _MAX_NOTE_BYTES) == _NON_VOTER
-
-    def write(self, *, is_non_voter: bool) -> None:
-        """Create or replace the note. Durable on return."""
-        replace_file(self._fs, self._path, _NON_VOTER if is_non_voter else _VOTER)
-
-    def delete(self) -> None:
-        """Delete the note, if it exists. Durable on return."""
-        if self.exists:
-            self._fs.unlink(self._path)
-            self._fs.sync_directory(self._folder)
 
 
 class Outcome(Enum):
@@ -115,21 +82,21 @@ async def leave(consensus: Consensus, client: RpcClient, note: AbsenceNote) -> D
     if not raft.configuration().has(raft.server_id):
         return Departure(Outcome.NOT_DONE, "it is no member")
     try:
-        note.write(is_non_voter=not raft.configuration().is_voter(raft.server_id))
+        departure = await _remove_self(consensus, client, note, deadline)
     except StorageError as error:
         departure = Departure(Outcome.NOT_DONE, str(error))
-    else:
-        departure = await _remove_self(consensus, client, deadline)
     if departure.outcome is Outcome.NOT_DONE:
         with suppress(StorageError):  # The next start deletes the note of a member.
             note.delete()
     return departure
 
 
-async def _remove_self(consensus: Consensus, client: RpcClient, deadline: float) -> Departure:
+async def _remove_self(
+    consensus: Consensus, client: RpcClient, note: AbsenceNote, deadline: float
+) -> Departure:
     """Repeat a removal that was definitely not done, because other members may be leaving, too."""
     raft = consensus.raft
-    departure = Departure(Outcome.NOT_DONE, "the time ran out")
+    departure = Departure(Outcome.NOT_DONE, "there is no leader")
     with trio.move_on_at(deadline):
         while True:
             if obstacle := await _obstacle(consensus, client):
@@ -137,6 +104,9 @@ async def _remove_self(consensus: Consensus, client: RpcClient, deadline: float)
             if raft.is_leader:  # Otherwise the others wait for an election timeout.
                 with suppress(RaftError):
                     await consensus.transfer_leadership(timeout_s=_TRANSFER_S)
+            while raft.leader() is None:
+                await raft.changed()
+            note.write(absence_of(consensus))
             # The call ends before the deadline, so that its error tells the outcome.
             if (left_s := deadline - trio.current_time() - _RETRY_S) <= 0:
                 return departure

@@ -48,3 +48,31 @@ def test_a_pod_leaves_a_go_leader_and_returns_with_its_content(
         cluster.wait_until(lambda: pod.get("/id"), "it answers")
         assert 0 == pod.daemon.stop()
         assert "this peer did not leave the cluster" in pod.daemon.said()
+
+
+@follows("Leaving at each stop")
+def test_a_pod_keeps_its_content_when_the_last_go_peer_has_erased_its_log(
+    network: None, tmp_path: Path
+) -> None:
+    with open_cluster(
+        tmp_path, "go python", founders=1, environment={"CLUSTER_LEAVEONSHUTDOWN": "true"}
+    ) as cluster:
+        go, pod = cluster.members
+        pod.daemon.arguments = ("--bootstrap", go.daemon.multiaddr)
+        pod.daemon.start()
+        cluster.wait_until_ready()
+        kept = pod.kubo.add("kept")
+        assert 0 == go.ctl("pin", "add", "--no-status", kept).returncode
+        cluster.wait_until(lambda: pod.holds(kept), "the pod stores the pin")
+        assert 0 == pod.daemon.stop()
+        go.daemon.stop()
+
+        go.daemon.start()
+        cluster.wait_until_ready(go)
+        for _ in range(8):  # The new log has the same term as the old one, and more entries.
+            assert 0 == go.ctl("pin", "add", "--no-status", "bafkqaaa").returncode
+        pod.daemon.start()
+
+        pod.daemon.wait_for("has probably begun anew")
+        assert [go.peer_id] == [peer["id"] for peer in go.get("/peers")]
+        assert pod.holds(kept)

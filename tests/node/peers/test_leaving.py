@@ -14,8 +14,10 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus.component import SHUTDOWN_STEP_S
+from node.embedding.same_history import HistoryCheck
+from node.peers.absence_note import Absence, AbsenceNote
 from node.peers.join import Joiner
-from node.peers.leaving import LEAVE_S, AbsenceNote, Departure, Outcome, leave, until_member
+from node.peers.leaving import LEAVE_S, Departure, Outcome, leave, until_member
 from node.rpc.client import RpcClient
 from raft_over_libp2p.errors import DiskFull, RaftError
 from raft_over_libp2p.raft.single_error import single_error
@@ -68,16 +70,18 @@ class Pods:
         consensus, note = self.world.peers[peer], self.note(peer)
         if not note.exists:
             return
+        host = self.world.swarm.host(peer)
+        check = HistoryCheck(consensus, host, RpcClient(host), note)
         joiner = Joiner(
             FakeSwarm(self.world, peer),
-            RpcClient(self.world.swarm.host(peer)),
+            RpcClient(host),
             [line(other) for other in PEERS if other != peer],
             [line(peer).partition("/p2p/")[0]],
             consensus.status,
             self.told.append,
-            is_non_voter=note.is_non_voter,
+            is_non_voter=note.read().is_non_voter,
         )
-        await joiner.rejoin(partial(until_member, consensus))
+        await joiner.rejoin(partial(until_member, consensus), check.objection)
         note.delete()
 
 
@@ -104,8 +108,8 @@ def test_a_change_of_the_note_survives_every_crash() -> None:
     disk.mkdir("/raft")
     disk.sync_directory("/")
 
-    AbsenceNote(disk, folder).write(is_non_voter=True)
-    written = {AbsenceNote(image, folder).is_non_voter for image in disk.crash_images(100)}
+    AbsenceNote(disk, folder).write(Absence(is_non_voter=True))
+    written = {AbsenceNote(image, folder).read().is_non_voter for image in disk.crash_images(100)}
     AbsenceNote(disk, folder).delete()
     deleted = {AbsenceNote(image, folder).exists for image in disk.crash_images(100)}
 
@@ -144,7 +148,7 @@ async def test_a_peer_that_stops_while_it_is_added_still_leaves(
 ) -> None:
     async with running(A, B) as pods, trio.open_nursery() as nursery:
         await pods.start(C)
-        pods.note(C).write(is_non_voter=False)
+        pods.note(C).write(Absence(is_non_voter=False))
         assert Outcome.UNKNOWN is (await pods.leave(C)).outcome
 
         nursery.start_soon(pods.world.leader.log_add_peer, line(C))
@@ -177,7 +181,7 @@ async def test_a_peer_that_cannot_write_its_note_stays(
     def refuse(*_arguments: object) -> None:
         raise DiskFull("no space")
 
-    monkeypatch.setattr("node.peers.leaving.replace_file", refuse)
+    monkeypatch.setattr("node.peers.absence_note.replace_file", refuse)
     async with running(A, B) as pods:
         assert Outcome.NOT_DONE is (await pods.leave(A)).outcome
         assert A in pods.world.leader.peers()
@@ -191,6 +195,41 @@ async def test_a_removal_by_the_operator_lasts(autojump_clock: trio.abc.Clock) -
 
         assert Departure(Outcome.NOT_DONE, "it is no member") == await pods.leave(removed)
         assert not pods.note(removed).exists
+
+
+async def test_a_removal_that_a_peer_missed_lasts_if_the_peer_is_killed_while_it_leaves(
+    autojump_clock: trio.abc.Clock,
+) -> None:
+    async with running(A, B, C) as pods:
+        removed = pods.world.followers[0].peer_id
+        await pods.stop(removed)
+        await pods.world.leader.log_rm_peer(removed)
+        await trio.sleep(30)
+        await pods.start(removed)
+
+        with trio.move_on_after(LEAVE_S / 2) as killed:
+            await pods.leave(removed)
+
+        assert (True, False) == (killed.cancelled_caught, pods.note(removed).exists)
+
+
+async def test_a_peer_returns_after_all_other_members_were_replaced(
+    autojump_clock: trio.abc.Clock,
+) -> None:
+    async with running(A, B) as pods:
+        await trio.sleep(5)
+        await pods.leave(A)
+        await pods.stop(A)
+        await pods.start(C)
+        await pods.world.leader.log_add_peer(line(C))
+        await pods.leave(B)
+        await pods.stop(B)
+        await pods.start(A)
+
+        with trio.fail_after(30):
+            await pods.rejoin(A)
+
+        assert {A, C} == set(pods.world.leader.peers())
 
 
 async def test_a_leader_that_does_not_answer_leaves_the_outcome_unknown(
