@@ -37,6 +37,7 @@ from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.reachability import silent_members
 from node.monitoring.watches import Watches
 from node.monitoring.write_history import WriteHistory
+from node.peers.absence_note import AbsenceNote
 from node.peers.address_sync import AddressSync
 from node.peers.directory import Directory
 from node.peers.discovery import MemberFinder
@@ -53,6 +54,7 @@ from node.swarm.stream_host import SwarmStreams
 from node.tracker.interface import PinTracker
 from node.tracker.tracker import IPFSTracker
 from raft_over_libp2p.host.host import PeerSwarm
+from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.transport.streams import RaftStream
 
 
@@ -138,6 +140,7 @@ class Member:
             scratch=config.folder.path,
             is_follower=config.cluster.follower_mode,
         )
+        absence = AbsenceNote(RealFileSystem(), config.data_folder)
         self._condition_monitor = ConditionMonitor(
             consensus,
             addresses,
@@ -145,6 +148,7 @@ class Member:
             name_of=self._directory.name_of,
             is_removed=lambda: self._raft_monitor.is_removed,
             outage=lambda: self._tracker.outage,
+            is_joining=lambda: absence.exists,
         )
         self._duties = Duties(
             consensus,
@@ -165,6 +169,7 @@ class Member:
             raft_monitor=self._raft_monitor,
             events=events,
             has_ipfs=ipfs.is_configured,
+            is_joining=lambda: absence.exists,
             content=ContentSources(
                 counts=lambda: self._census.counts,
                 leftovers=lambda: custody.leftover_count if custody else None,

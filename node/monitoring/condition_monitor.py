@@ -22,6 +22,7 @@ _LOST_S: Final = 3.0
 """A member is reported as lost when it has not responded for this time."""
 _NO_LEADER_S: Final = 5.0
 """The lack of a leader is reported after this time. An election usually takes about a second."""
+IS_JOINING: Final = "this peer is no member yet, and asks to be added; see the output of its daemon"
 
 
 class ConditionMonitor:
@@ -36,6 +37,7 @@ class ConditionMonitor:
         name_of: Callable[[PeerID], str],
         is_removed: Callable[[], bool],
         outage: Callable[[], str],
+        is_joining: Callable[[], bool] = lambda: False,
     ) -> None:
         """``outage`` returns why no content can be pinned at the moment, or an empty text."""
         self._consensus = consensus
@@ -44,6 +46,7 @@ class ConditionMonitor:
         self._name_of = name_of
         self._is_removed = is_removed
         self._outage = outage
+        self._is_joining = is_joining
         self._was_disk_full = False
         self._had_lost_state = False
         self._had_ipfs = True
@@ -132,6 +135,8 @@ class ConditionMonitor:
         if status.obstacle:
             return status.obstacle
         if not configuration.has(own):
+            if self._is_joining():
+                return IS_JOINING
             address = next(iter(self._addresses.own_lines()), "MULTIADDR")
             state = (
                 "is not a member of its cluster" if configuration.servers else "has no cluster yet"

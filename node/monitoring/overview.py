@@ -6,7 +6,7 @@ peer asks all members. Values of Go peers, and of peers that do not answer in ti
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
@@ -16,6 +16,7 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import pinset_of
+from node.monitoring.condition_monitor import IS_JOINING
 from node.monitoring.content_overview import ContentSources, content_problems, copies_view
 from node.monitoring.events import Event, Events
 from node.monitoring.overview_body import (
@@ -31,7 +32,12 @@ from node.monitoring.peer_report import longest_round_trip_s, member_reports
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.recent_latency import RecentLatency
 from node.monitoring.timeout_advice import timeout_advice
-from node.monitoring.unconnected import link_report, unconnected_pairs, unconnected_problems
+from node.monitoring.unconnected import (
+    add_reached,
+    link_report,
+    unconnected_pairs,
+    unconnected_problems,
+)
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_report import (
@@ -80,7 +86,10 @@ class Overview:
         events: Events,
         has_ipfs: bool,
         content: ContentSources | None = None,
+        is_joining: Callable[[], bool] = lambda: False,
     ) -> None:
+        """``is_joining`` tells whether this peer asks to be added."""
+        self._is_joining = is_joining
         self.content = content or ContentSources()
         self._consensus = consensus
         self._directory = directory
@@ -131,7 +140,7 @@ class Overview:
 
     async def gather(self) -> OverviewBody:
         """Return the overview. This takes up to ``OVERVIEW_CALL_S`` if a member does not answer."""
-        answers, refusing = await self._ask_members()
+        answers, refusing, reached_by_go = await self._ask_members()
         pins = self._pins()
         status, metrics = self._consensus.status(), self._consensus.metrics()
         core = status.core
@@ -158,7 +167,7 @@ class Overview:
             quorum=core.configuration.quorum(),
             may_fail=max(working - core.configuration.quorum(), -1),
             members=members,
-            unconnected=unconnected_pairs(core.configuration.ids, links),
+            unconnected=unconnected_pairs(core.configuration.ids, links, reached_by_go),
             pins=pins,
             writes=WritesView(
                 committed=metrics.entries_applied,
@@ -206,6 +215,8 @@ class Overview:
                 "this peer has lost its Raft state and does not vote; remove it on a member:",
                 f"raft-node peers rm {core.server_id}",
             ]
+        elif leader is None and not core.configuration.has(core.server_id) and self._is_joining():
+            body["problems"] = [IS_JOINING]
         elif status.obstacle:
             body["problems"].insert(0, status.obstacle)
         # Without a leader, use what this peer measured when it led.
@@ -213,12 +224,14 @@ class Overview:
         body["problems"] += timeout_advice(round_trip_s, status.config)
         return body
 
-    async def _ask_members(self) -> tuple[_Answers, Sequence[PeerID]]:
+    async def _ask_members(self) -> tuple[_Answers, Sequence[PeerID], set[str]]:
         """Return the reports of the connected members that answer in time, and this peer's.
 
-        Also return the peers that refuse to answer, because this peer is no member for them.
+        Also return the peers that refuse to answer, because this peer is no member for them. And if
+        this peer lacks a connection, return the members that Go members reach.
         """
         refusing: list[PeerID] = []
+        reached_by_go: set[str] = set()
         own = self._consensus.peer_id
         answers: dict[PeerID, PeerReport | None] = {own: self._own_report()}
 
@@ -233,20 +246,21 @@ class Overview:
             except RemoteError as error:
                 if error.error_type is ErrorType.AUTHORISATION:
                     refusing.append(peer)
+                elif len(connected) < len(links):
+                    nursery.start_soon(add_reached, self._client, peer, reached_by_go)
                 answers[peer] = None  # A Go peer has no such method.
             report = answers[peer]
             if self.content.space and not (report and report.content):
                 await self.content.space.check(peer)
 
         # Another task dials the members. To do it here, too, would delay every overview.
-        connected = [
-            peer for peer, link in self._consensus.status().links.items() if link.is_connected
-        ]
+        links = self._consensus.status().links
+        connected = [peer for peer, link in links.items() if link.is_connected]
         with trio.move_on_after(limits.OVERVIEW_CALL_S):
             async with trio.open_nursery() as nursery:
                 for peer in connected:
                     nursery.start_soon(ask, PeerID.parse(peer))
-        return answers, refusing
+        return answers, refusing, reached_by_go
 
     def _member(
         self, server: Server, status: RaftStatus, answers: _Answers, led: LeaderReport | None

@@ -3,9 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from itertools import combinations
 from typing import Final
 
+from keys.peer_id import PeerID
+from node import limits
+from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.methods import CLUSTER_PEERS
+from node.rpc.peer_description import decode_description
+from raft_over_libp2p.errors import RemoteProtocolError
 from raft_over_libp2p.raft.status import RaftStatus
 
 _SHOWN_PAIRS: Final = 6
@@ -20,16 +27,33 @@ def link_report(status: RaftStatus) -> dict[str, bool]:
     }
 
 
+async def add_reached(client: RpcClient, member: PeerID, reached: set[str]) -> None:
+    """Add to ``reached`` the members that answer ``member``, which may be a Go peer.
+
+    The caller may cancel this, because Go takes 15 s to give up on a member that does not answer.
+    """
+    with suppress(CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError):
+        async with client.stream(
+            member, CLUSTER_PEERS, timeout_s=limits.OVERVIEW_CALL_S
+        ) as replies:
+            async for reply in replies:
+                if not (described := decode_description(reply)).error:
+                    reached.add(described.id)
+
+
 def unconnected_pairs(
-    members: Collection[str], reports: Mapping[str, Mapping[str, bool]]
+    members: Collection[str],
+    reports: Mapping[str, Mapping[str, bool]],
+    reached_by_go: Collection[str] = (),
 ) -> list[list[str]]:
     """Return the sorted pairs of running ``members`` that cannot connect.
 
     ``reports`` has the ``link_report`` of the members that gave one. A member runs if it gave a report,
-    or if one shows a connection to it. A pair counts if all reports of its two members agree, so a
-    member that has just started and has not dialled yet is in no pair.
+    if one shows a connection to it, or if a Go member reaches it. A pair counts if all reports of its two
+    members agree, so a member that has just started and has not dialled yet is in no pair.
     """
     running = {peer for links in reports.values() for peer in links if links[peer]} | set(reports)
+    running.update(reached_by_go)
     return [
         [one, other]
         for one, other in combinations(sorted(running.intersection(members)), 2)

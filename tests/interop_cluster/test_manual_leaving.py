@@ -76,3 +76,4 @@ def test_a_pod_keeps_its_content_when_the_last_go_peer_has_erased_its_log(
         pod.daemon.wait_for("has probably begun anew")
         assert [go.peer_id] == [peer["id"] for peer in go.get("/peers")]
         assert pod.holds(kept)
+        assert "asks to be added" in pod.get("/raft/overview")[0]["problems"][0]

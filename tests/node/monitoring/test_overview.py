@@ -19,7 +19,7 @@ from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import PEER_REPORT
-from node.rpc.peer_description import PeerDescription
+from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.peer_report import PeerReport, decode_report, encode_report
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ErrorType, encode_bytes
@@ -172,6 +172,28 @@ async def test_values_that_a_go_leader_does_not_tell_are_null(autojump_clock) ->
     assert (None, None) == (body["leader"]["since"], body["leader"]["reason"])
     assert {None} == {member["lag_entries"] for member in body["members"]}
     assert 1 == body["may_fail"]
+
+
+@pytest.mark.parametrize(("error", "pairs"), [("", 1), ("dial backoff", 0)])
+async def test_a_pair_is_named_if_only_a_go_member_reaches_both(
+    autojump_clock, error: str, pairs: int
+) -> None:
+    async with gathering(go_peers=True) as overviews:
+        world = overviews.world
+        hub, (asked, other) = world.leader.peer_id, (each.peer_id for each in world.followers)
+
+        async def peers(_caller, _arguments):
+            yield encode_description(PeerDescription(id=str(other), error=error))
+            await trio.sleep_forever()  # Go waits for another member that does not answer.
+
+        server = RpcServer({}, streams={"Cluster.Peers": peers})
+        world.swarm.host(hub).serve(PROTOCOL_ID, server.handle)
+        world.network.cut(str(asked), str(other))
+        await trio.sleep(10)
+
+        body = await overviews.by_peer[asked].gather()
+
+    assert [sorted((str(asked), str(other)))] * pairs == body["unconnected"]
 
 
 async def test_peer_outside_the_cluster_gets_no_report(autojump_clock) -> None:
