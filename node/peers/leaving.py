@@ -11,7 +11,8 @@ Invariants
    was down still finds itself in its log, but has no leader. So it writes the note only while it has a
    leader, and ``peers rm`` lasts.
 5. The leader never removes the last voter. The peer does not ask unless a majority of the other
-   voters responds: without them nothing could be committed any more, even after its return.
+   voters responds, and one of them is connected to the rest of that majority. Otherwise nothing could be
+   committed any more, even after its return.
 
 A request for the removal that arrives only after the peer has restarted and deleted its note acts
 like ``peers rm``.
@@ -19,6 +20,7 @@ like ``peers rm``.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
 from enum import Enum
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -28,7 +30,8 @@ import trio
 from keys.peer_id import PeerID
 from node.peers.absence_note import AbsenceNote, absence_of
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
-from node.rpc.methods import CLUSTER_VERSION
+from node.rpc.methods import PEER_REPORT
+from node.rpc.peer_report import decode_report
 from node.rpc.wire import EMPTY_STRUCT
 from raft_over_libp2p.errors import (
     NoLeader,
@@ -37,6 +40,7 @@ from raft_over_libp2p.errors import (
     OutcomeUnknown,
     ProposalRefused,
     RaftError,
+    RemoteProtocolError,
     StorageError,
 )
 from raft_over_libp2p.types import Suffrage
@@ -138,16 +142,16 @@ async def _obstacle(consensus: Consensus, client: RpcClient) -> str:
     others = [voter for voter in raft.configuration().voters if voter != raft.server_id]
     if not others:
         return "it is the last voter"
-    silent = set(others)
+    connected: dict[str, set[str]] = {}
+    """For each voter that responds: itself, and the voters to which it is connected."""
 
     def has_majority() -> bool:
-        return len(silent) < len(others) / 2
+        return any(len(each & connected.keys()) > len(others) / 2 for each in connected.values())
 
     async def probe(voter: str) -> None:
-        with suppress(CallNotSent, CallOutcomeUnknown, RemoteError):
-            peer = PeerID.parse(voter)
-            await client.call(peer, CLUSTER_VERSION, EMPTY_STRUCT, timeout_s=_PROBE_S)
-            silent.difference_update([voter])
+        with suppress(CallNotSent, CallOutcomeUnknown, RemoteProtocolError):
+            links = await _links_of(client, PeerID.parse(voter))
+            connected[voter] = {voter, *(others if links is None else filter(links.get, others))}
             if has_majority():
                 nursery.cancel_scope.cancel()
 
@@ -156,7 +160,18 @@ async def _obstacle(consensus: Consensus, client: RpcClient) -> str:
             nursery.start_soon(probe, voter)
     if has_majority():
         return ""
-    return f"the other voters would have no majority; no response from {', '.join(sorted(silent))}"
+    silent = ", ".join(sorted(set(others) - connected.keys()))
+    cause = f"no response from {silent}" if silent else "they cannot connect to each other"
+    return f"the other voters would have no majority; {cause}"
+
+
+async def _links_of(client: RpcClient, voter: PeerID) -> Mapping[str, bool] | None:
+    """Return whether ``voter`` is connected to each member. A Go peer responds, but does not tell."""
+    try:
+        reply = await client.call(voter, PEER_REPORT, EMPTY_STRUCT, timeout_s=_PROBE_S)
+    except RemoteError:
+        return None
+    return decode_report(reply).links
 
 
 def is_confirmed_member(consensus: Consensus) -> bool:

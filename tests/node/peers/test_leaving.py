@@ -15,10 +15,12 @@ from keys.peer_id import PeerID
 from node import limits
 from node.consensus.component import SHUTDOWN_STEP_S
 from node.embedding.same_history import HistoryCheck
+from node.monitoring.unconnected import link_report
 from node.peers.absence_note import Absence, AbsenceNote
 from node.peers.join import Joiner
 from node.peers.leaving import LEAVE_S, Departure, Outcome, leave, until_member
 from node.rpc.client import RpcClient
+from node.rpc.peer_report import PeerReport, encode_report
 from raft_over_libp2p.errors import DiskFull, RaftError
 from raft_over_libp2p.raft.single_error import single_error
 from tests.node.peers.test_join import FakeSwarm, line, serve
@@ -40,12 +42,15 @@ class Pods:
         return AbsenceNote(self.world.disks[peer], PurePosixPath("/peer/raft"))
 
     async def start(self, peer: PeerID, first: list[PeerID] | None = None) -> None:
-        async def version(_caller: PeerID, _argument: bytes) -> bytes:
-            return b"\x80"
+        async def report(_caller: PeerID, _argument: bytes) -> bytes:
+            links = link_report(self.world.peers[peer].status())
+            return encode_report(
+                PeerReport(has_ipfs=True, is_disk_full=False, leader=None, links=links)
+            )
 
         async def run(task_status: trio.TaskStatus[None]) -> None:
             async with self.world.peer(peer, first) as consensus:
-                serve(self.world, peer, {"Cluster.Version": version})
+                serve(self.world, peer, {"Cluster.Report": report})
                 task_status.started()
                 await consensus._stopped.wait()
 
@@ -173,6 +178,20 @@ async def test_a_peer_stays_if_the_others_would_have_no_majority(
         assert Outcome.NOT_DONE is departure.outcome
         assert f"no response from {down}" in departure.reason
         await pods.world.leader.log_pin(pin("still works"), timeout_s=1)
+
+
+async def test_the_only_voter_that_reaches_the_others_stays(autojump_clock: trio.abc.Clock) -> None:
+    async with running(A, B, C) as pods:
+        hub, (one, two) = pods.world.leader, (str(each.peer_id) for each in pods.world.followers)
+        pods.world.network.cut(one, two)
+        pods.world.network.cut(two, one)
+        await trio.sleep(5)
+
+        departure = await pods.leave(hub.peer_id)
+
+        assert Outcome.NOT_DONE is departure.outcome
+        assert "cannot connect to each other" in departure.reason
+        await hub.log_pin(pin("still works"), timeout_s=1)
 
 
 async def test_a_peer_that_cannot_write_its_note_stays(
