@@ -69,6 +69,11 @@ def from_crdt_command(
     tally, names = conversion.tally, [export.name for export in exports]
     if not join:
         warn_about_pins(tally)
+        if not tally.pins:
+            warn(
+                "the exports have no pins. A Go peer that stops with --leave erases its pins. Export "
+                "from a peer that has not done so"
+            )
         if tally.conflicts or min(tally.listed) < tally.pins:
             warn(
                 "the exports differ. The cluster gets the pins of all of them, also a pin that only "

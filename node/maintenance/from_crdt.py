@@ -13,7 +13,7 @@ The pins come from exports, because only Go can read the CRDT store. Invariants:
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -54,7 +54,7 @@ class Conversion:
     tally: PinTally
     config: NodeConfig
     notes: list[str]
-    """The settings that change, besides those of the consensus."""
+    """Warnings, such as the settings that change besides those of the consensus."""
 
 
 def raft_settings(folder: Folder, role: Role) -> dict[str, JSONValue]:
@@ -103,6 +103,7 @@ def convert(
             "CLUSTER_DISABLEREPINNING would move the pins of peers that have not joined yet. Nothing "
             "was changed. Unset it until all peers have joined."
         )
+    notes += _notes_on_members(config, own, exports=len(exports))
     data = config.data_folder.absolute()
     raft_folder.check_movable(data)
     with (
@@ -121,6 +122,22 @@ def convert(
             except OSError as error:
                 raise FolderError(f"{error}. Fix that, then run the same command again.") from error
     return Conversion(peer_id=own, tally=tally, config=config, notes=notes)
+
+
+def _notes_on_members(config: NodeConfig, own: ServerID, *, exports: int) -> Iterator[str]:
+    """Yield warnings about Raft's members, which a CRDT cluster does not have."""
+    others = Peerstore.read(config.cluster.peerstore).without(own).addresses
+    if config.is_bootstrapped and others and exports == 1:
+        yield (
+            f"{config.cluster.peerstore} names other peers, but this peer founds a cluster from one "
+            "export. Do that on only one peer, and give all others --join. Otherwise each has a "
+            "cluster of its own"
+        )
+    if config.cluster.leave_on_shutdown:
+        yield (
+            "cluster.leave_on_shutdown is set, with which Go erases its CRDT store at a stop. From now "
+            "on, each stop removes this peer from the members until its next start"
+        )
 
 
 def _check_crdt(service: ServiceJSON, role: Role) -> None:

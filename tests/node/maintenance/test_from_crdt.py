@@ -68,6 +68,22 @@ def test_first_peer_gets_the_pins_of_all_exports_in_their_latest_version(
     assert "converted already" in migrate(peer, exports).err
 
 
+def test_a_peer_that_may_found_a_second_cluster_or_leaves_at_each_stop_is_warned(
+    run: Run, tmp_path: Path
+) -> None:
+    peer = crdt_peer(run, tmp_path, leave_on_shutdown=True)
+    peer.folder.peerstore.write_text(MEMBER)
+
+    alone, first, joining = (
+        migrate(peer, [[pin("a")]] * exports, "--dry-run", *options).err
+        for exports, options in ((1, ()), (2, ()), (1, ("--join", MEMBER)))
+    )
+
+    assert [True, False, False] == ["on only one peer" in err for err in (alone, first, joining)]
+    assert "Go erases its CRDT store" in joining
+    assert "the exports have no pins" in migrate(peer, [[]], "--dry-run").err
+
+
 def test_other_peer_joins_and_takes_over_only_what_go_held_there(run: Run, tmp_path: Path) -> None:
     peer = crdt_peer(run, tmp_path)
     once = {"replication_factor_min": 1, "replication_factor_max": 1}
