@@ -16,11 +16,12 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+import mmh3
+
 from node.errors import IPFSError
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, decode_node, encode_node
 from node.ipfs.multipart import BadUpload
-from node.ipfs.murmur3 import murmur3_64
 
 if TYPE_CHECKING:
     from node.ipfs.daemon import IPFSDaemon
@@ -56,7 +57,7 @@ class Folders:
         else:
             entries = list(map(self._current, found))
             if _estimate_bytes(entries) > SHARDING_BYTES:
-                new = await self._shard(cid, [(murmur3_64(e.name), e) for e in entries], 0)
+                new = await self._shard(cid, [(_hash_name(e.name), e) for e in entries], 0)
             elif kind == Kind.SHARD or entries != found:
                 new = await self._write(cid, Node(sorted(entries), {UnixFS.KIND: Kind.FOLDER}))
             else:
@@ -126,6 +127,11 @@ class Folders:
         block = encode_node(node)
         size_bytes = len(block) + sum(link.size_bytes for link in node.links)
         return Link(b"", await self._ipfs.put_like(like, block), size_bytes)
+
+
+def _hash_name(name: bytes) -> bytes:
+    """Return the digest of the multihash ``murmur3-x64-64``, which places an entry in the trie."""
+    return mmh3.hash64(name, signed=False)[0].to_bytes(_LEVELS)
 
 
 def _estimate_bytes(entries: Sequence[Link]) -> int:
