@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing
 from typing import Final
 
 import trio
@@ -38,6 +39,9 @@ from pinstate.cid import check_cid_bytes
 
 UNLISTED: Final = " more blocks are not listed"
 """The end of the last item of a long list of removed blocks. That item is no failure."""
+_PUT_BLOCKS: Final = 64
+_PUT_BYTES: Final = 64 * 1024
+"""The blocks of a stream wait in memory until they reach one of these sizes, and are stored together."""
 
 
 class ContentServices:
@@ -127,14 +131,31 @@ class ContentServices:
     ) -> AsyncIterator[bytes]:
         """Store the blocks of content that is added at another peer."""
         with self._ipfs.activity.putting():
-            async for argument in arguments:
-                fields = read_map(decode_object(argument))
-                cid, data = (go_msgpack.read_bytes(fields.get(key)) for key in "cd")
-                check_cid_bytes(cid)
-                await self._ipfs.put_block(cid, data)
-                self._ipfs.activity.stored(1, len(data))
+            async with aclosing(_batches_of_blocks(arguments)) as batches:
+                async for blocks in batches:
+                    await self._ipfs.put_blocks(blocks)
+                    self._ipfs.activity.stored(len(blocks), sum(len(data) for _, data in blocks))
         return
         yield  # The method has no replies, but has to be an async generator.
+
+
+async def _batches_of_blocks(
+    arguments: AsyncIterator[bytes],
+) -> AsyncGenerator[list[tuple[bytes, bytes]]]:
+    """Yield the CID and data of each block of a stream, in lists that are not empty."""
+    batch: list[tuple[bytes, bytes]] = []
+    size_bytes = 0
+    async for argument in arguments:
+        fields = read_map(decode_object(argument))
+        cid, data = (go_msgpack.read_bytes(fields.get(key)) for key in "cd")
+        check_cid_bytes(cid)
+        batch.append((cid, data))
+        size_bytes += len(cid) + len(data)
+        if len(batch) == _PUT_BLOCKS or size_bytes >= _PUT_BYTES:
+            yield batch
+            batch, size_bytes = [], 0
+    if batch:
+        yield batch
 
 
 async def removed_blocks(ipfs: IPFSDaemon) -> list[RemovedBlock]:

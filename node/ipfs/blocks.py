@@ -12,6 +12,7 @@ from collections.abc import (
 )
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
+from itertools import groupby
 from typing import Any, Final
 
 from multicodec import Code
@@ -47,41 +48,37 @@ class BlockCommands(Commands):
 
     # -- content
 
-    async def put_block(self, cid: bytes, data: bytes) -> None:
-        """Store ``data`` as the block ``cid``, without a pin.
+    async def put_blocks(self, blocks: Sequence[tuple[bytes, bytes]]) -> None:
+        """Store each CID with its data, without a pin. Neighbours with alike CIDs take one request.
 
         Raises:
-            IPFSError: also if the hash of ``data`` is not that of ``cid``.
+            IPFSError: also if the hash of some data is not that of its CID.
 
         """
-        stored = await self.put_like(cid, data)
-        if stored != cid:
-            raise IPFSError(f"the data of block {cid_text(cid)} is that of {cid_text(stored)}")
+        for _, neighbours in groupby(blocks, key=lambda block: _put_query(block[0])):
+            cids, contents = zip(*neighbours, strict=True)
+            for cid, stored in zip(cids, await self.put_like(cids[0], *contents), strict=True):
+                if stored != cid:
+                    raise IPFSError(
+                        f"the data of block {cid_text(cid)} is that of {cid_text(stored)}"
+                    )
 
-    async def put_like(self, cid: bytes, data: bytes) -> bytes:
-        """Store the block ``data``. Return its CID, which has the version, codec and hash of ``cid``."""
-        codec, multihash = codec_and_multihash(cid)
-        hash_code, hash_bytes = hash_of(cid)
-        query = {
-            # A pin that waits for the block notices it only under the same CID version.
-            **({"format": "v0"} if cid == multihash else {"cid-codec": str(Code(codec))}),
-            "mhtype": str(Code(hash_code)),
-            "mhlen": str(hash_bytes),
-            "pin": "false",
-            "allow-big-block": "true",
-        }
+    async def put_like(self, cid: bytes, *contents: bytes) -> list[bytes]:
+        """Store blocks. Return their CIDs, which have the version, codec and hash function of ``cid``."""
         content_type, head, tail = _form()
         async with self._http.post(
             "block/put",
-            query,
+            _put_query(cid),
             timeout_s=self._request_timeout_s,
-            body=b"".join([head, data, tail]),
+            body=b"".join([head, (b"\r\n" + head).join(contents), tail]),
             content_type=content_type,
         ) as exchange:
             answers = [answer async for answer in exchange]
+        if len(answers) != len(contents):
+            raise IPFSError(f"the IPFS daemon stored {len(answers)} of {len(contents)} blocks")
+        prefix = cid.removesuffix(codec_and_multihash(cid)[1])
         with checked("block/put", answers):
-            stored = parse_cid(answers[-1]["Key"])
-        return cid.removesuffix(multihash) + codec_and_multihash(stored)[1]
+            return [prefix + codec_and_multihash(parse_cid(a["Key"]))[1] for a in answers]
 
     def add(
         self, body: AsyncIterable[bytes], content_type: str, options: Mapping[str, str]
@@ -240,6 +237,19 @@ def _is_lone_file_block(cid: bytes, data: bytes) -> bool:
             size, start = read_varint(data, 1)
             return start + size == len(data)
     return False
+
+
+def _put_query(cid: bytes) -> dict[str, str]:
+    codec, multihash = codec_and_multihash(cid)
+    hash_code, hash_bytes = hash_of(cid)
+    return {
+        # A pin that waits for the block notices it only under the same CID version.
+        **({"format": "v0"} if cid == multihash else {"cid-codec": str(Code(codec))}),
+        "mhtype": str(Code(hash_code)),
+        "mhlen": str(hash_bytes),
+        "pin": "false",
+        "allow-big-block": "true",
+    }
 
 
 def _form() -> tuple[str, bytes, bytes]:

@@ -126,7 +126,8 @@ class Folders:
     async def _write(self, like: bytes, node: Node) -> Link:
         block = encode_node(node)
         size_bytes = len(block) + sum(link.size_bytes for link in node.links)
-        return Link(b"", await self._ipfs.put_like(like, block), size_bytes)
+        [cid] = await self._ipfs.put_like(like, block)
+        return Link(b"", cid, size_bytes)
 
 
 def _hash_name(name: bytes) -> bytes:

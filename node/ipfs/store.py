@@ -231,10 +231,10 @@ class StoreConnector(IPFSDaemon):
         await self.repo_stat()  # The tracker notices an outage by an error of this method.
         return IPFSDescription(id=self._id)
 
-    async def put_block(self, cid: bytes, data: bytes) -> None:
+    async def put_blocks(self, blocks: Sequence[tuple[bytes, bytes]]) -> None:
         if not self._config.node_multiaddr:
             raise IPFSError(TAKES_NO_BLOCKS)
-        await super().put_block(cid, data)
+        await super().put_blocks(blocks)
 
     def add(
         self, body: AsyncIterable[bytes], content_type: str, options: Mapping[str, str]

@@ -277,20 +277,20 @@ async def test_pin_fetches_from_a_peer_unless_it_is_offline(
 
 async def test_offline_pin_waits_for_blocks_below_the_root(kubo: API, data: bytes) -> None:
     root, blocks = split(data)
-    await kubo.daemon.put_block(root, blocks.pop(root))
+    await kubo.daemon.put_blocks([(root, blocks.pop(root))])
 
     query = {"arg": cid_text(root), "offline": "true", "progress": "true"}
     async with kubo.client.post("pin/add", query, timeout_s=30) as answers:
         assert "Pins" not in await anext(answers)
         assert [] == await kubo.pins_of(cid_text(root))
         for cid, block in blocks.items():
-            await kubo.daemon.put_block(cid, block)
+            await kubo.daemon.put_blocks([(cid, block)])
         assert {"Pins": [cid_text(root)]} == [answer async for answer in answers][-1]
 
 
 async def test_client_ends_an_offline_pin_that_waits_for_blocks(kubo: API, data: bytes) -> None:
     root, blocks = split(data)
-    await kubo.daemon.put_block(root, blocks[root])
+    await kubo.daemon.put_blocks([(root, blocks[root])])
 
     with pytest.raises(IPFSError, match=r"not found locally|failed to fetch all nodes"):
         await kubo.daemon.pin(root, max_depth=-1, is_offline=True)

@@ -64,8 +64,8 @@ class FakeContent:
     async def swarm_peers(self) -> list[PeerID]:
         return self.ipfs_peers
 
-    async def put_block(self, cid: bytes, data: bytes) -> None:
-        self.blocks.append((cid, data))
+    async def put_blocks(self, blocks: list[tuple[bytes, bytes]]) -> None:
+        self.blocks += blocks
 
     async def describe_self(self) -> PeerDescription:
         return self.descriptions[0]

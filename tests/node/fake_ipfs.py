@@ -142,9 +142,9 @@ class FakeIPFS:
         yield {}
 
     async def _block_put(self, _query: Query, body: bytes) -> AsyncGenerator[Answer]:
-        [(_, data)] = _files_in(body)
-        self.blocks.add(raw_sha256_cid(data))
-        yield {"Key": cid_text(raw_sha256_cid(data)), "Size": len(data)}
+        for _, data in _files_in(body):
+            self.blocks.add(raw_sha256_cid(data))
+            yield {"Key": cid_text(raw_sha256_cid(data)), "Size": len(data)}
 
     async def _add(self, _query: Query, body: bytes) -> AsyncGenerator[Answer]:
         for name, data in _files_in(body):

@@ -26,9 +26,9 @@ class Blocks(dict[bytes, bytes]):
     async def get_block(self, cid: bytes) -> bytes:
         return self[cid]
 
-    async def put_like(self, _cid: bytes, data: bytes) -> bytes:
+    async def put_like(self, _cid: bytes, data: bytes) -> list[bytes]:
         self.writes += 1
-        return self.put(data)
+        return [self.put(data)]
 
     def put(self, data: bytes) -> bytes:
         cid = b"\x12\x20" + sha256(data).digest()

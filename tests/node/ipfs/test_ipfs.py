@@ -76,7 +76,7 @@ async def test_waiting_pin_of_a_cid_v0_notices_its_block(kubo: Kubo) -> None:
                 lambda: ipfs.pin(cid, max_depth=-1, progress=lambda _: is_waiting.set())
             )
             await is_waiting.wait()
-            await ipfs.put_block(*block)
+            await ipfs.put_blocks([block])
 
         assert PinMode.RECURSIVE is await ipfs.pin_mode(cid)
 
@@ -121,7 +121,7 @@ async def test_block_is_freed_without_the_cycle_collector() -> None:
 
 
 async def test_stored_block_can_be_pinned_and_unpinned(ipfs: IPFSDaemon) -> None:
-    await ipfs.put_block(CID, CONTENT)
+    await ipfs.put_blocks([(CID, CONTENT)])
     modes = [await ipfs.pin_mode(CID)]
 
     await ipfs.pin(CID, max_depth=-1, progress=ignore)
@@ -137,8 +137,8 @@ async def test_unpin_of_what_is_not_pinned_does_nothing(ipfs: IPFSDaemon) -> Non
 
 
 async def test_pins_are_listed_by_mode(ipfs: IPFSDaemon) -> None:
-    await ipfs.put_block(CID, CONTENT)
-    await ipfs.put_block(OTHER, b"other")
+    await ipfs.put_blocks([(CID, CONTENT)])
+    await ipfs.put_blocks([(OTHER, b"other")])
     await ipfs.pin(CID, max_depth=-1, progress=ignore)
     await ipfs.pin(OTHER, max_depth=0, progress=ignore)
 
@@ -150,7 +150,7 @@ async def test_pins_are_listed_by_mode(ipfs: IPFSDaemon) -> None:
 
 
 async def test_directly_pinned_content_is_pinned_directly(ipfs: IPFSDaemon) -> None:
-    await ipfs.put_block(CID, CONTENT)
+    await ipfs.put_blocks([(CID, CONTENT)])
 
     await ipfs.pin(CID, max_depth=0, progress=ignore)
 
@@ -158,8 +158,8 @@ async def test_directly_pinned_content_is_pinned_directly(ipfs: IPFSDaemon) -> N
 
 
 async def test_update_keeps_the_old_pin(ipfs: IPFSDaemon) -> None:
-    await ipfs.put_block(CID, CONTENT)
-    await ipfs.put_block(OTHER, b"other")
+    await ipfs.put_blocks([(CID, CONTENT)])
+    await ipfs.put_blocks([(OTHER, b"other")])
     await ipfs.pin(CID, max_depth=-1, progress=ignore)
 
     await ipfs.pin(OTHER, max_depth=-1, update=CID, progress=ignore)
@@ -170,7 +170,7 @@ async def test_update_keeps_the_old_pin(ipfs: IPFSDaemon) -> None:
 
 
 async def test_update_of_what_is_not_held_is_an_ordinary_pin(ipfs: IPFSDaemon) -> None:
-    await ipfs.put_block(OTHER, b"other")
+    await ipfs.put_blocks([(OTHER, b"other")])
 
     await ipfs.pin(OTHER, max_depth=-1, update=CID, progress=ignore)
 
@@ -179,7 +179,15 @@ async def test_update_of_what_is_not_held_is_an_ordinary_pin(ipfs: IPFSDaemon) -
 
 async def test_block_with_another_hash_is_refused(ipfs: IPFSDaemon) -> None:
     with pytest.raises(IPFSError, match="the data of block"):
-        await ipfs.put_block(OTHER, CONTENT)
+        await ipfs.put_blocks([(CID, CONTENT), (OTHER, CONTENT)])
+
+
+async def test_small_blocks_take_one_request() -> None:
+    blocks = [(raw_sha256_cid(data), data) for data in (b"a", b"", b"\r\n", b"a")]
+    async with fake_ipfs() as (kubo, ipfs):
+        await ipfs.put_blocks(blocks)
+
+    assert (["block/put"], {cid for cid, _ in blocks}) == (kubo.commands, kubo.blocks)
 
 
 async def test_identity_has_the_peer_id_and_addresses(ipfs: IPFSDaemon) -> None:
@@ -195,7 +203,7 @@ async def test_repository_has_a_size_and_a_maximum(ipfs: IPFSDaemon) -> None:
 
 
 async def test_garbage_collector_names_removed_blocks(ipfs: IPFSDaemon) -> None:
-    await ipfs.put_block(OTHER, b"other")
+    await ipfs.put_blocks([(OTHER, b"other")])
 
     removed = [block async for block in ipfs.collect_garbage()]
 
