@@ -90,7 +90,7 @@ def load_config(
         pinning_service=_api_config("pinsvcapi", folder, service, tables),
         proxy=_api_config("ipfsproxy", folder, service, tables),
         proxy_target=proxy_target(tables),
-        ipfs=_ipfs_config(tables["ipfs_connector", "ipfshttp"], stats),
+        ipfs=_ipfs_config(tables["ipfs_connector", "ipfshttp"]),
         tracker=TrackerConfig(**_same_names(TrackerConfig, tables["pin_tracker", "stateless"])),
         metrics=_metrics_config(service, tables),
         metrics_multiaddr=stats["prometheus_endpoint"] if stats["enable_stats"] else "",
@@ -208,12 +208,8 @@ def _peerstore_path(folder: Folder, name: str) -> Path:
     return of_go if os.path.exists(of_go) else folder.path / name  # noqa: PTH110 - raises no error
 
 
-def _ipfs_config(table: _Values, stats: _Values) -> IPFSConfig:
-    return IPFSConfig(
-        **_same_names(IPFSConfig, table),
-        node_multiaddr=table["node_multiaddress"],
-        counts_blocks=stats["enable_stats"],
-    )
+def _ipfs_config(table: _Values) -> IPFSConfig:
+    return IPFSConfig(**_same_names(IPFSConfig, table), node_multiaddr=table["node_multiaddress"])
 
 
 def _metrics_config(service: ServiceJSON, tables: _Tables) -> MetricsConfig:

@@ -78,8 +78,6 @@ class IPFSConfig:
     repogc_timeout_s: float
     unpin_disable: bool = False
     """Whether this peer never removes a pin from the daemon."""
-    counts_blocks: bool = False
-    """Whether the blocks of added files are counted for the metrics port."""
 
     @property
     def summary(self) -> str:

@@ -81,8 +81,8 @@ class BlockSource(Protocol):
     def blocks(self, root: bytes, /) -> AsyncGenerator[tuple[bytes, bytes]]:
         """Yield the CID and data of each block, or raise ``IPFSError``."""
 
-    async def check_complete(self, root: bytes, /) -> None:
-        """Raise ``IPFSError`` if a block is missing."""
+    async def check_complete(self, root: bytes, /) -> int:
+        """Return the number of blocks, or raise ``IPFSError`` if one is missing."""
 
 
 class TooFewCopies(Exception):
@@ -171,8 +171,8 @@ class Delivery:
         """Whether :meth:`read` has put all blocks into memory."""
         return self._small is not None
 
-    async def read(self) -> None:
-        """Check that this peer has all blocks, or raise ``MissingBlocks``. Call this first.
+    async def read(self) -> int:
+        """Return the number of blocks, or raise ``MissingBlocks`` if this peer lacks one. Call this first.
 
         Even with ``offline``, a pin of Kubo searches for missing blocks until it is cancelled.
         """
@@ -180,13 +180,13 @@ class Delivery:
             async with aclosing(self._batches()) as batches:
                 first = await anext(batches)
             if _is_full(first):
-                await self._source.check_complete(self._cid)
-            else:
-                self._small = first
+                return await self._source.check_complete(self._cid)
         except IPFSUnavailable:
             raise
         except IPFSError as error:
             raise MissingBlocks(error) from error
+        self._small = first
+        return len(first)
 
     async def send(self, peers: Sequence[PeerID], needed: int, *, is_pinned: bool) -> None:
         """Put the blocks on ``peers``. If a pin follows, it is enough that a peer can fetch them.

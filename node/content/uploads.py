@@ -21,7 +21,7 @@ evidence, also for a local upload.
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import AsyncExitStack, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -80,6 +80,7 @@ class Uploads:
         is_local: bool = False,
         is_pinned: bool = True,
         unpinned_blocks: BlockSource | None = None,
+        note_blocks: Callable[[int], None] = lambda _count: None,
         timeout_s: float,
     ) -> list[list[PeerID]]:
         """Store the content below each of ``roots``. Return the members that each is allocated to.
@@ -90,6 +91,7 @@ class Uploads:
             is_local: prefer this peer as a holder, and leave it to the others to fetch the content.
             is_pinned: if False, only put the blocks on the members that would hold the pins.
             unpinned_blocks: what to put there, if not the DAG of a root. A pin always needs the DAG.
+            note_blocks: called with the number of blocks of each root.
             timeout_s: for each commit.
 
         Raises:
@@ -113,7 +115,7 @@ class Uploads:
                 source,
             )
             try:
-                await delivery.read()
+                note_blocks(await delivery.read())
                 if is_pinned:
                     pin = await self._pin(pin, delivery, is_local=is_local, timeout_s=timeout_s)
                 else:

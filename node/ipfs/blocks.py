@@ -143,10 +143,12 @@ class BlockCommands(Commands):
             async for cid in cids:
                 yield cid, await self.get_block(cid)
 
-    async def check_complete(self, root: bytes) -> None:
-        """Raise ``IPFSError`` unless the daemon has ``root`` and each block below it."""
+    async def check_complete(self, root: bytes) -> int:
+        """Return the number of different blocks in the DAG of ``root``. A missing one is an error."""
+        count = 1
         async for _ in self._refs(root):
-            pass
+            count += 1
+        return count
 
     async def get_block(self, cid: bytes) -> bytes:
         """Return the data of a block. A missing one is an error."""

@@ -67,7 +67,7 @@ async def import_car(
             stored = await ipfs.import_car(car)
     if stored != totals.blocks:
         raise IPFSError(f"the IPFS daemon stored {stored} of {totals.blocks} blocks")
-    ipfs.activity.stored(totals.blocks, totals.data_bytes)
+    ipfs.activity.blocks += totals.blocks
     yield Imported(
         name=totals.name,
         cid=reader.root,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import math
 import re
 from collections.abc import (
@@ -46,9 +45,6 @@ __all__ = [
     "short_question",
 ]
 
-_log = logging.getLogger(__name__)
-
-_ROOTS_PER_COUNT: Final = 256
 _FIRST_KUBO_WITH_NAMES: Final = 38
 """Since 0.38, ``pin/ls`` tells the name of a single pin."""
 _MAX_ORIGINS: Final = 10
@@ -328,22 +324,6 @@ class IPFSDaemon(BlockCommands):
 
     # -- the daemon itself
 
-    async def count_added(self, roots: Sequence[bytes]) -> None:
-        """Count the blocks of added files, if the metrics port is open. This never fails.
-
-        The command ``add`` does not tell their number, so the daemon has to read them again.
-        """
-        for start in range(0, len(roots) if self._config.counts_blocks else 0, _ROOTS_PER_COUNT):
-            texts = cid_texts(roots[start : start + _ROOTS_PER_COUNT])
-            query = {"arg": texts, "progress": "false", "offline": "true"}
-            try:
-                self.activity.stored(*await self._ask("dag/stat", query, _read_sizes))
-            except IPFSError as error:
-                if "unsupported value: NaN" not in str(error):
-                    _log.warning("the metrics lack the blocks of an upload: %s", error)
-                    return
-                self.activity.stored(len(texts), 0)  # Kubo has divided by the size of empty blocks.
-
     async def identity(self) -> IPFSDescription:
         """Return the peer ID and the addresses of the daemon."""
         answer = await self._ask("id", {}, dict)
@@ -360,11 +340,6 @@ def _parse_cids(texts: Sequence[str]) -> list[bytes]:
     data = base32.decode("".join([f"{text[1:]}aaaaaa" for text in usual]).encode())
     decoded = {text: data[40 * i : 40 * i + 36] for i, text in enumerate(usual)}
     return [decoded.get(text) or parse_cid(text) for text in texts]
-
-
-def _read_sizes(answer: dict[str, Any]) -> tuple[int, int]:
-    dags = answer["DagStats"]
-    return sum(int(dag["NumBlocks"]) for dag in dags), sum(int(dag.get("Size", 0)) for dag in dags)
 
 
 def _read_name(answer: dict[str, Any]) -> str | None:

@@ -436,9 +436,6 @@ class FakeIPFS:
         for line in self.added:
             yield line
 
-    async def count_added(self, roots: Sequence[bytes]) -> None:
-        pass
-
     def _raise_error(self) -> None:
         if self.error is not None:
             raise self.error

@@ -92,9 +92,10 @@ class Cluster(FakeIPFS):
     async def get_block(self, _cid: bytes) -> bytes:
         return b"\x0a\x02\x08\x01"  # a small folder
 
-    async def check_complete(self, root: bytes) -> None:
+    async def check_complete(self, root: bytes) -> int:
         if root in self.lost:
             raise IPFSError(f"could not find {cid_text(root)}")
+        return self.block_count
 
     async def swarm_peers(self) -> list[PeerID]:
         return [peer for peer, holder in self.holders.items() if holder.is_connected]

@@ -21,10 +21,12 @@ class CarBlocks:
     def __init__(self, ipfs: IPFSDaemon) -> None:
         self._ipfs = ipfs
         self._cids = HeldLines[str]()
+        self._count = 0
 
     async def add(self, cid: bytes) -> None:
         """Append a block, or raise ``APIError`` if there is no room for its CID."""
         await self._cids.add(cid.hex())
+        self._count += 1
 
     async def blocks(self, _root: bytes, /) -> AsyncGenerator[tuple[bytes, bytes]]:
         """Yield the CID and data of each block. A missing one is an error."""
@@ -33,10 +35,11 @@ class CarBlocks:
                 for cid in map(bytes.fromhex, page):
                     yield cid, await self._ipfs.get_block(cid)
 
-    async def check_complete(self, _root: bytes, /) -> None:
-        """Raise ``IPFSError`` unless the daemon still has each block."""
+    async def check_complete(self, _root: bytes, /) -> int:
+        """Return the number of blocks, or raise ``IPFSError`` if the daemon has lost one."""
         if not await self._is_intact():
             raise IPFSError("the IPFS daemon no longer has all blocks of the CAR")
+        return self._count
 
     async def check_not_at_fault(self, error: MissingBlocks) -> None:
         """Raise ``BadUpload`` if the DAG is incomplete although the daemon has lost no block of the CAR."""

@@ -75,10 +75,9 @@ class Uploader:
                         await held.add((len(roots), _to_json(item)))
                     if isinstance(item, Imported) and item.is_root:
                         roots.append(item.cid)
+                        self._ipfs.activity.block_bytes += item.car_bytes or item.size_bytes
                     item = await anext(items, None)
             holders = await self._distribute(request, roots, car if request.is_car else None)
-            if not request.is_car:
-                await self._ipfs.count_added(roots)
             async with aclosing(held.pages()) as pages:
                 async for page in pages:
                     for root, line in page:
@@ -89,6 +88,12 @@ class Uploader:
     async def _distribute(
         self, request: UploadRequest, roots: list[bytes], car: CarBlocks | None
     ) -> list[list[PeerID]]:
+        def count_blocks(count: int) -> None:
+            if (
+                car is None
+            ):  # ``import_car`` counts the blocks of a CAR, which may be a part of a DAG.
+                self._ipfs.activity.blocks += count
+
         try:
             return await self._uploads.store(
                 roots,
@@ -96,6 +101,7 @@ class Uploader:
                 is_local=request.is_local,
                 is_pinned=request.is_pinned,
                 unpinned_blocks=car,
+                note_blocks=count_blocks,
                 timeout_s=request.timeout_s,
             )
         except MissingBlocks as error:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import logging
-
 import pytest
 
 from node.errors import IPFSError
@@ -33,15 +31,3 @@ async def test_count_of_pins_follows_each_kind_of_change(autojump_clock) -> None
         activity = ipfs.activity
         assert 5 == len(kubo.pinned) == activity.pins.total()
         assert (5, 1) == (activity.pin_adds, activity.pin_add_errors)
-
-
-@pytest.mark.parametrize("counts_blocks", [False, True])
-async def test_count_of_added_blocks_needs_the_port_and_never_fails(
-    caplog: pytest.LogCaptureFixture, *, counts_blocks: bool
-) -> None:
-    async with fake_ipfs(counts_blocks=counts_blocks) as (kubo, ipfs):
-        kubo.stop()
-        with caplog.at_level(logging.WARNING):
-            await ipfs.count_added(CIDS)
-
-    assert counts_blocks == ("the metrics lack the blocks of an upload" in caplog.text)

@@ -58,6 +58,15 @@ async def test_upload_is_passed_on_and_its_root_is_pinned(tmp_path: Path) -> Non
     assert [(parse_cid(CID_V0), "n")] == [(p.cid, p.name) for p in cluster.consensus.pins.list()]
 
 
+@pytest.mark.parametrize("count", [3, 200], ids=["small", "large"])
+async def test_blocks_and_bytes_are_counted_for_the_metrics(tmp_path: Path, count: int) -> None:
+    cluster = Cluster(added=[FILE, FOLDER], block_count=count)
+
+    await _add(tmp_path, "local=true", cluster=cluster)
+
+    assert (count, 64) == (cluster.activity.blocks, cluster.activity.block_bytes)
+
+
 @pytest.mark.parametrize(
     ("query", "options"),
     [
