@@ -90,11 +90,13 @@ class PinCommands:
         )
         options = self._options(command)
         old, new = [await self._resolve(path) for path in command.arguments]
-        model = (await self._pins.latest_state(timeout_s=timeout_s)).get(old)
-        if model is None or type_of(model) != "recursive":
+        state = await self._pins.latest_state(timeout_s=timeout_s)
+        models = [p for p in map(state.get, (old, new)) if p and type_of(p) == "recursive"]
+        if not models or models[0].cid != old:
             raise APIError(500, "'from' cid was not recursively pinned already")  # the text of Kubo
-        if new != old:
-            pin = options.replace(cid=new, expire_at=options.expire_at or model.expire_at)
+        is_new_pinned = models[-1].cid == new
+        if new != old and (is_unpinned or not is_new_pinned):
+            pin = options.replace(cid=new, expire_at=options.expire_at or _last_expiry(models))
             change = self._pins.replace if is_unpinned else self._pins.update
             await change(old, pin, timeout_s=timeout_s)
             await wait_for_change(self._pins.find, new, None)
@@ -129,6 +131,12 @@ class PinCommands:
         relative = path.strip("/")
         has_namespace = relative.startswith(("ipfs/", "ipns/", "ipld/"))
         return await self._paths.resolve(relative if has_namespace else f"ipfs/{relative}")
+
+
+def _last_expiry(pins: Sequence[Pin]) -> int | None:
+    """Return the time at which all of ``pins`` have expired, or None if one of them never does."""
+    times = [pin.expire_at or 0 for pin in pins]
+    return max(times) if all(times) else None
 
 
 async def _change_each(

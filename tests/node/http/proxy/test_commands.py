@@ -153,6 +153,21 @@ async def test_update_keeps_the_options_and_the_old_pin_until_the_new_one_is_sto
     assert (old.name, old.expire_at, old.cid) == (new.name, new.expire_at, new.pin_update)
 
 
+@pytest.mark.parametrize("query", ["", "unpin=false"])
+@pytest.mark.parametrize("expire_at", [None, 5 * 10**18])
+async def test_update_to_a_pinned_cid_does_not_shorten_its_life(
+    rig: Rig, autojump_clock: MockClock, query: str, expire_at: int | None
+) -> None:
+    with_pins(rig)
+    archive = Pin.of(parse_cid(C), name="archive", expire_at=expire_at, timestamp=0)
+    rig.member.consensus.pins = PinState([pinset(rig)[A], archive])
+
+    answer = await rig.ask(f"pin/update?arg={A}&arg={C}&{query}")
+
+    new = pinset(rig)[C]
+    assert (200, "archive", expire_at) == (answer.status, new.name, new.expire_at)
+
+
 @pytest.mark.parametrize(
     ("query", "keys"),
     [
