@@ -87,9 +87,7 @@ class BlockCommands(Commands):
 
         ``options`` are those of the command ``add``. Nothing is kept in memory.
         """
-        return self._http.upload(
-            "add", options, body, content_type, timeout_s=self._request_timeout_s
-        )
+        return self.upload("add", body, content_type, options)
 
     async def import_car(self, car: AsyncIterable[bytes]) -> int:
         """Store the blocks of ``car`` without a pin, and return their number. Their hashes are checked."""
@@ -109,9 +107,7 @@ class BlockCommands(Commands):
             **dict.fromkeys(("fast-provide-root", "fast-provide-dag"), "false"),
         }
         async with aclosing(body()) as pieces:
-            answers = self._http.upload(
-                "dag/import", query, pieces, content_type, timeout_s=self._request_timeout_s
-            )
+            answers = self.upload("dag/import", pieces, content_type, query)
             async with closing(answers):
                 found = [answer async for answer in answers]
         with checked("dag/import", found):
@@ -155,9 +151,12 @@ class BlockCommands(Commands):
         query = {"arg": cid_text(cid), "offline": "true"}
         return await self._http.read("block/get", query, timeout_s=self._request_timeout_s)
 
-    async def _refs(self, cid: bytes) -> AsyncGenerator[bytes]:
-        query = {"arg": cid_text(cid), "recursive": "true", "unique": "true", "offline": "true"}
-        async with self._http.post("refs", query, timeout_s=self._request_timeout_s) as answers:
+    async def _refs(self, cid: bytes, *, fetch_s: float = 0) -> AsyncGenerator[bytes]:
+        """Yield the CIDs below ``cid``. With ``fetch_s``, wait so long for each missing block."""
+        query = {"arg": cid_text(cid), "recursive": "true", "unique": "true"}
+        query |= {} if fetch_s else {"offline": "true"}
+        timeout_s = fetch_s or self._request_timeout_s
+        async with self._http.post("refs", query, timeout_s=timeout_s) as answers:
             async for answer in answers:
                 if answer.get("Err"):
                     raise IPFSError(str(answer["Err"]))
@@ -179,11 +178,8 @@ class BlockCommands(Commands):
 
     async def fetch_dag(self, root: bytes, *, timeout_s: float) -> None:
         """Fetch the missing blocks below ``root``, without a pin. Each may take ``timeout_s``."""
-        query = {"arg": cid_text(root), "recursive": "true", "unique": "true"}
-        async with self._http.post("refs", query, timeout_s=timeout_s) as answers:
-            async for answer in answers:
-                if answer.get("Err"):
-                    raise IPFSError(str(answer["Err"]))
+        async for _ in self._refs(root, fetch_s=timeout_s):
+            pass
 
     async def resolve(self, path: str) -> bytes:
         """Return the CID that ``path`` leads to, such as ``/ipfs/<cid>/a/b`` or ``/ipns/<name>``.

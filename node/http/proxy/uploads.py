@@ -16,7 +16,6 @@ from typing import Any, Final
 from starlette.requests import Request
 from starlette.types import ASGIApp
 
-from node.content.uploads import Uploads
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.body import BodyStream
@@ -26,10 +25,10 @@ from node.http.pin_options import pin_options
 from node.http.proxy.command import Command
 from node.http.proxy.replies import streamed
 from node.http.upload.request import UploadRequest, upload_request
-from node.http.upload.uploader import Uploader, with_failure
+from node.http.upload.uploader import Uploader, uploads_of, with_failure
 from node.ipfs.commands import checked
 from node.ipfs.importer import MAX_ROOTS, query_of
-from node.ipfs.multipart import BadUpload, boundary_of, checked_body
+from node.ipfs.multipart import NO_FILE, BadUpload, boundary_of, checked_body
 from node.rpc.iteration import closing
 from pinstate.cid import parse_cid
 
@@ -47,14 +46,7 @@ class UploadCommands:
 
     def __init__(self, backend: Backend) -> None:
         self._uploader = Uploader(backend)
-        self._uploads = Uploads(
-            backend.consensus,
-            backend.pins,
-            backend.custody,
-            backend.ipfs,
-            backend.rpc,
-            backend.directory,
-        )
+        self._uploads = uploads_of(backend)
         self._pins = backend.pins
         self._ipfs = backend.ipfs
         self._config = backend.config
@@ -104,7 +96,7 @@ class UploadCommands:
                 if len(lines) > MAX_ROOTS:
                     raise BadUpload(f"the body has more than {MAX_ROOTS} blocks")
         if not roots:
-            raise BadUpload("the upload contains no file")
+            raise BadUpload(NO_FILE)
         for root in roots:
             await self._fetch_links(root, timeout_s)
         await self._uploads.store([*roots], pin, is_local=is_local, timeout_s=timeout_s)

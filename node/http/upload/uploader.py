@@ -34,18 +34,23 @@ _CHECK_AFTER_S: Final = 0.1
 _CID: Final = re.compile(r"\b(Qm\w{44}|ba[a-z2-7]{30,})\b")
 
 
+def uploads_of(backend: Backend) -> Uploads:
+    """Return what brings content from the peer's IPFS daemon to its holders."""
+    return Uploads(
+        backend.consensus,
+        backend.pins,
+        backend.custody,
+        backend.ipfs,
+        backend.rpc,
+        backend.directory,
+    )
+
+
 class Uploader:
     """Stores uploads for any of the APIs."""
 
     def __init__(self, backend: Backend) -> None:
-        self._uploads = Uploads(
-            backend.consensus,
-            backend.pins,
-            backend.custody,
-            backend.ipfs,
-            backend.rpc,
-            backend.directory,
-        )
+        self._uploads = uploads_of(backend)
         self._ipfs = backend.ipfs
         self._pins = backend.pins
 
