@@ -260,7 +260,12 @@ class Client:
 
     @asynccontextmanager
     async def stream(
-        self, peer: PeerID, service_id: ServiceID, arguments: Iterable[bytes], *, timeout_s: float
+        self,
+        peer: PeerID,
+        service_id: ServiceID,
+        arguments: Iterable[bytes] = (),
+        *,
+        timeout_s: float,
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         if service_id == PIN_TRACKER_UNUSUAL:  # The other members answer as Go peers do.
             raise RemoteError("rpc: can't find method Unusual", ErrorType.SERVER)
