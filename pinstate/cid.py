@@ -53,7 +53,7 @@ def parse_cid(text: str) -> bytes:
 
     """
     try:
-        cid = _decode_text(text)
+        cid = decode_multibase(text)
         _check(cid)
     except ValueError as error:
         raise InvalidCid(f"{_shown(text)} is not a CID: {error}") from None
@@ -226,7 +226,8 @@ def _check_multihash(data: bytes, position: int) -> None:
         raise ValueError(f"its digest has {len(data) - position} bytes, its header says {length}")
 
 
-def _decode_text(text: str) -> bytes:
+def decode_multibase(text: str) -> bytes:
+    """Return the bytes of a multibase text or of a CIDv0. Raises ValueError, also for a long text."""
     if len(text) < 2:  # noqa: PLR2004 - go-cid's ErrCidTooShort
         raise ValueError("it is too short")
     most = MAX_BASE32_CID_CHARS if text[0] == "b" else MAX_CID_TEXT_CHARS

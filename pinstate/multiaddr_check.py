@@ -95,7 +95,8 @@ def parse_multiaddr(value: bytes | str) -> Multiaddr:
 
     try:
         if isinstance(value, str):
-            check_text_lengths(value)
+            check_text_length(value)
+            _check_hash_lengths(value)
             value = value if "/unix/" in value else _OLD_P2P.sub("/p2p", value)
         address = Multiaddr(value)
         str(address)
@@ -105,10 +106,13 @@ def parse_multiaddr(value: bytes | str) -> Multiaddr:
     return address
 
 
-def check_text_lengths(text: str) -> None:
+def check_text_length(text: str) -> None:
     """Raise ValueError if decoding the multiaddr ``text`` would take too long."""
     if len(text) > MAX_MULTIADDR_TEXT_CHARS:
         raise ValueError(f"it has {len(text)} characters, the limit is {MAX_MULTIADDR_TEXT_CHARS}")
+
+
+def _check_hash_lengths(text: str) -> None:
     for name, value in pairwise(text.split("/")):
         if name in {"p2p", "ipfs", "certhash"} and len(value) > MAX_PEER_TEXT_CHARS:
             raise ValueError(f"the value of /{name} cannot have {len(value)} characters")

@@ -1,25 +1,39 @@
 """Converts the origins of pins between text and bytes, as go-multiaddr does.
 
-The package ``multiaddr`` refuses many names that Go accepts, and encodes Unix paths differently. A Go
-peer can commit such an origin, and every peer must then be able to list, export and import the pin.
-So this module converts those parts itself, and leaves the others to the package.
+The package ``multiaddr`` refuses many names, peer IDs and hashes that Go accepts, and encodes Unix paths
+differently. A Go peer can commit such an origin, and every peer must then be able to list, export and
+import the pin. So this module converts those parts itself, and leaves the others to the package.
+
+Invariant: every origin that ``check_multiaddr`` accepts has a text.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from base64 import b32encode, urlsafe_b64encode
+from collections.abc import Callable, Iterator
 from typing import Final
 from urllib.parse import quote_plus, unquote_to_bytes
 
-from pinstate.cid import varint
-from pinstate.limits import MAX_DIAGNOSTIC_CHARS
-from pinstate.multiaddr_check import check_multiaddr, check_text_lengths, parse_multiaddr, parts_of
+from pinstate.cid import decode_multibase, varint
+from pinstate.limits import MAX_CID_TEXT_CHARS, MAX_DIAGNOSTIC_CHARS
+from pinstate.multiaddr_check import check_multiaddr, check_text_length, parse_multiaddr, parts_of
+from pinstate.peer_ids import parse_peer, peer_text
 
 _WITH_NAME: Final = {"ip6zone": 42, "dns": 53, "dns4": 54, "dns6": 55, "dnsaddr": 56, "sni": 449}
 _UNIX: Final = 400
+_P2P: Final = 421
+_CERTHASH: Final = 466
 _HTTP_PATH: Final = 481
 _PLAINTEXT: Final = 7367777
 _NAMES: Final = {code: name for name, code in _WITH_NAME.items()}
+_READERS: Final[dict[str, tuple[int, Callable[[str], bytes]]]] = {
+    **{name: (code, str.encode) for name, code in _WITH_NAME.items()},
+    "p2p": (_P2P, parse_peer),
+    "ipfs": (_P2P, parse_peer),
+    "certhash": (_CERTHASH, decode_multibase),
+    "http-path": (_HTTP_PATH, lambda text: unquote_to_bytes(text.replace("+", " "))),
+}
+"""The code of a protocol, and the function that reads its value."""
 
 
 def origin_text(origin: bytes) -> str:
@@ -40,9 +54,23 @@ def _text_of(code: int, value: bytes, encoded: bytes) -> str:
         return f"/{_NAMES[code]}/{value.decode(errors='replace')}"
     if code == _UNIX:
         return f"/unix{value.decode(errors='replace')}"
+    if code == _P2P:
+        return f"/p2p/{peer_text(value)}"
+    if code == _CERTHASH:
+        return f"/certhash/{_hash_text(value)}"
     if code == _HTTP_PATH:
         return f"/http-path/{quote_plus(value)}"
     return "/plaintextv2" if code == _PLAINTEXT else str(parse_multiaddr(encoded))
+
+
+def _hash_text(value: bytes) -> str:
+    """Use base64, as Go does, unless ``decode_multibase`` would refuse a text of that length."""
+    text = "u" + urlsafe_b64encode(value).decode().rstrip("=")
+    return (
+        text
+        if len(text) <= MAX_CID_TEXT_CHARS
+        else "b" + b32encode(value).decode().rstrip("=").lower()
+    )
 
 
 def parse_origin(text: str) -> bytes:
@@ -53,7 +81,7 @@ def parse_origin(text: str) -> bytes:
 
     """
     try:
-        check_text_lengths(text)
+        check_text_length(text)
         first, *others = text.rstrip("/").split("/")
         if first:
             raise ValueError("it must begin with /")  # noqa: TRY301 - one message for all causes
@@ -69,12 +97,11 @@ def _bytes_of(name: str, words: Iterator[str]) -> bytes:
     """Encode the protocol ``name``, and take its value from ``words``."""
     from multiaddr.protocols import PROTOCOLS
 
-    if name in _WITH_NAME:
-        return _with_size(_WITH_NAME[name], next(words, "").encode())
+    if name in _READERS:
+        code, read = _READERS[name]
+        return _with_size(code, read(next(words, "")))
     if name == "unix":
         return _with_size(_UNIX, "/".join(("", *words)).encode())
-    if name == "http-path":
-        return _with_size(_HTTP_PATH, unquote_to_bytes(next(words, "").replace("+", " ")))
     if name == "plaintextv2":
         return varint(_PLAINTEXT)
     has_value = all(each.codec for each in PROTOCOLS if each.name == name)

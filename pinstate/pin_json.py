@@ -14,12 +14,12 @@ from functools import lru_cache
 from itertools import islice
 from typing import Final
 
-import base58
-
-from pinstate.cid import InvalidCid, cid_text, parse_cid
+from pinstate.cid import cid_text, parse_cid
 from pinstate.errors import MalformedPin
-from pinstate.limits import MAX_DIAGNOSTIC_CHARS, MAX_LIST_ITEMS, MAX_PEER_TEXT_CHARS
+from pinstate.limits import MAX_DIAGNOSTIC_CHARS, MAX_LIST_ITEMS
 from pinstate.origins import origin_text, parse_origin
+from pinstate.peer_ids import parse_peer
+from pinstate.peer_ids import peer_text as peer_text  # noqa: PLC0414 - a released name
 from pinstate.pin import (
     LAST_TIME_UNIX_S,
     NANOSECONDS_PER_S,
@@ -45,7 +45,6 @@ _ZERO_TIME: Final = "0001-01-01T00:00:00Z"
 _TIME: Final = re.compile(
     r"(\d{4}-\d\d-\d\d)[Tt](\d\d:\d\d:\d\d)(?:[.,](\d{1,9})\d*)?([Zz]|[+-]\d\d:\d\d)\Z", re.ASCII
 )
-_LIBP2P_KEY_CID: Final = b"\x01\x72"
 
 
 def pin_to_json(pin: Pin) -> dict[str, object]:
@@ -117,11 +116,6 @@ def _metadata_object(metadata: Mapping[str, str] | None) -> dict[str, str] | Non
 
 def _cid_text(cid: bytes | None) -> str | None:
     return cid_text(cid) if cid else None
-
-
-@lru_cache(maxsize=1024)
-def peer_text(peer: bytes) -> str:
-    return base58.b58encode(peer).decode("ascii")
 
 
 def time_text(nanoseconds: int | None) -> str:
@@ -208,22 +202,7 @@ def _read_list(read: Callable[[object], bytes]) -> Callable[[object], tuple[byte
 
 
 def _read_peer(value: object) -> bytes:
-    return _parse_peer(_read_text(value))
-
-
-@lru_cache  # The pins of a cluster name the same few peers.
-def _parse_peer(text: str) -> bytes:
-    if len(text) > MAX_PEER_TEXT_CHARS:
-        raise ValueError(f"a peer ID cannot have {len(text)} characters")
-    # A peer ID in base58 is a bare multihash. The CID's prefix lets parse_cid check it.
-    cid = parse_cid(text if not text.startswith(("Qm", "1")) else _as_libp2p_key(text))
-    if not cid.startswith(_LIBP2P_KEY_CID):
-        raise InvalidCid(f"CID {text!r} is not that of a libp2p key")
-    return cid[len(_LIBP2P_KEY_CID) :]
-
-
-def _as_libp2p_key(text: str) -> str:
-    return "f" + (_LIBP2P_KEY_CID + base58.b58decode(text)).hex()
+    return parse_peer(_read_text(value))
 
 
 def _read_multiaddr(value: object) -> bytes:

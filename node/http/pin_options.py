@@ -153,6 +153,9 @@ def pin_of_json(fields: object, options: Pin, *, now_ns: int) -> Pin:
     pin = options.replace(**changes, mode=mode, max_depth=DEPTH_OF_MODE[mode])
     if not given.type:  # A whole pin comes from a pinset, and a Go peer accepts longer texts.
         _check_texts(pin)
+    elif given.replication_factor_min > 0 > given.replication_factor_max:
+        # A Go peer accepts a maximum of 64 bits, and stores only 32 of them.
+        pin = pin.replace(replication_factor_max=_MAX_INT32)
     return _accepted(pin, now_ns)
 
 
