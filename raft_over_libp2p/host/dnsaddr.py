@@ -6,7 +6,6 @@ are not trusted: their number is limited, and a peer proves its ID when it is di
 
 from __future__ import annotations
 
-import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeAlias
 
@@ -19,8 +18,6 @@ from raft_over_libp2p.host.endpoint import dnsaddr_name, why_cannot_dial, withou
 from raft_over_libp2p.host.errors import DialFailed
 
 _PREFIX: Final = b"dnsaddr="
-_OLD_P2P: Final = re.compile(r"/ipfs(?=/\w{32})")
-"""The earlier name of ``/p2p``, which the package multiaddr does not read."""
 
 LookUp: TypeAlias = Callable[[str], Awaitable[Sequence[bytes]]]
 """Returns the TXT records of a domain name, or raises DialFailed."""
@@ -73,7 +70,9 @@ def parse_record(record: bytes) -> tuple[str, str | None] | None:
         return None
     try:
         text = record.removeprefix(_PREFIX).decode("ascii")
-        normal = str(Multiaddr(_OLD_P2P.sub("/p2p", text)))
+        if (bare := without_peer_id(text)) != text:  # The package multiaddr does not read /ipfs/ID.
+            text = f"{bare}/p2p/{text.rpartition('/')[2]}"
+        normal = str(Multiaddr(text))
     except (MultiaddrError, ValueError):
         return None
     address = without_peer_id(normal)
