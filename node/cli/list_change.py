@@ -81,16 +81,20 @@ class ListChange:
                 yield entry._replace(fields=fields)
 
     def _check(self) -> int:
-        """Return the number of pins. Of the stored pins, only a recursive one refuses a direct one."""
-        total = direct = 0
+        """Return the number of pins. Raises ``PinListError`` if a peer would refuse one."""
+        total = 0
+        direct: set[bytes] = set()
         for entry in self._entries():
             total += 1
-            direct += _is_direct(entry)
+            if entry.fields.get("mode") == "direct" and len(direct) <= limits.MAX_CLIENT_LIST_PINS:
+                direct.add(entry.pin.cid)
             if not self._is_removal:
                 check_addition(entry)
         if direct and not self._is_dry_run:
-            entries = filter(_is_direct, self._entries())
-            for _ in changes_of(self._client, entries, direct, is_removal=False):
+            # A recursive pin refuses a direct one, whether it is stored or earlier in the list.
+            is_many = len(direct) > limits.MAX_CLIENT_LIST_PINS
+            entries = (entry for entry in self._entries() if is_many or entry.pin.cid in direct)
+            for _ in changes_of(self._client, entries, len(direct), is_removal=False):
                 pass
         return total
 
@@ -125,10 +129,6 @@ class ListChange:
             raise NodeError(f"{refused} of {sent} pins were not {done}")
         if not self._options.is_json:
             click.echo(f"{sent} {done}")
-
-
-def _is_direct(entry: Entry) -> bool:
-    return entry.fields.get("mode") == "direct"
 
 
 def _text_of(change: Change) -> str:

@@ -93,7 +93,7 @@ def record_of_row(line: int, form: Form, cells: dict[str, str], dialect: Dialect
 
 
 def _read_cell(field: str, text: str, fields: dict[str, Any]) -> None:
-    if field == "mode" or text.lower() in _MODES:
+    if field == "mode" or (field == "type" and text.lower() in _MODES):
         fields["mode"] = text.lower()
     elif field == "type":
         if text.lower() != "pin":  # With a type, a row would replace the options that it lacks.

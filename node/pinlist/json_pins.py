@@ -7,10 +7,26 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from node.pinlist.records import Form, PinListError, Record, Skip
-from pinstate.pin_json import TYPE_NAMES
+from node.pinlist.limits import MAX_NOTES
+from node.pinlist.records import Form, PinListError, Record, Skip, shown
+from pinstate.pin import Pin
+from pinstate.pin_json import TYPE_NAMES, pin_to_json
 
 _LINKS: Final = ("cid", "reference", "pin_update")
+_KNOWN: Final = frozenset({*pin_to_json(Pin()), "replication_factor", "expected"})
+
+
+def added_in_json(value: object) -> tuple[str, str] | None:
+    """Return the CID and the name if ``value`` is in the reply to an upload, of a cluster or of Kubo."""
+    match value:
+        case {"name": str(name), "cid": str(cid), "size": int(), "allocations": _, **others} | {
+            "Name": str(name),
+            "Hash": str(cid),
+            "Size": str(),
+            **others,
+        } if others.keys() <= {"bytes", "Mode", "Mtime", "MtimeNsecs"}:
+            return cid, name
+    return None
 
 
 def record_of_json(line: int, value: object) -> Record:
@@ -30,7 +46,9 @@ def record_of_json(line: int, value: object) -> Record:
     if "Status" in value and "Cid" in value:
         return Record(line, Form.KUBO_REMOTE, _cid_and_name(fields))
     changes = _changes_of_old_export(fields)
-    return Record(line, Form.OLD_EXPORT if changes else Form.JSON, fields | changes)
+    unread = sorted({key.lower() for key in fields.keys() - _KNOWN} - _KNOWN)[:MAX_NOTES]
+    notes = (f"these fields were not read: {', '.join(map(shown, unread))}",) if unread else ()
+    return Record(line, Form.OLD_EXPORT if changes else Form.JSON, fields | changes, notes=notes)
 
 
 def _cid_and_name(fields: dict[str, Any]) -> dict[str, Any]:

@@ -1,30 +1,51 @@
 """Reads lists with one pin on a line: plain CIDs, and the text that programs print.
 
-Each line shows its own form, and forms may be mixed, also with JSON. Two things depend on other lines:
+Each line shows its own form, and forms may be mixed, also with JSON. Three things depend on other lines:
 
 - ``CID direct mail`` is a line of ``ipfs pin ls``, or a CID with a name. All lines decide together.
 - An entry of ``ipfs add`` is skipped only if a later line names the folder that contains it. So a list
   that is cut off before that line loses no file.
+- A name may contain a CID. But if that line is the only one, the list may have lost its line ends.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import cached_property
-from typing import Final
+from itertools import islice
+from typing import Final, NamedTuple
 
 from node.pinlist import listings
-from node.pinlist.json_pins import record_of_json
+from node.pinlist.json_pins import added_in_json, record_of_json
 from node.pinlist.json_values import take_values
 from node.pinlist.records import Dialect, Form, PinListError, Record, Skip, shown
-from node.pinlist.targets import resembles_target
+from node.pinlist.targets import is_target, resembles_target, target_of
 from node.pinlist.text import Text, check_length
 
 _KUBO_LS: Final = re.compile(r"(\w+) +(?:(recursive|direct)(?: +(.*))?|indirect(?: through \w+)?)")
-_NAMED: Final = re.compile(r"\w+\s+\S")
 _COMMENTS: Final = ("#", "//")
 _PAIR: Final = 2
+_WRAPPER_NOTE: Final = (
+    "an added CID without a name was taken for the folder of `ipfs add -w`, which contains all "
+    "entries above it. Import the output of other uploads separately"
+)
+_MODE_NOTE: Final = (
+    "recursive and direct were read as parts of names; --format ipfs-pin-ls reads them as modes"
+)
+
+
+class _Item(NamedTuple):
+    """A line that is not empty or a comment, or else a value in JSON."""
+
+    line: int
+    text: str = ""
+    value: object = None
+
+    def added(self) -> tuple[str, str] | None:
+        """Return the CID and the name if this is a result of an upload."""
+        return listings.added(self.text) if self.text else added_in_json(self.value)
 
 
 class LineReader:
@@ -34,81 +55,112 @@ class LineReader:
         self._text = text
         self._dialect = dialect
         self._columns: list[str] = []
-        self._roots = ((line, name) for line, name in self._added_names() if "/" not in name)
-        self._root: tuple[int, str] | None = (0, "")
+        self._roots = ((index, name) for index, name in self._added_names() if "/" not in name)
+        self._root: tuple[int, str] | None = (-1, "")
 
     def records(self) -> Iterator[Record]:
         """Yield all entries. Raises ``PinListError``."""
+        for index, item in enumerate(self._items()):
+            if not self._is_plain and (added := item.added()):
+                records = [self._added_record(index, item.line, *added)]
+            elif item.text:
+                records = self._records_of(item.line, item.text)
+            else:
+                records = [record_of_json(item.line, item.value)]
+            if index == 0 and item.text and records and not self._is_plain:
+                self._check_line_ends(records[0])
+            yield from records
+
+    @property
+    def _is_plain(self) -> bool:
+        return self._dialect.form == "plain"
+
+    def _items(self) -> Iterator[_Item]:
         cursor = self._text.cursor()
         while first := cursor.skip_space():
             if first in "{[":
-                for line, value in take_values(cursor):
-                    yield record_of_json(line, value)
+                yield from (_Item(line, value=value) for line, value in take_values(cursor))
                 continue
             line, text = cursor.line, cursor.take_line()
             check_length(line, len(text))
             if not text.startswith(_COMMENTS):
-                yield from self._records_of(line, listings.cleaned(text))
+                yield _Item(line, listings.cleaned(text))
 
     def _records_of(self, line: int, text: str) -> list[Record]:
-        if self._dialect.form == "plain" or " " not in text.expandtabs(1):
+        if self._is_plain or text.isalnum():
             return [] if text.upper() == "CID" else [_named(line, text)]
         columns = listings.table_heading(text)
-        if columns or listings.is_progress(text):
+        if columns or listings.is_decoration(text):
             self._columns = columns or self._columns
             return []
-        if added := listings.added(text):
-            cid, name = added
-            skip = Skip.INSIDE if self._is_inside(line, name) else None
-            return [Record(line, Form.KUBO_ADD, listings.fields_of(cid, name), skip)]
         if record := listings.record_of(line, text, self._columns, self._dialect):
             return [record]
-        if (found := _KUBO_LS.fullmatch(text)) and self._is_kubo_ls:
+        if found := _KUBO_LS.fullmatch(text):
+            if not self._is_kubo_ls:
+                return [_named(line, text)._replace(notes=(_MODE_NOTE,))]
             cid, mode, name = found.groups()
             fields = listings.fields_of(cid, name) | {"mode": mode}
             return [Record(line, Form.KUBO_LS, fields, None if mode else Skip.INDIRECT)]
         return _plain(line, text)
 
+    def _check_line_ends(self, first: Record) -> None:
+        """Refuse what a shell makes of ``echo $(ipfs pin ls)``: all entries on the only line."""
+        words = first.fields.get("name", "").split()[:-1]
+        has_others = any(word != first.fields["cid"] and is_target(word) for word in words)
+        if has_others and not list(islice(self._items(), 1, 2)):
+            raise PinListError(
+                first.line,
+                "the only line has several CIDs. Write one pin on each line, or give --format "
+                "plain if the others are a part of the name",
+            )
+
     @cached_property
     def _is_kubo_ls(self) -> bool:
         if self._dialect.form == "ipfs-pin-ls":
             return True
-        first, alike, others = (0, ""), 0, 0
+        first, alike, named, unnamed = (0, ""), 0, 0, 0
         has_bare_mode, has_only_direct = False, True
-        for line, text in self._lines():
+        for line, text, _ in self._items():
             if found := _KUBO_LS.fullmatch(text):
                 first, alike = first if alike else (line, text.split(None, 1)[1]), alike + 1
                 has_bare_mode |= not found[3]
                 has_only_direct &= found[2] == "direct"
-            elif _NAMED.match(text) and resembles_target(text.split()[0]):
-                others += 1
-        if not others and (has_bare_mode or not has_only_direct):
-            return True
-        if others >= alike and not has_bare_mode:
+            elif text.isalnum():
+                unnamed += resembles_target(text)
+            elif text and resembles_target(text.split()[0]):
+                named += not listings.record_of(line, text, [], self._dialect)
+        if has_bare_mode:
+            if not named:
+                return True
+        elif named + unnamed >= alike:
             return False
+        elif not (named or unnamed or has_only_direct):
+            return True
         raise PinListError(
             first[0],
             f"{shown(first[1])} may be a name, or may begin with the mode that `ipfs pin ls` "
             "prints. Give --format plain or --format ipfs-pin-ls",
         )
 
-    def _lines(self) -> Iterator[tuple[int, str]]:
-        return ((line, listings.cleaned(text)) for line, text in self._text.lines())
+    def _added_record(self, index: int, line: int, cid: str, name: str) -> Record:
+        skip = Skip.INSIDE if self._is_inside(index, name) else None
+        notes = () if name or index == 0 else (_WRAPPER_NOTE,)
+        return Record(line, Form.KUBO_ADD, listings.fields_of(cid, name), skip, notes=notes)
 
     def _added_names(self) -> Iterator[tuple[int, str]]:
-        for line, text in self._lines():
-            if added := listings.added(text):
-                yield line, added[1]
+        for index, item in enumerate(self._items()):
+            if added := item.added():
+                yield index, added[1]
 
     @cached_property
-    def _last_wrapper_line(self) -> int:
+    def _last_wrapper_index(self) -> int:
         """The folder of ``ipfs add -w`` has no name, and contains the entries before it."""
-        return max((line for line, name in self._added_names() if name == ""), default=0)
+        return max((index for index, name in self._added_names() if name == ""), default=0)
 
-    def _is_inside(self, line: int, name: str) -> bool:
-        if name and line < self._last_wrapper_line:
+    def _is_inside(self, index: int, name: str) -> bool:
+        if name and index < self._last_wrapper_index:
             return True
-        while self._root and self._root[0] < line:
+        while self._root and self._root[0] < index:
             self._root = next(self._roots, None)
         return self._root is not None and name.startswith(f"{self._root[1]}/")
 
@@ -119,21 +171,31 @@ def _named(line: int, text: str) -> Record:
     return Record(line, form, {"cid": target} | ({"name": rest[0]} if rest else {}))
 
 
+def _is_path_in_folder(word: str) -> bool:
+    """Return whether ``word`` ends with the name of a file. Unlike a URL, it may go on after a space."""
+    if "/" in word and "://" not in word:
+        with suppress(ValueError):
+            return target_of(word).text.count("/") > _PAIR
+    return False
+
+
 def _plain(line: int, text: str) -> list[Record]:
     words = text.split()
     if text.startswith(f"{words[0]}\t") and "\t" in text[len(words[0]) :].lstrip():
         raise PinListError(
             line, "the line has several columns. Add a first row that names them, with tabs between"
         )
-    if words[0].startswith("/") and words[0].rstrip("/").count("/") > _PAIR:
+    if words[1:] and _is_path_in_folder(words[0]):
         raise PinListError(
             line,
             f"{shown(text)} may be a path with a space, or a path and a name. Write the path as an "
             "ipfs:// URL with %20 for a space, or give --format plain if a name follows",
         )
-    if len(set(words)) == 1 or not all(map(resembles_target, words)):
+    if len(set(words)) == 1 or not all(map(is_target, reversed(words))):
         return [_named(line, text)]
     if len(words) == _PAIR:
+        if "/" in words[1] and "/" not in words[0]:  # A CID is named after its URL or IPNS name.
+            return [_named(line, text)]
         raise PinListError(
             line,
             "the second CID may be a pin, or the name of the first. Write one CID on each line, or "

@@ -11,7 +11,7 @@ from node.pinlist.times import expiry_of
 
 _ADDED: Final = re.compile(r"(?:.*\x1b\[2K)?added (\w+)(?: (.*))?")
 """With ``2>&1``, a progress bar and the code that erases it come first."""
-_PROGRESS: Final = re.compile(r"[\d.]+ (?:[KMGT]i)?B [/?].*|\d+ pins?")
+_DECORATION: Final = re.compile(r"[\d.]+ (?:[KMGT]i)?B [/?].*|\d+ pins?|-+(?: +-+)*")
 _PINNED: Final = re.compile(r"pinned (\w+) (recursive|direct)ly")
 REMOTE_STATUSES: Final = ("queued", "pinning", "pinned", "failed")
 _REMOTE: Final = re.compile(rf"(\w+)\t(?:{'|'.join(REMOTE_STATUSES)})(?:\t([^\t]*))?")
@@ -23,6 +23,7 @@ _CTL: Final = re.compile(
     r"(?P<depth>Direct|Recursive(?:-\d+)?)"
     r"(?: \| Metadata: (?P<metadata>yes|no)(?: \| Exp: (?P<expiry>[^|]+?)(?: \| Added: [^|]+)?)?)?"
 )
+_CUT_EXPIRY: Final = re.compile(r"\| Exp: [\d-]+$")
 _CTL_FIX: Final = "Use `ipfs-cluster-ctl --enc=json pin ls`"
 _STAMP: Final = r"\d{4,}-\d\d-\d\dT[\d:.+Z-]{8,}"
 _TABLE_CELLS: Final = {
@@ -59,9 +60,14 @@ def added(text: str) -> tuple[str, str] | None:
     return (found[1], _unescaped(found[2] or "")) if found else None
 
 
-def is_progress(text: str) -> bool:
-    """Return whether ``text`` is the progress bar of ``ipfs add``, or the count below a table."""
-    return bool(_PROGRESS.fullmatch(text))
+def is_decoration(text: str) -> bool:
+    """Return whether ``text`` is a progress bar, the dashes below a heading, or a table's count."""
+    return bool(_DECORATION.fullmatch(text))
+
+
+def is_ctl_pin(text: str) -> bool:
+    """Return whether ``text`` is a line of ``ipfs-cluster-ctl pin ls``. It may be cut."""
+    return "| Repl. Factor: " in text
 
 
 def is_remote_pin(text: str) -> bool:
@@ -82,7 +88,7 @@ def record_of(line: int, text: str, columns: list[str], dialect: Dialect) -> Rec
         return Record(line, Form.KUBO_REMOTE, fields_of(found[1], _unescaped(found[2] or "")))
     if found := _PINNED.fullmatch(text):
         return Record(line, Form.KUBO_PIN_ADD, {"cid": found[1], "mode": found[2]})
-    if "| Repl. Factor: " in text:
+    if is_ctl_pin(text):
         return _ctl_record(line, text, dialect)
     if columns or "  " in text:
         return _table_record(line, text, columns, dialect)
@@ -98,7 +104,7 @@ def _unescaped(name: str) -> str:
 
 def _ctl_record(line: int, text: str, dialect: Dialect) -> Record:
     found = _CTL.fullmatch(text)
-    if found is None:
+    if found is None or _CUT_EXPIRY.search(text):
         raise PinListError(line, f"this line of `ipfs-cluster-ctl pin ls` is cut. {_CTL_FIX}")
     fields = fields_of(found["cid"], found["name"]) | {
         "mode": "direct" if found["direct"] or found["depth"] == "Direct" else "recursive",

@@ -98,11 +98,14 @@ class PinList:
         if not text or not isinstance(text, str):
             raise ValueError('the pin has no cid. Expected {"cid": "Qm..."}')
         target = target_of(text)
+        if record.doubt and self._is_cids_only:
+            raise ValueError(record.doubt)
         fields = {} if self._is_cids_only or record.skip else record.fields
         if fields:
             if record.problem:
                 raise ValueError(record.problem)
-            self.notes += [note for note in record.notes if note not in self.notes]
+            notes = (*record.notes, record.doubt)
+            self.notes += [note for note in notes if note and note not in self.notes]
             del self.notes[MAX_NOTES:]
         pin = pin_from_json(fields | {"cid": None})
         depth = fields.get("max_depth")

@@ -56,6 +56,7 @@ class Skip(StrEnum):
     INDIRECT = "indirect"
     INSIDE = "inside a listed folder"
     EXPIRED = "expired"
+    COMMENT = "in a comment"
 
 
 class Record(NamedTuple):
@@ -70,6 +71,8 @@ class Record(NamedTuple):
     """Why the options of the pin are not known. The CID is good enough to remove the pin."""
     notes: tuple[str, ...] = ()
     """What the user should know about the options."""
+    doubt: str = ""
+    """Why the entry may not be meant as a pin. It is then pinned with a note, but never removed."""
 
 
 def shown(text: str) -> str:

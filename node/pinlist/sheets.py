@@ -3,6 +3,9 @@
 The first row that contains something like a CID is the first pin. Rows above it are titles, and one
 of them may be the header. From the first pin on, a row that is not empty, a comment or the header again
 must be a pin.
+
+A row that begins with # may be a comment, or its first cell may be a name such as "#1". It is a comment
+if a space follows, or if it has no CID. Otherwise it is pinned, but it cannot remove a pin.
 """
 
 from __future__ import annotations
@@ -11,24 +14,41 @@ import csv
 import re
 from collections.abc import Iterator
 from itertools import chain, islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from node.pinlist import listings
 from node.pinlist.columns import fields_of_header, names_cid, record_of_row, word_of
 from node.pinlist.limits import MAX_HEAD_LINES, MAX_NOTES
-from node.pinlist.records import Dialect, Form, PinListError, Record, shown
-from node.pinlist.targets import resembles_target
+from node.pinlist.records import Dialect, Form, PinListError, Record, Skip, shown
+from node.pinlist.targets import is_long_word, is_target, resembles_target
 from node.pinlist.text import Text, check_length
 
 _SEPARATORS: Final = "\t;,|"
 _SEP_LINE: Final = re.compile(r'"?sep=(.)"?[,;\t]*', re.IGNORECASE)
 _JSON: Final = re.compile(r'\s*(?:\{|\[\s*(?:[{"\]]|$))')
-_WORD_AND_NAME: Final = re.compile(r"\s*(?:added )?([^\s,;|]+) +[^\s,;]")
+_WORD_AND_NAME: Final = re.compile(r"\s*(?:added )?([^\s,;|]+) +(?!\|\s)[^\s,;]")
 _AS_TEXT: Final = re.compile(r'="(.*)"')
 """A formula that keeps a spreadsheet from converting a value."""
 _PAIR: Final = 2
+_OPEN_QUOTE: Final = "a quote is not closed"
+_QUOTE_FIX: Final = 'Write a quote inside a cell as ""'
+_NO_HEADER: Final = "the list has no header, so the cell next to a CID was read as its name"
+_DOUBT: Final = (
+    "a row that begins with # may be a pin or a comment. Put a space after the # of a comment, and "
+    "quotes around a name that begins with #"
+)
 
-_Row = tuple[int, list[str]]
+
+class _Row(NamedTuple):
+    line: int
+    cells: list[str]
+    mark: str = ""
+    """The first two characters, if the row begins with a # that is not in quotes."""
+
+    @property
+    def is_remark(self) -> bool:
+        """Whether the row is a comment if it has no CID. A spreadsheet may put quotes around one."""
+        return self.cells[0].startswith("#")
 
 
 def separator_of(text: Text, dialect: Dialect) -> str | None:
@@ -61,7 +81,7 @@ def _separator_in(line: str) -> str | None:
 
 
 def _is_other_form(line: str) -> bool:
-    if _JSON.match(line) or listings.is_remote_pin(line):
+    if _JSON.match(line) or listings.is_remote_pin(line) or listings.is_ctl_pin(line):
         return True
     named = _WORD_AND_NAME.match(line)
     return bool(named and resembles_target(named[1]))
@@ -72,52 +92,71 @@ def sheet_records(text: Text, separator: str, dialect: Dialect) -> Iterator[Reco
     form = Form.TSV if separator == "\t" else Form.CSV
     rows = _rows(text, separator)
     head = list(islice(rows, 1))
-    (header_line, header), first = _header_and_first_pin(chain(head, rows))
+    (header_line, header, _), first = _header_and_first_pin(chain(head, rows))
     if first is None:
         return
-    if not header and len(first[1]) > _PAIR and first[1][1] in listings.REMOTE_STATUSES:
+    top_line = header_line or first.line
+    if not header and len(first.cells) > _PAIR and first.cells[1] in listings.REMOTE_STATUSES:
         header = ["cid", "status", "name"]
     try:
-        fields = _fields(header, first[1])
+        fields = _fields(header, first.cells)
     except ValueError as error:
-        raise PinListError(header_line or first[0], error) from None
-    unread = [
-        shown(cell) for cell, field in zip(header, fields, strict=False) if cell and not field
-    ]
-    notes: tuple[str, ...] = (
-        (f"these columns were not read: {', '.join(unread[:MAX_NOTES])}",) if unread else ()
-    )
-    if head[0][0] < (header_line or first[0]):
-        notes += (f"the rows above line {header_line or first[0]} were taken for titles",)
-    for line, row in chain([first], rows):
+        raise PinListError(top_line, error) from None
+    notes = _header_notes(header_line, header, fields)
+    if head[0].line < top_line:
+        notes += (f"the rows above line {top_line} were taken for titles",)
+    for line, row, mark in chain([first], rows):
         cells = {field: cell for field, cell in zip(fields, row, strict=False) if field}
         cid = cells.get("cid", "")
         if row == header or (row[0].startswith("#") and not resembles_target(cid)):
             continue
-        if not header and _is_row_of_cids(row):
-            yield from (Record(line, form, {"cid": cell}) for cell in row if cell)
-            continue
-        _check_row(line, row, fields, header)
-        if not cid:
-            raise PinListError(line, "the row has no CID. Remove it, or begin it with #")
-        record = record_of_row(line, form, cells, dialect)
-        yield record._replace(notes=notes + record.notes)
+        if mark == "# ":
+            yield Record(line, form, {"cid": cid}, Skip.COMMENT)
+        elif not header and _is_row_of_cids(row):
+            yield from (Record(line, form, {"cid": cell}) for cell in row)
+        else:
+            _check_row(line, row, fields, header)
+            if not cid:
+                raise PinListError(line, "the row has no CID. Remove it, or begin it with #")
+            record = record_of_row(line, form, cells, dialect)
+            guess = (_NO_HEADER,) if not header and "name" in record.fields else ()
+            yield record._replace(notes=notes + guess + record.notes, doubt=mark and _DOUBT)
+
+
+def _header_notes(line: int, header: list[str], fields: list[str]) -> tuple[str, ...]:
+    notes = []
+    if header and not any(map(names_cid, header)):
+        notes.append(f"line {line} was taken for the header")
+    pairs = zip(header, fields, strict=False)
+    if unread := [shown(cell) for cell, field in pairs if cell and not field]:
+        notes.append(f"these columns were not read: {', '.join(unread[:MAX_NOTES])}")
+    return tuple(notes)
 
 
 def _rows(text: Text, separator: str) -> Iterator[_Row]:
-    """Yield the first line and the cells of each row that is not empty, without empty last cells."""
-    start, chars = 0, 0
+    """Yield each row that is not empty, without empty last cells."""
+    start, mark, chars = 0, "", 0
+    # Programs that print tabs do not quote, so a cell may be: "Best of" 2024
+    sep, plain = re.escape(separator), f'[^"{re.escape(separator)}]'
+    literal = re.compile(rf'(?<![^{sep}])"{plain}++" *+{plain}++(?![^{sep}])')
 
     def lines() -> Iterator[str]:
-        nonlocal start, chars
+        nonlocal start, mark, chars
         for number, line in text.lines():
-            is_comment = line.startswith("#") and separator not in line
-            if chars or not (is_comment or _SEP_LINE.fullmatch(line.strip(" "))):
-                start, chars = start if chars else number, chars + len(line) + 1
-                check_length(start, chars - 1)
-                yield line + "\n"
+            if not chars:
+                is_comment = line.startswith("#") and separator not in line
+                if is_comment or _SEP_LINE.fullmatch(line.strip(" ")) or _is_rule(line):
+                    continue
+                start, mark = number, line[:2] if line.startswith("#") else ""
+            elif _begins_like_a_row(line, separator):
+                raise PinListError(
+                    start, f"{_OPEN_QUOTE} before the pin in line {number}. {_QUOTE_FIX}"
+                )
+            chars += len(line) + 1
+            check_length(start, chars - 1)
+            yield literal.sub(_quoted, line) + "\n"
         if chars:
-            raise PinListError(start, 'a quote is not closed. Write a quote inside a cell as ""')
+            raise PinListError(start, f"{_OPEN_QUOTE}. {_QUOTE_FIX}")
 
     for row in csv.reader(lines(), delimiter=separator, skipinitialspace=separator != " "):
         chars = 0
@@ -125,24 +164,42 @@ def _rows(text: Text, separator: str) -> Iterator[_Row]:
         while cells and not cells[-1]:
             cells.pop()
         if cells:
-            yield start, cells
+            yield _Row(start, cells, mark)
+
+
+def _begins_like_a_row(line: str, separator: str) -> bool:
+    """Return whether ``line``, which continues a quoted cell, has a CID as a cell inside the quotes."""
+    cells = line.partition('"')[0].split(separator)
+    return len(cells) > 1 and any(map(is_target, cells))
+
+
+def _is_rule(line: str) -> bool:
+    """Return whether ``line`` is the one below the header of a table in Markdown."""
+    return "--" in line and not line.strip("-:|+ ")
+
+
+def _quoted(cell: re.Match[str]) -> str:
+    return '"' + cell[0].replace('"', '""') + '"'
 
 
 def _header_and_first_pin(rows: Iterator[_Row]) -> tuple[_Row, _Row | None]:
     """The header is the row that names the CID, or else a row as wide as the first pin above it."""
-    above: _Row = (0, [])
+    above = nothing = _Row(0, [])
     header: _Row | None = None
-    for line, row in rows:
-        if any(map(resembles_target, row)) and (header or not row[0].startswith("# ")):
-            is_header = len(above[1]) >= max(len(row), _PAIR) and not above[1][0].startswith("#")
-            return header or (above if is_header else (0, [])), (line, row)
-        if any(map(names_cid, row)) and (header is None or len(row) >= len(header[1])):
-            header = line, row
-        elif header and not row[0].startswith("#"):
-            return header, (line, row)
-        above = line, row
-    if header is None and above[0]:
-        raise PinListError(above[0], "no row contains a CID")
+    for row in rows:
+        if any(map(resembles_target, row.cells)) and (header or row.mark != "# "):
+            is_header = len(above.cells) >= max(len(row.cells), _PAIR) and not above.is_remark
+            return header or (above if is_header else nothing), row
+        if any(map(names_cid, row.cells)) and len(row.cells) >= len((header or nothing).cells):
+            header = row
+        elif header and not row.is_remark:
+            return header, row
+        elif not row.is_remark and (damaged := next(filter(is_long_word, row.cells), None)):
+            problem = f"{shown(damaged)} is not a CID. Correct it, or begin the row with #"
+            raise PinListError(row.line, problem)
+        above = row
+    if header is None and above.line:
+        raise PinListError(above.line, "no row contains a CID")
     return header or above, None
 
 
@@ -167,7 +224,7 @@ def _fields(header: list[str], first: list[str]) -> list[str]:
 
 
 def _is_row_of_cids(row: list[str]) -> bool:
-    return len(row) > _PAIR and all(map(resembles_target, row))
+    return len(row) > _PAIR and all(map(is_target, row))
 
 
 def _check_row(line: int, row: list[str], fields: list[str], header: list[str]) -> None:
@@ -183,7 +240,7 @@ def _check_row(line: int, row: list[str], fields: list[str], header: list[str]) 
     at = fields.index("cid")
     others = [cell for index, cell in enumerate(row) if cell and index != at]
     name = "".join(row[fields.index("name") :][:1])
-    is_name = name not in {"recursive", "direct", "indirect"} and not resembles_target(name)
+    is_name = name.lower() not in {"recursive", "direct", "indirect"} and not is_target(name)
     if others and not (others == [name] and (is_name or row.count(name) > 1)):
         raise PinListError(
             line,

@@ -23,6 +23,7 @@ _LIKE_A_TARGET: Final = re.compile(
     r"|/ip(?:fs|ns|ld)/.+|ip[fn]s://.+|(?=[^\s#]\S*+$).*[./]ip[fn]s[./].+"
 )
 _MAX_HOST_CHARS: Final = 300
+_LONG_WORD_CHARS: Final = 40
 _USUAL_CID_CHARS: Final = 59
 
 
@@ -36,6 +37,20 @@ class Target(NamedTuple):
 def resembles_target(text: str) -> bool:
     """Return whether ``text`` was meant as a CID, a path or a URL. It may be damaged."""
     return bool(_LIKE_A_TARGET.fullmatch(text))
+
+
+def is_target(text: str) -> bool:
+    """Return whether ``text`` is a target or a damaged CID, and not a name such as docs.ipfs.tech."""
+    if not resembles_target(text):
+        return False
+    with suppress(ValueError):
+        return bool(target_of(text))
+    return is_long_word(text)
+
+
+def is_long_word(text: str) -> bool:
+    """Return whether ``text`` has only letters and digits, and about as many as a CID."""
+    return len(text) >= _LONG_WORD_CHARS and text.isascii() and text.isalnum()
 
 
 def target_of(text: str) -> Target:

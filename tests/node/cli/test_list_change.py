@@ -65,6 +65,7 @@ def test_own_listing_is_imported(
         ),
         (json.dumps({"cid": B, "type": "shard-pin"}), "state import"),
         (json.dumps({"cid": C, "mode": "direct"}), "it is pinned recursively"),
+        (json.dumps({"mode": "direct", "cid": A}), "it is pinned recursively"),
     ],
     ids=lambda value: value[-25:],
 )
@@ -83,6 +84,16 @@ def test_nothing_changes_if_the_peer_would_refuse_a_later_pin(
 
 def test_minimum_without_a_maximum_is_left_to_the_peer(pin: Command) -> None:
     assert "1 new" in pin(A, "add", "--rmin", "2", "--dry-run").out
+
+
+def test_exported_maximum_that_overflowed_in_a_go_peer_is_imported(
+    pin: Command, consensus: FakeConsensus
+) -> None:
+    factors = {"replication_factor_min": 1, "replication_factor_max": -727379969}
+
+    pin(json.dumps({"cid": A, "type": "pin"} | factors), "import")
+
+    assert [2**31 - 1] == [each.replication_factor_max for each in consensus.pins.list()]
 
 
 def test_far_expiry_leaves_the_listing_intact(pin: Command, run: Run, url: str) -> None:

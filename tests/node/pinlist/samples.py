@@ -76,6 +76,22 @@ SAMPLES = {
             {"cid": C, "name": C},
         ],
     ),
+    "plain names like paths and CIDs": Sample(
+        f"{A} docs.ipfs.tech\n{B} backup/ipfs/data\n{C} QmNotes\n{A} ipfs://{A}\n{B} diff {A} and {C}",
+        Form.PLAIN,
+        [
+            {"cid": A, "name": "docs.ipfs.tech"},
+            {"cid": B, "name": "backup/ipfs/data"},
+            {"cid": C, "name": "QmNotes"},
+            {"cid": A, "name": f"ipfs://{A}"},
+            {"cid": B, "name": f"diff {A} and {C}"},
+        ],
+    ),
+    "plain name like a mode, among bare CIDs": Sample(
+        f"{A} recursive descent\n{B}\n",
+        Form.PLAIN,
+        [{"cid": A, "name": "recursive descent"}, {"cid": B}],
+    ),
     "comments": Sample(f"# keep these\n# cid, name\n{A}\n #{B}\n", Form.PLAIN, [{"cid": A}]),
     "one line": Sample(f"{A} {B} {C}\n", Form.PLAIN, _BARE),
     "one line with commas": Sample(f"{A}, {B}, {C}\n", Form.CSV, _BARE),
@@ -122,6 +138,23 @@ SAMPLES = {
         Form.KUBO_ADD,
         [{"cid": A, "name": "a\\b\tc"}, {"cid": B}],
     ),
+    "reply to an upload": Sample(
+        json.dumps(
+            [
+                pin | {"size": 1, "allocations": [PEER]}
+                for pin in ({"cid": C, "name": "site/a"}, SITE)
+            ]
+        ),
+        Form.KUBO_ADD,
+        [SITE],
+        (Skip.INSIDE,),
+    ),
+    "reply to an upload to Kubo": Sample(
+        _lines([{"Name": "a", "Hash": C, "Size": "9"}, {"Name": "", "Hash": A, "Size": "57"}]),
+        Form.KUBO_ADD,
+        [{"cid": A}],
+        (Skip.INSIDE,),
+    ),
     "ipfs pin remote ls": Sample(
         f"{A}\tpinned\tsite\n{B}\tqueued\t\n", Form.KUBO_REMOTE, [SITE, {"cid": B}]
     ),
@@ -166,12 +199,29 @@ SAMPLES = {
     "own row from a web page": Sample(
         f"{B}\xa0 notes\xa0\xa0direct\n", Form.OWN_TABLE, [NOTES | DIRECT]
     ),
+    "table of PowerShell": Sample(
+        f"\ncid   name\n---   ----\n{A} site\n\n", Form.OWN_TABLE, [SITE]
+    ),
+    "table in Markdown": Sample(f"| cid | name |\n|---|:--|\n| {A} | site |\n", Form.CSV, [SITE]),
+    "bars without a header": Sample(f"{A} | site\n{B} | notes\n", Form.CSV, _BOTH),
+    "tsv that is not quoted": Sample(
+        f'{A}\t"Best of" 2024\n{B}\tdocs.ipfs.tech\n',
+        Form.TSV,
+        [{"cid": A, "name": '"Best of" 2024'}, {"cid": B, "name": "docs.ipfs.tech"}],
+    ),
+    "csv with a comment before the CID": Sample(
+        f'name,cid\nsite,{A}\n# old,{C}\n"# 1",{B}\n',
+        Form.CSV,
+        [SITE, {"cid": B, "name": "# 1"}],
+        (Skip.COMMENT,),
+    ),
     "remote pins as csv": Sample(f"{A};pinned;site\n{B};failed;notes\n", Form.CSV, _BOTH),
     "csv": Sample(
         f"cid,name\n{A},site\n#https://a.example/ipfs/{C},old\n{B},notes\n", Form.CSV, _BOTH
     ),
     "tsv": Sample(f"{A}\tsite\n{B}\tnotes\n", Form.TSV, _BOTH),
     "csv, name first": Sample(f'"site","{A}"\n"notes","{B}"\n', Form.CSV, _BOTH),
+    "csv, name of two lines first": Sample(f'"a\nb",{A}\n', Form.CSV, [{"cid": A, "name": "a\nb"}]),
     "csv with titles": Sample(
         "sep=;\nPins, 2026;;;\n;;;\nPin Name;Owner;Root CID;Expiry date\n"
         f'"a;""b""\nc";x;{A};25.01.2131\n;;;\n# old;;;\n#1;y;ipfs://{B};\n'

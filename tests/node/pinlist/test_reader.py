@@ -79,6 +79,16 @@ def test_pin_without_a_depth_is_recursive_and_not_direct() -> None:
         (f"{A} direct mail\n", 1, "Give --format plain or --format ipfs-pin-ls"),
         (f"{B} notes\n{A} recursive\n", 2, "Give --format plain or --format ipfs-pin-ls"),
         (f"/ipfs/{A}/my file", 1, "a path with a space"),
+        (f"{A}/my file", 1, "a path with a space"),
+        (f"{A}\u2028{B}", 1, "one CID on each line"),
+        (f"{A} site {B} notes", 1, "the only line has several CIDs"),
+        (f"{A} recursive {B} recursive {C} indirect", 1, "the only line has several CIDs"),
+        (f"added {B} site/a added {A} site", 1, "the only line has several CIDs"),
+        (f"{A[1:]},site\n{B},notes\n", 1, "is not a CID. Correct it"),
+        (f'{A}\t"a\n{B}\tb"\n', 1, "a quote is not closed before the pin in line 2"),
+        (f"{A},Direct\n", 1, "Add a first row that names the columns"),
+        (f"{A} | site | PIN\n", 1, "Add a first row that names the columns"),
+        (CTL_LINE.partition("5 00:")[0], 1, "is cut"),
         (f"/ipfs/{A}/../b", 1, "dots as a part"),
         ("https://ann:secret@example.org/a?key=secret", 1, "'example.org/a' contains no CID"),
         (CTL_LINE.replace("Metadata: no", "Metadata: yes"), 1, "has metadata.*--enc=json"),
@@ -176,7 +186,42 @@ def test_summary_names_all_that_was_left_out() -> None:
         "note: these columns were not read: 'Owner'",
         "note: the rows above line 4 were taken for titles",
         "note: times without a zone were read as UTC; --time-zone names another zone",
+        (
+            "note: a row that begins with # may be a pin or a comment. Put a space after the # of a "
+            "comment, and quotes around a name that begins with #"
+        ),
     ] == pins.summary()
+
+
+@pytest.mark.parametrize(
+    ("data", "note"),
+    [
+        (SAMPLES["ipfs add -w"].text, "was taken for the folder of `ipfs add -w`"),
+        (f"{A} recursive site\n{B} notes\n", "were read as parts of names"),
+        (f"{A},2131-01-25\n", "was read as its name"),
+        (f"oops,site\n{B},notes\n", "line 1 was taken for the header"),
+        (f"name,cid\n#old,{A}\n", "may be a pin or a comment"),
+        (json.dumps({"CID": A, "Expires": "2131-01-25"}), "these fields were not read: 'expires'"),
+    ],
+)
+def test_summary_names_each_guess(data: str, note: str) -> None:
+    pins = pin_list(data)
+    list(pins)
+
+    assert note in " ".join(pins.summary())
+
+
+def test_line_of_another_program_does_not_make_a_mode_a_name() -> None:
+    assert {"cid": B, "name": "notes", "mode": "recursive"} == fields_in(
+        f"{CTL_LINE}{B} recursive notes"
+    )[1]
+
+
+def test_row_that_may_be_a_comment_removes_no_pin() -> None:
+    data = f"name,cid\nnotes,{B}\n#site,{A}\n".encode()
+
+    with pytest.raises(PinListError, match=r"^line 3: .*may be a pin or a comment"):
+        list(PinList(io.BytesIO(data), NO_FLAGS, is_cids_only=True))
 
 
 def test_expiry_of_1970_means_never_and_without_a_clock_no_pin_expires() -> None:
