@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from tempfile import TemporaryFile
-from typing import Any, BinaryIO, NamedTuple, cast
+from typing import Any, BinaryIO, Final, NamedTuple, cast
 
 from node.errors import NodeError
 from node.pinlist.limits import MAX_NOTES
@@ -27,6 +27,8 @@ from node.pinlist.text import Text
 from pinstate.errors import MalformedPin
 from pinstate.pin import DEPTH_OF_MODE, NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.pin_json import pin_from_json
+
+_BARE: Final = Pin(type=PinType.DATA, max_depth=DEPTH_OF_MODE[PinMode.RECURSIVE])
 
 
 class Entry(NamedTuple):
@@ -107,6 +109,8 @@ class PinList:
             notes = (*record.notes, record.doubt)
             self.notes += [note for note in notes if note and note not in self.notes]
             del self.notes[MAX_NOTES:]
+        if len(fields) <= 1:  # The longest lists have only CIDs, and need no further decoding.
+            return Entry(record.line, position, {"cid": target.text}, _BARE.replace(cid=target.cid))
         pin = pin_from_json(fields | {"cid": None})
         depth = fields.get("max_depth")
         pin = pin.replace(

@@ -63,6 +63,13 @@ def test_a_malformed_origin_is_refused(text):
         parse_origin(text)
 
 
+def test_the_refusal_of_a_lone_surrogate_is_unicode_text():
+    with pytest.raises(ValueError, match="is not a multiaddr") as refusal:
+        parse_multiaddr("\ud800")
+
+    assert "\ud800" not in str(refusal.value)
+
+
 def test_the_address_of_a_container_may_have_an_underscore_but_no_line_break():
     address = parse_multiaddr("/dns4/ipfs_host/tcp/5001")
 
