@@ -8,8 +8,8 @@ from typing import Final
 
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 """The last two ranges change the direction of the text that follows, also in other columns."""
-_CONTROL_IN_JSON: Final = re.compile(r"[\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
-"""JSON encoders escape only the other control characters."""
+_CONTROL_IN_JSON: Final = re.compile(r"[\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
+"""JSON encoders escape only the other control characters. UTF-8 cannot encode a lone surrogate."""
 
 
 def escape_controls(text: str) -> str:
@@ -24,6 +24,6 @@ def escape_json_controls(encoded: str) -> str:
     return _CONTROL_IN_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", encoded)
 
 
-def json_text(value: object) -> str:
-    """Return ``value`` as one line of JSON, in which the letters of all scripts stay readable."""
-    return escape_json_controls(json.dumps(value, ensure_ascii=False))
+def json_text(value: object, *, indent: int | None = None) -> str:
+    """Return ``value`` as JSON, in which the letters of all scripts stay readable."""
+    return escape_json_controls(json.dumps(value, ensure_ascii=False, indent=indent))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -16,6 +15,7 @@ from node.config.schema import BALANCED, COMPONENTS, INFORMERS, Component, JSONV
 from node.config.sections.proxy import IPFSPROXY
 from node.config.unknown_keys import probably_meant
 from node.config.values import check
+from node.escaping import json_text
 
 
 @dataclass(slots=True)
@@ -130,7 +130,7 @@ class ServiceJSON:
 
     def write(self) -> None:
         """Write the file atomically, with mode 0600."""
-        replace_private_file(self.path, json.dumps(self.document, indent=2) + "\n")
+        replace_private_file(self.path, json_text(self.document, indent=2) + "\n")
 
     def _add_defaults(self, component: Component) -> None:
         defaults = {s.key: s.default for s in component.settings if not s.is_optional}

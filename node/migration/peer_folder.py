@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -10,6 +9,7 @@ from node.config import Folder, ServiceJSON, load_config
 from node.config.folder import read_limited
 from node.config.schema import JSONValue
 from node.errors import FolderError
+from node.escaping import json_text
 from raft_over_libp2p.types import ServerID
 
 
@@ -63,7 +63,7 @@ def read_peer_folder(folder: Folder, environ: Mapping[str, str]) -> PeerFolder:
 
 def text_of(document: Mapping[str, JSONValue]) -> bytes:
     """Return the content of service.json."""
-    return (json.dumps(document, indent=2) + "\n").encode()
+    return (json_text(document, indent=2) + "\n").encode()
 
 
 def check_has_identity(folder: Folder) -> None:
