@@ -7,6 +7,7 @@ ignore an operation of unknown type, but reject an entry with an unknown field.
 
 from __future__ import annotations
 
+import re
 from enum import IntEnum
 from typing import Final
 
@@ -18,7 +19,7 @@ from pinstate.cid import identity_multiaddr_cid, multiaddr_of_identity_cid
 from pinstate.deprecation import DataclassFields, warn_deprecated
 from pinstate.errors import MalformedOperation
 from pinstate.multiaddr_check import parse_multiaddr
-from pinstate.pin import Pin
+from pinstate.pin import Pin, valid_text
 from pinstate.pin_protobuf import encode_pin
 
 
@@ -157,8 +158,21 @@ class OpCodec:
         return op.encode()
 
     def decode(self, data: bytes) -> LogOp:
-        """Return the operation in a log entry. See :meth:`LogOp.decode`."""
-        return LogOp.decode(data)
+        """Return the operation in a log entry, in a form that the state can hold.
+
+        A Go leader commits a name or metadata that is not UTF-8, and tells its client that the pin was
+        added. So the pin is kept, with U+FFFD for those bytes. Errors are those of :meth:`LogOp.decode`.
+        """
+        op = LogOp.decode(data)
+        pin = op.subject
+        if op.type != LogOpType.PIN or (pin.name.isascii() and not pin.metadata):
+            return op
+        pairs = sorted((pin.metadata or {}).items())
+        texts = pin.name + "".join(map("".join, pairs))
+        if texts.isascii() or not _SURROGATE.search(texts):
+            return op
+        metadata = {valid_text(key): valid_text(value) for key, value in pairs}
+        return LogOp(op.type, pin.replace(name=valid_text(pin.name), metadata=metadata or None))
 
     def check(self, data: bytes) -> None:
         """Raise the errors of :meth:`encode` for a log entry that another peer has encoded."""
@@ -201,3 +215,4 @@ def _peer_in(address: bytes) -> bytes:
 
 
 _ZERO_PIN: Final = Pin()
+_SURROGATE: Final = re.compile("[\udc80-\udcff]")

@@ -40,6 +40,11 @@ DEPTH_OF_MODE: Final = {PinMode.RECURSIVE: -1, PinMode.DIRECT: 0}
 """``Pin.max_depth`` of each mode."""
 
 
+def valid_text(text: str) -> str:
+    """Replace the bytes in a pin's text that are not UTF-8 by U+FFFD, as Go's JSON encoder does."""
+    return text.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
+
+
 class Pin(Struct, frozen=True, kw_only=True, gc=False):
     """A pin with all fields of IPFS Cluster 1.x. It is immutable and hashable.
 

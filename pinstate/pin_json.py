@@ -27,6 +27,7 @@ from pinstate.pin import (
     Pin,
     PinMode,
     PinType,
+    valid_text,
 )
 
 TYPE_NAMES: Final[dict[int, str]] = {
@@ -57,7 +58,7 @@ def pin_to_json(pin: Pin) -> dict[str, object]:
     return {
         "replication_factor_min": pin.replication_factor_min,
         "replication_factor_max": pin.replication_factor_max,
-        "name": _printable(pin.name),
+        "name": valid_text(pin.name),
         "mode": _MODE_NAMES.get(pin.mode, "recursive"),
         "shard_size": pin.shard_size,
         "user_allocations": _texts(pin.user_allocations, peer_text),
@@ -103,15 +104,10 @@ def _texts(items: Sequence[bytes] | None, text_of: Callable[[bytes], str]) -> li
     return None if items is None else [text_of(item) for item in items]
 
 
-def _printable(text: str) -> str:
-    """Replace bytes that are not UTF-8 by U+FFFD, as Go's JSON encoder does."""
-    return text.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
-
-
 def _metadata_object(metadata: Mapping[str, str] | None) -> dict[str, str] | None:
     if metadata is None:
         return None
-    return {_printable(key): _printable(metadata[key]) for key in sorted(metadata)}
+    return {valid_text(key): valid_text(metadata[key]) for key in sorted(metadata)}
 
 
 def _cid_text(cid: bytes | None) -> str | None:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.migration.scratch import empty_pinset
-from pinstate.log_op import LogOp
+from pinstate.log_op import OpCodec
 from pinstate.state import PinState
 from raft_over_libp2p.errors import REJOIN_ADVICE, StorageError
 from raft_over_libp2p.storage.go.folder import GoFolder, GoState
@@ -102,7 +102,7 @@ def _count_pins(
 def _apply(state: PinState, data: bytes) -> PinState:
     """Return the state after one entry, which is an operation or a rollback."""
     try:
-        op = LogOp.decode(data)
+        op = OpCodec().decode(data)
     except ValueError:
         return state.merge(data)
     return state.apply([op])

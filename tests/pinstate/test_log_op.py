@@ -103,6 +103,16 @@ def test_codec_rejects_pin_that_the_state_cannot_hold() -> None:
         OpCodec().encode(LogOp.pin(Pin.of(CID, name="\udcff")))
 
 
+def test_codec_keeps_a_pin_that_a_go_leader_committed_with_latin_1() -> None:
+    entry = LogOp.pin(Pin.of(CID, name="caf\udce9", metadata={"\udcff": "東京", "a": "b"})).encode()
+
+    kept = OpCodec().decode(entry).subject
+
+    assert (kept.name, dict(kept.metadata)) == ("caf\ufffd", {"\ufffd": "東京", "a": "b"})
+    with pytest.raises(UnstorablePin):  # A Python leader does not do that to Go members.
+        OpCodec().check(entry)
+
+
 def test_codec_accepts_unpin_of_pin_that_the_state_cannot_hold() -> None:
     op = LogOp.unpin(Pin.of(CID, name="\udcff"))
     assert op == OpCodec().decode(OpCodec().encode(op))

@@ -476,6 +476,13 @@ async def test_calls_from_asyncio_are_refused_and_change_nothing(autojump_clock)
         assert last == alone.status().core.last_index
 
 
+async def test_a_committed_name_that_is_not_utf_8_keeps_the_pinset_readable(autojump_clock) -> None:
+    async with three_peers() as three:
+        await three.leader.raft.apply(LogOp.pin(pin("a").replace(name="caf\udce9")).encode())
+
+        assert ["caf\ufffd"] == [each.name for each in three.leader.state().list()]
+
+
 async def test_leader_refuses_a_forwarded_pin_that_no_state_can_hold(autojump_clock) -> None:
     unstorable = LogOp.pin(pin("a").replace(name="\udcff")).encode()
     async with three_peers() as three:
