@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
@@ -15,6 +14,7 @@ from starlette.types import Receive, Scope, Send
 
 from node.api.events import Event, EventsMissed, event_to_json
 from node.http.backend import Backend
+from node.http.json_objects import json_line
 from node.monitoring.watches import NOT_A_MEMBER, Watch
 from raft_over_libp2p.errors import ProposalRefused
 
@@ -70,4 +70,4 @@ def _encode(event: Event) -> bytes:
         name, data = event_to_json(event)
     except ValueError as error:  # The origins in a snapshot are not checked.
         name, data = event_to_json(EventsMissed(f"a pin cannot be sent: {error}"))
-    return f"event: {name}\ndata: {json.dumps(data, separators=(',', ':'))}\n\n".encode()
+    return b"event: %s\ndata: %s\n" % (name.encode(), json_line(data))

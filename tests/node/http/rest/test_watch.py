@@ -30,14 +30,14 @@ async def test_stream_has_events_and_comments_and_ends_with_the_watch(autojump_c
         nursery.start_soon(route.app, {"type": "http", "method": "GET"}, None, send)
         await trio.sleep(KEEP_ALIVE_S + 1)
         watch.put(PinAdded(pin(1, origins=(b"\xff",))))
-        watch.put(PinRemoved("a\n\nevent: forged"))
+        watch.put(PinRemoved("東\n\nevent: forged"))
         watch.close()
 
     leader, comment, missed, removed, end = b"".join(sent).decode().split("\n\n")
     assert 'event: leader_changed\ndata: {"peer_id":null}' == leader
     assert (":", "") == (comment, end)
     assert missed.startswith('event: events_missed\ndata: {"reason":"a pin cannot be sent')
-    assert 'event: pin_removed\ndata: {"cid":"a\\n\\nevent: forged"}' == removed
+    assert 'event: pin_removed\ndata: {"cid":"東\\n\\nevent: forged"}' == removed
 
 
 async def test_removed_peer_ends_its_streams_and_begins_no_new_one(autojump_clock) -> None:
