@@ -342,6 +342,8 @@ def storage_error(what: str, cause: Exception) -> StorageError:
     """Return ``DiskFull`` or ``StorageError`` for an error of SQLite or of the file system."""
     is_full = (
         getattr(cause, "errno", None) == errno.ENOSPC
-        or getattr(cause, "sqlite_errorcode", None) == sqlite3.SQLITE_FULL
+        # The second code means that the index of the write-ahead log could not grow.
+        or getattr(cause, "sqlite_errorcode", 0)
+        in {sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_SHMSIZE}
     )
     return (DiskFull if is_full else StorageError)(f"{what}: {cause}")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import aclosing, suppress
+from contextlib import AsyncExitStack, aclosing, suppress
 from pathlib import Path
 from time import time_ns
 from typing import TYPE_CHECKING, Final
@@ -26,7 +26,7 @@ from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Change, Changes
-from raft_over_libp2p.errors import ProposalRefused, StorageError
+from raft_over_libp2p.errors import DiskFull, ProposalRefused, StorageError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -126,10 +126,9 @@ class IPFSTracker:
         """
         self._changes = changes = self._consensus.changes()
         try:
-            async with (
-                self.custody.histories.open(self._record_path, inline=self._is_inline),
-                trio.open_nursery() as nursery,
-            ):
+            async with AsyncExitStack() as stack:
+                await self._open_record(stack)
+                nursery = await stack.enter_async_context(trio.open_nursery())
                 nursery.start_soon(self._comparisons.run)  # Statuses need it before the first sync.
                 if await self._get_ready():
                     nursery.start_soon(self._watch_daemon)
@@ -140,6 +139,16 @@ class IPFSTracker:
         finally:
             self._changes, self._statuses.outage = None, "the pin tracker does not run"
             self._operations.close()
+
+    async def _open_record(self, stack: AsyncExitStack) -> None:
+        """Wait for space if the disk is full. The peer already votes, and must not end because of that."""
+        while True:
+            try:
+                opening = self.custody.histories.open(self._record_path, inline=self._is_inline)
+                return await stack.enter_async_context(opening)
+            except DiskFull as error:
+                self._statuses.outage = str(error)
+                await trio.sleep(limits.IPFS_CHECK_INTERVAL_S)
 
     async def _get_ready(self) -> bool:
         """Wait for the first sync. Return False if this peer shuts down before."""

@@ -21,7 +21,7 @@ from pinstate.cid import cid_text
 from pinstate.log_op import LogOp
 from pinstate.pin import PinMode, PinType
 from pinstate.state import PinState
-from raft_over_libp2p.errors import DiskFull, StorageError
+from raft_over_libp2p.errors import StorageError
 from tests.node.fake_ipfs import PEER_IDS, fake_ipfs
 from tests.node.tracker_rig import (
     CONFIG,
@@ -607,13 +607,18 @@ async def test_record_that_cannot_be_opened_ends_the_tracker(tmp_path: Path) -> 
             await tracker.run()
 
 
-def test_full_disk_is_reported_as_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The exit code of the daemon depends on it."""
-
+async def test_tracker_that_starts_on_a_full_disk_waits_for_space(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, autojump_clock
+) -> None:
     def touch(_path: Path, mode: int) -> None:
         raise OSError(errno.ENOSPC, "No space left on device", mode)
 
     monkeypatch.setattr(Path, "touch", touch)
+    async with running(tmp_path, pin("a")) as peer:
+        await trio.sleep(60)
+        waiting = await peer.tracker.status(cid("a"))
+        monkeypatch.undo()
 
-    with pytest.raises(DiskFull, match="No space left"), PinRecord.open(tmp_path / "pinned"):
-        pass
+        assert TrackerStatus.CLUSTER_ERROR is waiting.status
+        assert "No space left" in waiting.error
+        await peer.until_pinned("a")
