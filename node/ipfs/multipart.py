@@ -16,9 +16,11 @@ _BOUNDARY: Final = re.compile(r"[ !#-\[\]-~]+")
 """A boundary that can be quoted in a header for Kubo: printable ASCII without quotes or backslashes."""
 _END_OF_HEADERS: Final = re.compile(rb"\n\r?\n")
 _WORD: Final = r"[!#-'*+\-.0-9A-Z^-~]++"
-_PARAMETER: Final = re.compile(rf'\s*+;\s*+({_WORD})\s*+=\s*+(?:{_WORD}|"(?:\\.|[^"\\])*+")')
-_DISPOSITION: Final = re.compile(rf"{_WORD}(?:{_PARAMETER.pattern})*+\s*+;?\s*")
-"""RFC 2183, as Go's ``mime.ParseMediaType`` reads it."""
+_PARAMETER: Final = re.compile(rf'\s*+;\s*+({_WORD})\s*+=\s*+(?:{_WORD}|"(?:\\.|[^"\\])*")')
+_DISPOSITION: Final = re.compile(rf"{_WORD}(?:{_PARAMETER.pattern})*\s*+;?\s*")
+"""RFC 2183, as Go's ``mime.ParseMediaType`` reads it.
+
+The groups are not possessive, because Python before 3.11.5 matches those wrongly."""
 _FOLDER_TYPES: Final = frozenset({"application/x-directory", "multipart/form-data"})
 _SYMLINK_TYPE: Final = "application/symlink"
 NO_FILE: Final = "the upload contains no file"
