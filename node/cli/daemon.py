@@ -115,7 +115,8 @@ def _log_levels(options: Options) -> LogLevels:
         except ValueError as error:
             if source == "--loglevel":
                 raise click.BadParameter(str(error), param_hint=source) from error
-            # Go starts with any level, and -l may be an address that an alias gives every command.
+            # Go starts even if the level is invalid. Also, a shell alias may pass -l with an API address to
+            # every command.
             logger.warning(
                 "%s has no effect: %s", source, "it is no log level" if "@" in text else error
             )

@@ -14,7 +14,7 @@ from node.migration.peer_folder import check_has_identity
 
 
 def check_go_peer(folder: Folder, settings: Mapping[str, JSONValue]) -> tuple[list[str], str]:
-    """Check ``folder`` with ``settings``. Return the warnings, and what will become of the content."""
+    """Check ``folder`` with ``settings``. Return the warnings, and a note on what happens to the content."""
     check_has_identity(folder)
     read_config = partial(load_config, folder, os.environ, settings=settings)
     try:

@@ -210,7 +210,7 @@ def _random_ports() -> dict[str, str]:
         "CLUSTER_PINSVCAPI_HTTPLISTENMULTIADDRESS": "127.0.0.1",
     }
     variables = {}
-    with ExitStack() as bound:  # All stay bound, so that the ports differ.
+    with ExitStack() as bound:  # Keep every socket bound until the end, so that the ports differ.
         for name, host in hosts.items():
             probe = bound.enter_context(socket.socket())
             probe.bind((host, 0))

@@ -1,7 +1,7 @@
 """Adds or removes a list of pins, or shows what that would change.
 
-The whole list is checked before the first pin is sent. However the sending ends, the command says how
-to continue.
+The whole list is checked before the first pin is sent. If sending stops early, the command says
+how to continue.
 """
 
 from __future__ import annotations
@@ -56,7 +56,11 @@ class ListChange:
         )
 
     def run(self) -> None:
-        """Raise ``NodeError`` if the list is refused, so nothing was sent, or if some pins were."""
+        """Check the list, then send or preview it.
+
+        Raises ``NodeError`` if the list fails the check, in which case nothing was sent. Also raises it if
+        the peer refuses some of the pins.
+        """
         with new_console(stderr=True).status("checking the list"):
             total = self._check()
         summary = self._list.summary()
@@ -91,7 +95,8 @@ class ListChange:
             if not self._is_removal:
                 check_addition(entry)
         if direct and not self._is_dry_run:
-            # A recursive pin refuses a direct one, whether it is stored or earlier in the list.
+            # A peer refuses a direct pin if the CID is pinned recursively, either in the pinset or earlier in
+            # the list.
             is_many = len(direct) > limits.MAX_CLIENT_LIST_PINS
             entries = (entry for entry in self._entries() if is_many or entry.pin.cid in direct)
             for _ in changes_of(self._client, entries, len(direct), is_removal=False):

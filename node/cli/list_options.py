@@ -82,7 +82,7 @@ list_options = combined(
 
 
 def dialect_of(flags: Mapping[str, Any]) -> Dialect:
-    """Return what ``flags`` say about the list."""
+    """Return the ``Dialect`` that the command-line ``flags`` specify."""
     return Dialect(
         form=flags["format"],
         encoding=flags["encoding"],

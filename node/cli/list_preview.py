@@ -1,6 +1,6 @@
 """Finds out what a peer would do with a list of pins, without changing anything.
 
-The rules are the functions that the peer itself calls. The pins that the list has met so far are kept
+The preview calls the same functions as the peer. The pins that have been read so far are kept
 in a temporary database, so a CID that is listed twice is compared with its earlier entry.
 """
 
@@ -45,14 +45,17 @@ _OPTIONS: Final = (
     "shard_size",
 )
 _PARTS: Final = (PinType.SHARD, PinType.CLUSTER_DAG)
-"""These are removed only with the root of their sharded file."""
+"""The pin types of a sharded file's parts. A part is removed only together with the file's root."""
 _ANY_CID: Final = "bafkqaaa"
-"""For a check or a request in which the CID does not matter."""
+"""A placeholder for checks and requests in which the CID does not matter."""
 _NO_PIN: Final = Pin(type=PinType.DATA, replication_factor_min=-1, replication_factor_max=-1)
 
 
 class Change(NamedTuple):
-    """What one entry would do: new, changed, unchanged, removed, refused, or for a path unresolved."""
+    """The effect of one entry.
+
+    ``kind`` is new, changed, unchanged, removed, refused, or unresolved (a path).
+    """
 
     kind: str
     line: int
@@ -82,7 +85,7 @@ def check_addition(entry: Entry) -> None:
 
 
 def catch_up(client: JSONClient) -> None:
-    """Let the peer apply all acknowledged writes, or warn that it could not."""
+    """Wait until the peer has applied all acknowledged writes. Print a warning if that fails."""
     try:
         find_pin(client, _ANY_CID, {"consistency": "linearizable"})
     except Unreachable:
@@ -122,7 +125,10 @@ def changes_of(
 
 
 class _Pinset:
-    """The peer's pinset with the changes of the list so far. It asks for each CID, unless loaded."""
+    """The peer's pinset, with the list's changes so far applied.
+
+    Each CID is requested from the peer separately, unless :meth:`load` has fetched the whole pinset.
+    """
 
     def __init__(self, database: sqlite3.Connection, client: JSONClient) -> None:
         self._database = database
@@ -153,7 +159,10 @@ class _Pinset:
 
 
 def _pin_after(entry: Entry, stored: Pin | None) -> Pin:
-    """Return the pin that a peer would store. The stored factors stand for the peer's defaults."""
+    """Return the pin that a peer would store.
+
+    The replication factors of ``stored`` are used in place of the peer's defaults.
+    """
     fields, now_ns = entry.fields, time.time_ns()
     least, most = fields.get("replication_factor_min"), fields.get("replication_factor_max")
     options = _NO_PIN.replace(
@@ -206,7 +215,7 @@ def _change(entry: Entry, old: Pin | None, new: Pin | None, pinset: _Pinset) -> 
 
 
 def _options_of(pin: Pin) -> dict[str, object]:
-    """A stored expiry has whole seconds, and an empty value equals a missing one."""
+    """Return the options of ``pin`` for comparison. The expiry is cut to seconds; empty values are None."""
     fields = pin_to_json(pin)
     fields["expire_at"] = f"{str(fields['expire_at'])[:19]}Z" if pin.expire_at else None
     return {name: fields[name] or None for name in _OPTIONS}

@@ -36,7 +36,7 @@ class Options:
     enc: str | None = None
     json: bool = False
     force: bool = False
-    """Whether ``--force`` stands before the command's name. Only ``init`` and ``state`` heed it."""
+    """Whether ``--force`` was given before the command's name. Only ``init`` and ``state`` use it."""
     debug: bool = False
     loglevel: str | None = None
 
@@ -154,7 +154,10 @@ class _LevelsText(click.Choice[str]):
 
 
 _NAMES = {field.name for field in fields(Options)} - {"force"}
-"""A command's own ``--force`` stays an argument of that command."""
+"""The names of the shared options.
+
+``force`` is left out, because some commands have their own ``--force``.
+"""
 _FOLDER = click.option(
     "-c",
     "--config",

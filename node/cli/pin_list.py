@@ -103,8 +103,9 @@ def _results(
 def _groups(pins: Sequence[PinFields]) -> Iterator[list[PinFields]]:
     """Yield the pins that can share a request, in their order.
 
-    The lifetime is a part of the URL, and a path has a route of its own. A peer changes the pins of one
-    request at the same time, so a CID with other options than before must wait for the next request.
+    Pins share a request only if they have the same lifetime, because the lifetime is in the URL. An IPFS
+    path needs its own request. A peer applies the pins of one request concurrently, so a CID that is
+    repeated with different options starts a new request.
     """
     group: list[PinFields] = []
     by_cid: dict[str, PinFields] = {}

@@ -68,7 +68,7 @@ def _write(file: Path, lines: Iterable[bytes]) -> None:
     from node.maintenance.whole_file import write_whole_file
 
     try:
-        # Neither a pipe or a device nor the file behind /dev/stdout must be replaced.
+        # Write directly to a pipe, a device or /dev/stdout, because these must not be replaced by a new file.
         is_descriptor = file.is_symlink() and file.is_relative_to("/dev")
         if is_descriptor or (file.exists() and not file.is_file()):
             with file.open("wb") as stream:
@@ -174,7 +174,7 @@ def import_command(
 
 
 def warn_about_pins(tally: PinTally) -> None:
-    """Warn of imported pins that will not stay as they are."""
+    """Warn about imported pins that have expired or have too few allocations."""
     if tally.expired:
         warn(f"{tally.expired} pins have expired. They will be removed, and their content stays")
     if tally.short_of_holders:

@@ -49,7 +49,7 @@ def base_url(host: str) -> str:
 
 
 def _url_of_multiaddr(text: str) -> str:
-    # The package takes long to import, and a client with URLs does not need it.
+    # Imported here because node.config is slow to import, and a client with URLs does not need it.
     from node.config.endpoint import UnixEndpoint, parse_endpoint
 
     try:
@@ -65,7 +65,7 @@ def _url_of_multiaddr(text: str) -> str:
 
 
 def socket_path(url: str) -> str | None:
-    """Return the path in a result of :func:`base_url`, or None if that is no Unix socket."""
+    """Return the socket path in ``url``, a result of :func:`base_url`. Return None for a TCP address."""
     return url.removeprefix(_UNIX_SCHEME) if url.startswith(_UNIX_SCHEME) else None
 
 

@@ -20,11 +20,11 @@ Exchange: TypeAlias = tuple[httpx.Response, AsyncIterator[bytes]]
 """The head of a response, and its body."""
 
 SOCKET_PATH: Final = "socket_path"
-"""The extension of a request that names its Unix socket, if it goes to one."""
+"""The key in an httpx request's ``extensions`` that holds the path of its Unix socket, if any."""
 
 
 class Pools(Generic[_PoolT]):
-    """The connections to all TCP ports, and those to each Unix socket. httpx keeps them apart."""
+    """One connection pool for TCP, and one for each Unix socket. An httpx pool has a fixed socket path."""
 
     def __init__(self, kind: type[_PoolT], *, verify: ssl.SSLContext | bool) -> None:
         most = httpx.Limits(max_connections=limits.MAX_CLIENT_CONNECTIONS)

@@ -37,7 +37,7 @@ class _Object(dict[str, JSONValue]):
 
 
 def _encodable(value: JSONValue) -> JSONValue:
-    """Replace each escape of half a surrogate pair, as Go does."""
+    """Replace each lone surrogate in a string with U+FFFD, as Go does."""
     return re.sub("[\ud800-\udfff]", "\ufffd", value) if isinstance(value, str) else value
 
 
@@ -63,7 +63,7 @@ def read_document(path: Path, findings: Findings) -> dict[str, JSONValue]:
 
 
 def parse_document(content: bytes, path: Path, findings: Findings) -> dict[str, JSONValue]:
-    """Do as :func:`read_document` for the ``content`` of the file."""
+    """Like :func:`read_document`, but parse ``content`` instead of reading the file."""
     try:
         parsed = json.loads(decode_text(content), object_pairs_hook=_Object)
     except (ValueError, RecursionError) as error:
@@ -100,7 +100,7 @@ def _has_secrets(value: JSONValue, depth: int = 3) -> bool:
 
 
 class _Folding:
-    """Gives the keys their usual spelling, and removes the duplicates."""
+    """Normalises the case of known keys, and removes duplicate keys."""
 
     def __init__(self, path: Path, findings: Findings) -> None:
         self._path = path
@@ -133,7 +133,8 @@ class _Folding:
                 problem = "is duplicated, and the first one may be the protection that you mean"
                 self._findings.refuse(self._path, full_name(place, key), problem)
             elif value is None and place and not isinstance(earlier, dict | list):
-                table[key] = earlier  # Go leaves a string, a number or a flag unchanged by null.
+                # In Go, null does not overwrite an earlier string, number or boolean.
+                table[key] = earlier
             else:
                 self._findings.ignored.append(f"the first {full_name(place, key)} of two")
         return table

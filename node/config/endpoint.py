@@ -1,7 +1,7 @@
 """The address of an HTTP server, which service.json gives as a multiaddr.
 
-As in Go (``manet.DialArgs``), a host and a TCP port or the path of a Unix socket say where the server
-is, and the protocols after the port do not. Go ignores ``/https`` and ``/tls`` there. Here they ask for
+As in Go (``manet.DialArgs``), the server's location is a host and a TCP port, or the path of a Unix
+socket. Go ignores all protocols after the port, including ``/https`` and ``/tls``. Here these two enable
 TLS, because an operator who writes them expects an encrypted connection.
 """
 
@@ -16,7 +16,7 @@ from typing import Final, TypeAlias
 from pinstate.multiaddr_check import parse_multiaddr
 
 MAX_SOCKET_PATH_BYTES: Final = 107 if sys.platform == "linux" else 103
-"""``sun_path`` without its last byte."""
+"""Maximum length of a Unix socket's path: the size of ``sun_path`` minus the terminating NUL."""
 _MAX_PORT: Final = 65535
 _MAX_ADDRESS_CHARS: Final = 1024
 
@@ -62,10 +62,10 @@ Endpoint: TypeAlias = TCPEndpoint | UnixEndpoint
 
 
 def parse_endpoint(text: str, *, example_port: int = 9094) -> Endpoint:
-    """Return the place that the multiaddr ``text`` names.
+    """Return the TCP port or Unix socket that the multiaddr ``text`` names.
 
     Raises:
-        ValueError: no HTTP server can be there. The message may show ``example_port``.
+        ValueError: ``text`` is not an HTTP server's address. The message may show ``example_port``.
 
     """
     if len(text) > _MAX_ADDRESS_CHARS:
@@ -77,7 +77,8 @@ def parse_endpoint(text: str, *, example_port: int = 9094) -> Endpoint:
             "an address cannot contain a user or a password; write, for example, "
             f"/ip4/127.0.0.1/tcp/{example_port}"
         )
-    # The package multiaddr would refuse a name with an underscore, as containers have them.
+    # Parsed by hand, because the multiaddr package refuses host names with an underscore. Containers often
+    # have such names.
     match text.rstrip("/").split("/"):
         case ["", "ip6zone", zone, "ip6" as kind, address, "tcp", port, *later]:
             host = f"{_ip_address(kind, address)}%{_ascii_name(zone)}"

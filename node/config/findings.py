@@ -14,7 +14,7 @@ _MAX_LISTED: Final = 100
 
 
 class ConfigErrors(ConfigError):
-    """Several reasons, one per line. ``source`` and ``key`` are those of the first."""
+    """Several configuration errors, one per line. ``source`` and ``key`` come from the first error."""
 
     def __init__(self, reasons: Sequence[ConfigError]) -> None:
         self.source, self.key = reasons[0].source, reasons[0].key
@@ -33,14 +33,14 @@ class Findings:
 
     @contextmanager
     def checking(self, source: Path | str, key: str) -> Iterator[None]:
-        """Turn a ValueError of the block into a refusal of ``key``."""
+        """Record a ValueError raised in the ``with`` block as a refusal of ``key``."""
         try:
             yield
         except ValueError as error:
             self.refuse(source, key, str(error))
 
     def raise_refusals(self) -> None:
-        """Raise a ConfigError with all reasons, if there is one."""
+        """Raise one ConfigError that lists all refusals, if there are any."""
         if self.refusals:
             raise ConfigErrors(self.refusals)
 

@@ -45,7 +45,7 @@ class Folder:
             return own
         if named := environ.get("IPFS_CLUSTER_PATH"):
             return _folder_at(named)
-        # Nobody named this folder, so no command may touch it while a Go peer uses it.
+        # The user did not choose this folder explicitly, so use it only if it has no data of a Go peer.
         return go if _has_peer(go) and not _has_go_data(go) else own
 
     @property
@@ -139,7 +139,8 @@ class Folder:
             )
         if data_folder == self.raft or not data_folder.is_relative_to(self.path):
             return
-        of_go = data_folder.relative_to(self.path)  # Go begins at its working directory.
+        # Go resolves a relative path against its working directory.
+        of_go = data_folder.relative_to(self.path)
         if not data_folder.exists() and os.path.isfile(of_go / "raft.db"):  # noqa: PTH113
             raise FolderError(
                 f"{of_go.absolute()} has the Raft log of a Go peer, which began the relative "
@@ -162,7 +163,7 @@ def _has_go_data(folder: Folder) -> bool:
     has_store = any(os.path.exists(folder.path / name) for name in _GO_DATA)  # noqa: PTH110
     named = _data_folder_setting(folder)
     data = folder.path / (named or "raft")
-    # Go begins a relative path at its working directory, so its log may be anywhere.
+    # Go resolves a relative path against its working directory, so the Raft log may be anywhere.
     may_be_elsewhere = bool(named) and not Path(named).is_absolute()
     is_ours = os.path.exists(data / "FORMAT")  # noqa: PTH110
     has_log = os.path.isfile(data / "raft.db")  # noqa: PTH113

@@ -13,7 +13,7 @@ from node.errors import ConfigError
 _ID: Final = "CLUSTER_ID"
 _KEY: Final = "CLUSTER_PRIVATEKEY"
 IDENTITY_VARIABLES: Final = frozenset({_ID, _KEY})
-"""They replace identity.json, and not the retired keys of the same names in ``cluster``."""
+"""The variables that override identity.json. They do not set the obsolete keys of ``cluster``."""
 
 
 def identity_of_environment(

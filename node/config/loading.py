@@ -36,7 +36,7 @@ _Values: TypeAlias = Mapping[str, Any]
 """The values of one component. ``node.config.values`` has checked their types."""
 _Tables: TypeAlias = Mapping[tuple[str, ...], _Values]
 _MIN_COMMIT_TIMEOUT_S: Final = 0.005
-"""The least that ``RaftConfig`` allows. hashicorp/raft allows 1 ms."""
+"""The smallest commit timeout that ``RaftConfig`` allows. hashicorp/raft allows 1 ms."""
 
 
 def load_config(
@@ -54,8 +54,8 @@ def load_config(
     An API without a section is off. ``api_listen_multiaddrs`` switches the REST API on; as in Go, the
     environment does not. ``settings`` replace values of service.json (``ServiceJSON.update``).
 
-    A caller that has more to check gives the list ``refusals``. The reasons are then added to it, and the
-    result has a default in place of each malformed value.
+    If the list ``refusals`` is given, errors are appended to it instead of being raised. The result then
+    has a default in place of each malformed value.
 
     Raises:
         ConfigError: the peer must not start with these settings. The message has all reasons.
@@ -203,7 +203,10 @@ def _cluster_config(folder: Folder, table: _Values, own: _Values) -> ClusterConf
 
 
 def _peerstore_path(folder: Folder, name: str) -> Path:
-    """Go puts the file into the folder even if ``name`` is absolute."""
+    """Return the path of the peerstore file ``name``.
+
+    Go puts the file inside ``folder`` even if ``name`` is absolute. That file is used if it exists.
+    """
     of_go = folder.path / name.lstrip("/")
     return of_go if os.path.exists(of_go) else folder.path / name  # noqa: PTH110 - raises no error
 
@@ -256,7 +259,11 @@ def _api_config(name: str, folder: Folder, service: ServiceJSON, tables: _Tables
 
 
 def _cors_methods(table: _Values) -> tuple[str, ...]:
-    """In Go, no methods mean GET, HEAD and POST. Here, an origin with a wildcard gets no POST that way."""
+    """Return the allowed CORS methods.
+
+    As in Go, an empty list means GET, HEAD and POST. Unlike in Go, this default omits POST if an allowed
+    origin contains a wildcard.
+    """
     has_wildcard = any("*" in origin for origin in table["cors_allowed_origins"])
     methods: tuple[str, ...] = table["cors_allowed_methods"]
     return methods or (("GET", "HEAD") if has_wildcard else ("GET", "HEAD", "POST"))
@@ -275,6 +282,6 @@ def _raft_config(table: _Values, own: _Values) -> RaftConfig:
 
 
 def _same_names(config: type[Any], table: _Values) -> dict[str, Any]:
-    """Return the fields of ``config`` that are settings in ``table``, there without the unit ``_s``."""
+    """Return the values in ``table`` for the fields of ``config``. A field ``x_s`` has the key ``x``."""
     keys = {field.name: field.name.removesuffix("_s") for field in fields(config)}
     return {name: table[key] for name, key in keys.items() if key in table}

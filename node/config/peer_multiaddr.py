@@ -46,7 +46,7 @@ def is_cluster_name(text: str) -> bool:
 
 
 def dialable_peer_address(text: str) -> str:
-    """Return the multiaddr ``text``, which a user gave for one peer, with the peer's ID once.
+    """Check a peer's multiaddr that a user gave, and return it with a single peer ID at its end.
 
     Raises:
         ValueError: it is malformed, has no peer ID, or has a transport that is not supported.

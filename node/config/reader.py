@@ -65,10 +65,10 @@ class SettingsReader:
             for name, text in environ.items()
             if name.startswith("CLUSTER_") and name not in IDENTITY_VARIABLES
         }
-        """The variables that no setting has taken yet."""
+        """The ``CLUSTER_`` variables that have not been matched to a setting yet."""
         self._malformed: set[str] = set()
         self._misplaced: dict[str, str] = {}
-        """For each protection that an unknown key resembles, the full name of that key."""
+        """Maps a name in ``PROTECTIONS`` to the full name of an unknown key that resembles it."""
 
     def read_all(self) -> dict[tuple[str, ...], dict[str, Any]]:
         """Return the checked values of each component, by its path."""
@@ -90,7 +90,7 @@ class SettingsReader:
         return ()
 
     def refuse_combination(self, name: str, problem: str) -> None:
-        """Refuse the setting ``name``, unless it only has a default in place of a malformed value."""
+        """Record ``problem`` for the setting ``name``, unless its value was already refused as malformed."""
         if name not in self._malformed:
             self.findings.refuse(self._path, name, problem)
 
@@ -136,7 +136,10 @@ class SettingsReader:
         return table.get(setting.key, setting.default)
 
     def _overrides(self, component: Component, setting: Setting, given: JSONValue) -> bool:
-        """Tell whether the value of a variable counts. In Go, an empty text keeps that of the file."""
+        """Tell whether the variable's value ``given`` overrides the file.
+
+        As in Go, an empty string does not.
+        """
         return not (
             is_unset(setting, given)
             or (setting.kind is Kind.TEXT and not given)
@@ -146,7 +149,7 @@ class SettingsReader:
     def _is_skipped_duration(
         self, component: Component, setting: Setting, value: JSONValue, name: str
     ) -> bool:
-        """Tell whether ``value`` is a malformed duration of Raft. Go only warns about these."""
+        """Tell whether ``value`` is a malformed duration in ``consensus.raft``. Go only warns about those."""
         is_of_raft = component.name == "consensus.raft" and setting.kind is Kind.DURATION
         if is_of_raft and value and isinstance(value, str):
             try:
@@ -213,7 +216,7 @@ class SettingsReader:
                 self._misplaced.setdefault(meant, full_name(place, key))
 
     def _check_protections(self, used: list[tuple[Component, dict[str, Any]]]) -> None:
-        """Refuse each unknown key or variable that resembles a protection which is off."""
+        """Refuse each unknown key or variable that resembles an unset setting in ``PROTECTIONS``."""
         on = {key for _, values in used for key in PROTECTIONS if values.get(key)}
         variables = [
             name
@@ -238,7 +241,7 @@ class SettingsReader:
 
 
 def _api_of(variable: str) -> Component | None:
-    """Return the API with whose prefix ``variable`` begins. Each API has protections of its own."""
+    """Return the API whose prefix ``variable`` starts with. ``PROTECTIONS`` are checked per API."""
     apis = (each for each in COMPONENTS if each.path[0] == "api")
     return next((each for each in apis if variable.startswith(f"{each.env_prefix}_")), None)
 

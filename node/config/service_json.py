@@ -32,7 +32,8 @@ class ServiceJSON:
         """Return a file with all defaults, except for the keys that Go omits when they are empty."""
         service = ServiceJSON(path, {})
         for component in COMPONENTS:
-            if component is not IPFSPROXY:  # It opens all of Kubo's API, so an operator must ask.
+            # The proxy exposes all of Kubo's API, so an operator must enable it explicitly.
+            if component is not IPFSPROXY:
                 service._add_defaults(component)
         return service
 
@@ -58,7 +59,7 @@ class ServiceJSON:
         return self._at(path) is not None
 
     def uses(self, component: Component) -> bool:
-        """Tell whether the settings of ``component`` count.
+        """Tell whether ``component`` is enabled, so that its settings apply.
 
         As in Go, an API, an informer and the allocator need their sections. Go does not start without
         any informer. The oldest folders of this program have none, and run with all defaults.

@@ -59,7 +59,7 @@ class ClusterConfig:
     disable_repinning: bool
     """Whether the pins of a peer that does not respond stay allocated to it."""
     follower_mode: bool = False
-    """Whether this peer decides no change of the pinset."""
+    """Whether this peer refuses to initiate changes of the pinset."""
     no_announce_multiaddrs: tuple[str, ...] = ()
     """Addresses, and networks such as ``/ip4/10.0.0.0/ipcidr/8``, that this peer does not announce."""
     leave_on_shutdown: bool = False
@@ -154,7 +154,7 @@ class APIConfig:
     is_enabled: bool = True
     """False if the section is absent. The API then has no addresses, and is not served over libp2p."""
     listen_key: str = "http_listen_multiaddress"
-    """The name of its addresses in the section, for error messages."""
+    """The key of the listen addresses in this API's section, for error messages."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -171,7 +171,7 @@ class NodeConfig(DeprecatedSettings):
     tracker: TrackerConfig
     metrics: MetricsConfig
     metrics_multiaddr: str = ""
-    """Where the port for Prometheus listens; empty if it is closed."""
+    """The listen address of the Prometheus endpoint. Empty if the endpoint is disabled."""
     data_folder: Path
     """Contains the log, the vote and the snapshots."""
     init_peerset: tuple[str, ...]

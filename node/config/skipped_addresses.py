@@ -17,7 +17,7 @@ _WILDCARDS: Final = {"ip4": "0.0.0.0", "ip6": "::"}  # noqa: S104 - only compare
 
 
 def is_peer_address(text: str) -> bool:
-    """Tell whether ``text`` says where this peer can dial another one, and which one."""
+    """Tell whether ``text`` is a cluster name, or a dialable multiaddr with a peer ID."""
     if not text.startswith("/") or len(text) > _MAX_ADDRESS_CHARS:
         return False
     try:
@@ -27,7 +27,7 @@ def is_peer_address(text: str) -> bool:
 
 
 def without_covered(addresses: tuple[str, ...]) -> tuple[str, ...]:
-    """Leave out each address to listen on for which a wildcard, such as 0.0.0.0, has the same port.
+    """Drop each listen address whose port is also bound by a wildcard address such as 0.0.0.0.
 
     Go listens on both with SO_REUSEPORT. Here the second one would find the port taken.
     """
@@ -41,7 +41,8 @@ def without_covered(addresses: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _is_valid_in_go(text: str) -> bool:
-    if text.startswith("/") and "/udp/" in text:  # The package multiaddr lacks some later parts.
+    # The multiaddr package does not know some of the protocols that follow /udp.
+    if text.startswith("/") and "/udp/" in text:
         return True
     try:
         parse_multiaddr(text)
@@ -60,4 +61,4 @@ SKIPPED_IN: Final[Mapping[str, Callable[[str], bool]]] = {
     "cluster.announce_multiaddress": lambda t: bool(why_cannot_dial(t)) and _is_valid_in_go(t),
     "cluster.peer_addresses": lambda text: not is_peer_address(text) and _is_valid_in_go(text),
 }
-"""For each setting or option with addresses of the swarm, the test whether one is skipped."""
+"""Maps each setting or option with swarm addresses to a function that tells whether to skip an address."""

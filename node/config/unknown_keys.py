@@ -1,4 +1,4 @@
-"""Decides about names that this program does not know.
+"""Decides whether an unknown key in the configuration is a warning or an error.
 
 IPFS Cluster skips every unknown key, so this program only warns about one. The exception is a name that
 was probably meant as a guard: a setting that protects the cluster or its content. To skip that name
@@ -20,15 +20,15 @@ PROTECTIONS: Final = frozenset(
         "unpin_disable",
     }
 )  # fmt: skip
-"""The guards that are off unless they are set. They are also refused in a wrong section."""
+"""The security and safety settings that are off by default. One in the wrong section is an error."""
 GUARDS: Final = PROTECTIONS | {
     "listen_multiaddress", "http_listen_multiaddress", "trusted_peers", "previous_secret",
 }  # fmt: skip
 
 _RETIRED: Final = frozenset({"api.restapi.listen_multiaddress", "cluster.replication_factor"})
-"""Keys of old releases of IPFS Cluster that resemble a key of today."""
+"""Obsolete keys of IPFS Cluster. They resemble current keys, but are not treated as misspellings."""
 _LONGEST_NAME_CHARS: Final = 40
-"""Longer keys are not shown, since one could be a misplaced secret, which has 64 characters."""
+"""Longest key that a message shows. A longer one could be a misplaced secret, which has 64 characters."""
 _MIN_SIMILARITY: Final = 0.8
 _MIN_PREFIX_CHARS: Final = 7
 
@@ -84,7 +84,7 @@ def probably_meant(name: str, known: Iterable[str]) -> str | None:
 
 
 def protections_in(key: str, value: JSONValue, depth: int = 2) -> Iterator[str]:
-    """Yield the protections that an unknown ``key``, or a key below it, was probably meant to set."""
+    """Yield the ``PROTECTIONS`` that the unknown ``key``, or a key nested in it, probably misspells."""
     if value and (meant := probably_meant(key, sorted(PROTECTIONS))):
         yield meant
     if depth and isinstance(value, dict):

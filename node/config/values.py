@@ -26,7 +26,7 @@ _EXAMPLE_PORTS: Final = {
 }
 _MAX_SHOWN_CHARS: Final = 80
 _SHORTEST_S: Final = 0.001
-"""Go allows any positive duration. A shorter one than this would keep the event loop busy."""
+"""The shortest allowed duration. Go allows any positive one, but a shorter one would busy the event loop."""
 
 
 def check(setting: Setting, value: JSONValue) -> object:
@@ -216,7 +216,8 @@ def _peer_ids(setting: Setting, value: JSONValue) -> object:
 
 def _optional_peer_ids(setting: Setting, value: JSONValue) -> object:
     if value == "":
-        raise _not_allowed(setting, value)  # It could mean null or the empty list.
+        # An empty string is ambiguous: it could mean null or the empty list.
+        raise _not_allowed(setting, value)
     return None if value is None else _peer_ids(setting, value)
 
 

@@ -1,7 +1,7 @@
 """``daemon --bootstrap``: the addresses of members, on a command line that is the same at every start.
 
-Go sets the log aside at each such start. Here the flag only stands for ``init --join``, so it never
-changes a log. ``node.embedding.own_membership`` decides whether the peer joins.
+With this flag, Go moves its Raft log to a backup at every start. Here the flag only acts like
+``init --join``, and never changes a log. ``node.embedding.own_membership`` decides whether the peer joins.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def _others(addresses: Sequence[str], own: PeerID) -> Peerstore:
 
 
 def why_not_joined(addresses: Sequence[str], own: PeerID, members: Collection[PeerID]) -> str:
-    """Return a warning if a peer that has not left may be expected to join, or else an empty text."""
+    """Return a warning if ``--bootstrap`` unexpectedly does not make this peer join, else ""."""
     named = _others(addresses, own)
     if not named.lines() or not members:
         return ""

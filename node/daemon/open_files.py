@@ -24,7 +24,7 @@ class ConnectionLimits:
 
     swarm: int
     api: int
-    """For each HTTP API."""
+    """The limit for each HTTP API separately."""
 
 
 def allow_connections(*, has_proxy: bool = False) -> ConnectionLimits:

@@ -1,7 +1,8 @@
 """Runs the checks of a daemon's start without starting it, and goes on after each fault.
 
-Nothing in the peer's folder is changed. A fault of the files is a refusal. A fault of the surroundings is a
-warning, because it may be gone at the start. For example, systemd may create the folder of a socket.
+Nothing in the peer's folder is changed. A problem in the peer's files is an error. A problem in its
+environment is a warning, because it may be gone when the daemon starts. For example, systemd may create
+the folder of a socket.
 """
 
 from __future__ import annotations
@@ -87,7 +88,7 @@ def _without_foreign_addresses(config: NodeConfig) -> tuple[NodeConfig, list[str
 
 
 def _why_not_local(address: str) -> str | None:
-    """Return why no socket can have the IP address in ``address``; None if one can, or for a name."""
+    """Return why the IP address in ``address`` cannot be bound. Return None if it can, or for a host name."""
     _, kind, host, *_ = address.split("/")
     if kind not in _FAMILIES:
         return None
@@ -100,7 +101,7 @@ def _why_not_local(address: str) -> str | None:
 
 
 def _faults_of_server(config: APIConfig) -> Iterator[NodeError]:
-    """Try the certificate, and then each address. A TCP address gets a free port for that."""
+    """Yield the errors from loading the certificate and binding each address. TCP binds use a free port."""
     try:
         APIServer.bind(replace(config, listen_multiaddrs=()))
     except ConfigError as error:

@@ -53,12 +53,15 @@ class Daemon:
     folder: Folder
     log: LogOutput
     environ: Mapping[str, str]
-    """The process's variables, and those that flags such as ``--stats`` stand for."""
+    """The environment variables, plus those that flags such as ``--stats`` set."""
     listen_multiaddrs: tuple[str, ...] = ()
     api_listen_multiaddrs: tuple[str, ...] = ()
     bootstrap_multiaddrs: tuple[str, ...] = ()
     log_levels: LogLevels = field(default_factory=LogLevels)
-    """The overall level overrides service.json until the log level is changed there."""
+    """The levels from the command line.
+
+    The overall level overrides service.json until the log level in that file is changed.
+    """
 
     def read_config(self, *, refusals: list[ConfigError] | None = None) -> NodeConfig:
         """Read service.json, and apply the environment and the flags."""
@@ -195,7 +198,8 @@ def _reloader(daemon: Daemon, running: RunningPeer) -> Reloader:
     def build(service: Service, config: NodeConfig) -> ASGIApp:
         if config.api.basic_auth != running.servers[REST_API].config.basic_auth:
             backend.watches.close_all()  # Their passwords were checked only at their start.
-        at_start = running.stored.config.proxy_target  # Its settings need a restart.
+        # A change of the proxy's target needs a restart.
+        at_start = running.stored.config.proxy_target
         return service.build(backend, replace(config, proxy_target=at_start))
 
     return Reloader(

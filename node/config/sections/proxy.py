@@ -23,7 +23,7 @@ _OF_REST_API: Final = {setting.key: setting for setting in RESTAPI.settings}
 
 
 def _own(key: str) -> Setting:
-    """Return a setting of the REST API that the proxy of IPFS Cluster lacks."""
+    """Return a copy of the REST API's setting ``key``, marked as one that IPFS Cluster's proxy lacks."""
     setting = _OF_REST_API[key]
     return replace(setting, meaning=f"{setting.meaning} Not in IPFS Cluster.", is_optional=True)
 
@@ -87,9 +87,9 @@ class ProxyTarget:
     """The IPFS daemon behind the proxy."""
 
     node_multiaddr: str
-    """Empty if there is none."""
+    """The multiaddr of the daemon's API. Empty if the peer has no IPFS daemon."""
     setting: str
-    """The name of the setting with that address, for error messages."""
+    """The name of the setting that ``node_multiaddr`` came from, for error messages."""
     extract_headers_extra: tuple[str, ...]
     extract_headers_path: str
     extract_headers_ttl_s: float
@@ -140,7 +140,7 @@ def proxy_contradictions(tables: _Tables) -> Iterator[tuple[str, str]]:
         yield "api.ipfsproxy.extract_headers_path", "must begin with /"
     listening = set()
     for address in table["listen_multiaddress"]:
-        with suppress(ValueError):  # The check of the setting reports it.
+        with suppress(ValueError):  # A malformed address is reported when the setting is checked.
             listening.add(_place(address))
     for key, section in ((_NODE, table), (_CONNECTOR, tables[IPFSHTTP.path])):
         address = section["node_multiaddress"]
@@ -150,7 +150,7 @@ def proxy_contradictions(tables: _Tables) -> Iterator[tuple[str, str]]:
 
 
 def _place(address: str) -> Endpoint:
-    """Return one value for the usual spellings of a port of this machine."""
+    """Return the endpoint of ``address``, normalised so that the usual names of this machine are equal."""
     endpoint = parse_endpoint(address)
     if not isinstance(endpoint, TCPEndpoint):
         return endpoint

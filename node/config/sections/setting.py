@@ -61,7 +61,10 @@ class Setting:
     is_optional: bool = False
     """Go omits it from the file if it is empty."""
     when_absent: JSONValue = None
-    """The value if the section is present without this key, where Go does not take the default."""
+    """The value to use if the section exists but lacks this key.
+
+    Set only where Go does not use the default.
+    """
 
     @property
     def env_name(self) -> str:
