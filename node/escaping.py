@@ -9,7 +9,7 @@ from typing import Final
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 """The last two ranges change the direction of the text that follows, also in other columns."""
 _CONTROL_IN_JSON: Final = re.compile(r"[\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
-"""JSON encoders escape only the other control characters. UTF-8 cannot encode a lone surrogate."""
+"""Control characters that JSON encoders leave unescaped, and lone surrogates, which UTF-8 cannot encode."""
 
 
 def escape_controls(text: str) -> str:
@@ -25,5 +25,5 @@ def escape_json_controls(encoded: str) -> str:
 
 
 def json_text(value: object, *, indent: int | None = None) -> str:
-    """Return ``value`` as JSON, in which the letters of all scripts stay readable."""
+    """Return ``value`` as JSON. Control characters are escaped, but non-ASCII letters are not."""
     return escape_json_controls(json.dumps(value, ensure_ascii=False, indent=indent))

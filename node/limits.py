@@ -39,7 +39,7 @@ MAX_REQUEST_LINE_SLOP_BYTES: Final = 4 * KIB
 MAX_PIN_NAME_BYTES: Final = 255
 """IPFS Cluster's limit for a pin's name."""
 MAX_PIN_CID_BYTES: Final = 1280
-"""The CID of a new pin. Its text has 2 KiB, and so fits into the URLs of later requests."""
+"""Maximum size of a new pin's CID. As text it takes 2 KiB, which fits into the URLs of later requests."""
 MAX_PIN_METADATA_BYTES: Final = 8 * KIB
 """All keys and values of one pin together. They are part of a URL."""
 MAX_QUERY_FIELDS: Final = 128
@@ -48,7 +48,10 @@ MAX_STREAM_CHUNK_PINS: Final = 128
 MAX_PIN_LINE_BYTES: Final = 64 * KIB
 """One pin in the body of ``POST /pins``, with its metadata, allocations and origins."""
 MAX_PIN_JSON_BYTES: Final = 56 * KIB
-"""A new pin in escaped JSON. With the allocations that it gets, its export still fits into such a line."""
+"""Maximum size of a new pin in escaped JSON.
+
+The pin's export, which also has its allocations, then still fits into ``MAX_PIN_LINE_BYTES``.
+"""
 MAX_CONCURRENT_CHANGES: Final = 256
 """Pins of one ``POST /pins`` that are proposed at the same time, and share a few log entries' syncs."""
 MAX_CONCURRENT_STATUSES: Final = 16

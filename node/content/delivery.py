@@ -76,7 +76,7 @@ _POLL_GROWTH: Final = 1.2
 
 
 class BlockSource(Protocol):
-    """Tells which blocks make up the content of a root. For ``IPFSDaemon``, they are its DAG."""
+    """Supplies the blocks to deliver for a root CID. ``IPFSDaemon`` supplies the root's DAG."""
 
     def blocks(self, root: bytes, /) -> AsyncGenerator[tuple[bytes, bytes]]:
         """Yield the CID and data of each block, or raise ``IPFSError``."""
@@ -164,7 +164,7 @@ class Delivery:
         self._directory = directory
         self._holders: dict[PeerID, _Holder] = {}
         self._small: list[_Block] | None = None
-        """The blocks of small content."""
+        """All blocks, if the content is small enough to keep in memory. Otherwise None."""
 
     @property
     def is_small(self) -> bool:
@@ -389,7 +389,7 @@ class Delivery:
                 await self._probe(holder)
             async with aclosing(self._batches()) as batches:
                 async for batch in batches:
-                    # A Go holder hashes all blocks of a stream like the first one.
+                    # A Go holder uses the hash function of a stream's first block for all of its blocks.
                     for _, alike in groupby(sorted(batch, key=_HASH), key=_HASH):
                         await self._send_batch(holder, [block.encoded for block in alike])
                         holder.patience_s = BLOCK_S

@@ -81,7 +81,7 @@ class Duties:
         """Do all duties until cancelled."""
         async with trio.open_nursery() as nursery:
             if not self._pins.is_follower:
-                # Each of the two can take hours in a large pinset, so neither waits for the other.
+                # Expiry and re-pinning can each take hours in a large pinset, so they run as separate tasks.
                 nursery.start_soon(self._repeat, self._remove_expired)
                 if not self._config.disable_repinning:
                     nursery.start_soon(self._repeat, self._replace_lost)

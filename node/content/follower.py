@@ -1,4 +1,4 @@
-"""``cluster.follower_mode``: a peer that decides no change of the pinset.
+"""``cluster.follower_mode``: a peer that initiates no change of the pinset.
 
 As in Go, such a peer still votes, stores the pins that are allocated to it, and changes the members. As a
 leader it commits the writes of other members. It refuses a write before it does any part of it.

@@ -38,10 +38,10 @@ from pinstate import go_msgpack
 from pinstate.cid import check_cid_bytes
 
 UNLISTED: Final = " more blocks are not listed"
-"""The end of the last item of a long list of removed blocks. That item is no failure."""
+"""The suffix of the last item in a truncated list of removed blocks. That item does not report a failure."""
 _PUT_BLOCKS: Final = 64
 _PUT_BYTES: Final = 64 * 1024
-"""The blocks of a stream wait in memory until they reach one of these sizes, and are stored together."""
+"""Received blocks are buffered up to ``_PUT_BLOCKS`` blocks or this size, and then stored together."""
 
 
 class ContentServices:

@@ -90,7 +90,7 @@ class Uploads:
             options: the options of the pins. Its CID, mode and ``pin_update`` are ignored.
             is_local: prefer this peer as a holder, and leave it to the others to fetch the content.
             is_pinned: if False, only put the blocks on the members that would hold the pins.
-            unpinned_blocks: what to put there, if not the DAG of a root. A pin always needs the DAG.
+            unpinned_blocks: the blocks to send instead of a root's DAG. Used only without ``is_pinned``.
             note_blocks: called with the number of blocks of each root.
             timeout_s: for each commit.
 

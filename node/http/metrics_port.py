@@ -28,11 +28,15 @@ from node.http.rest.metrics import MetricsHandlers, metrics_response
 from node.http.server.binding import is_local
 
 MAX_CONNECTIONS: Final = 16
-"""They count among ``RESERVED_FILES``. A new client replaces the one that was idle for the longest."""
+"""Maximum number of connections to the metrics port.
+
+These connections are part of ``RESERVED_FILES``. At the limit, a new client replaces the one that has been
+idle longest.
+"""
 
 
 def server_config(config: NodeConfig) -> APIConfig:
-    """Return the settings of the server. Of those of the REST API, only the host names apply."""
+    """Return the settings of the metrics server. Of the REST API's settings, only the host names apply."""
     return replace(
         config.api,
         section="observations.metrics",

@@ -121,7 +121,8 @@ class _AccessControl:
             return
         listening_at, _ = scope.get("server") or ("", None)
         if listening_at.startswith("/") and b"." not in host:
-            # Clients of a Unix socket invent a name, such as "restapi". No public name lacks a dot.
+            # Clients of a Unix socket invent a host name, such as "restapi". A name without a dot is safe,
+            # because every public name has one.
             return
         if self._has_users and b"authorization" in headers:
             self._check_password(headers[b"authorization"], {})

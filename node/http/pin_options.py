@@ -35,7 +35,7 @@ _FILTERS: Final = {
 _MAX_UINT64: Final = 2**64 - 1
 _MAX_INT32: Final = 2**31 - 1
 _ALWAYS_FITS_BYTES: Final = 2048
-"""Texts of this size stay below ``MAX_PIN_JSON_BYTES`` however they are split and escaped."""
+"""A name and metadata up to this total size always fit into ``MAX_PIN_JSON_BYTES``, even when escaped."""
 _JSON_FIELDS: Final = (
     "cid",
     "replication_factor_min",
@@ -151,10 +151,13 @@ def pin_of_json(fields: object, options: Pin, *, now_ns: int) -> Pin:
     changes = {name: value for name in _JSON_FIELDS if (value := getattr(given, name))}
     mode = PinMode(given.mode or options.mode)
     pin = options.replace(**changes, mode=mode, max_depth=DEPTH_OF_MODE[mode])
-    if not given.type:  # A whole pin comes from a pinset, and a Go peer accepts longer texts.
+    # A pin with a type comes from an exported pinset. Its texts are not checked, because a Go peer accepts
+    # longer ones.
+    if not given.type:
         _check_texts(pin)
     elif given.replication_factor_min > 0 > given.replication_factor_max:
-        # A Go peer accepts a maximum of 64 bits, and stores only 32 of them.
+        # A Go peer accepts a 64-bit maximum but stores only 32 bits, so a huge maximum can be exported as a
+        # negative one.
         pin = pin.replace(replication_factor_max=_MAX_INT32)
     return _accepted(pin, now_ns)
 
@@ -188,7 +191,7 @@ def with_given_options(
 
 
 def _accepted(pin: Pin, now_ns: int) -> Pin:
-    """Return ``pin`` as peers can store and list it. Refuse one that the user cannot want."""
+    """Return ``pin`` in a form that all peers can store and list. Raise ``APIError`` for invalid options."""
     problem = ReplicationFactors(pin.replication_factor_min, pin.replication_factor_max).problem()
     if problem or pin.replication_factor_max > _MAX_INT32:
         raise APIError(400, problem or f"replication factors are at most {_MAX_INT32}")
@@ -201,7 +204,8 @@ def _accepted(pin: Pin, now_ns: int) -> Pin:
         if pin.expire_at < now_ns + NANOSECONDS_PER_S:
             raise APIError(400, "the pin would expire in less than a second")
         if pin.expire_at // NANOSECONDS_PER_S > LAST_TIME_UNIX_S:
-            # The end of 9999 west of Greenwich means "never". A Go member could list no pins with it.
+            # The end of 9999 in a zone west of UTC is in the year 10000 in UTC. One such pin would make a Go
+            # member unable to list any pins.
             return pin.replace(expire_at=LAST_TIME_UNIX_S * NANOSECONDS_PER_S)
     return pin
 

@@ -1,4 +1,4 @@
-"""The HTTP servers of a peer. A row of ``SERVICES`` makes one bind, run, reload and appear in the log."""
+"""The HTTP servers of a peer. Each entry of ``SERVICES`` is bound, run, reloaded and logged."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from node.http.server.server import APIServer
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """What one server answers."""
+    """The description of one HTTP server."""
 
     label: str
-    """The name before its addresses in the report of the start."""
+    """The label of the server's addresses in the startup report."""
     config_in: Callable[[NodeConfig], APIConfig]
-    """Returns the settings of its server. A service that is off has no addresses."""
+    """Returns the server's settings. A disabled service has no addresses."""
     build: Callable[[Backend, NodeConfig], ASGIApp]
-    """Returns its application."""
+    """Returns the server's ASGI application."""
     max_connections: int = limits.MAX_API_CONNECTIONS
 
 

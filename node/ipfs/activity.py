@@ -13,14 +13,14 @@ from pinstate.pin import PinMode
 
 @dataclass(slots=True)
 class Activity:
-    """The numbers since the start of the peer."""
+    """Counters since the peer started."""
 
     pins: Counter[PinMode] = field(default_factory=Counter)
-    """The daemon's pins in its latest list, with the changes of this peer since then."""
+    """The number of pins by mode in the daemon's latest listing, adjusted for this peer's changes since."""
     pin_adds: int = 0
     pin_add_errors: int = 0
     puts: int = 0
-    """Uploads, and streams of blocks from other members."""
+    """The number of uploads, and of block streams received from other members."""
     put_errors: int = 0
     blocks: int = 0
     block_bytes: int = 0
@@ -37,7 +37,7 @@ class Activity:
         self.pins[mode] += 1
 
     def pin_timed_out(self) -> None:
-        """Count the failure of an attempt that was cancelled, and then waited in vain for a block."""
+        """Count a pin attempt as failed because it timed out waiting for a block."""
         self.pin_add_errors += 1
 
     def pinned_at_once(self, count: int) -> None:

@@ -49,7 +49,9 @@ class BlockCommands(Commands):
     # -- content
 
     async def put_blocks(self, blocks: Sequence[tuple[bytes, bytes]]) -> None:
-        """Store each CID with its data, without a pin. Neighbours with alike CIDs take one request.
+        """Store (CID, data) pairs without pinning.
+
+        Consecutive blocks with the same CID format share a request.
 
         Raises:
             IPFSError: also if the hash of some data is not that of its CID.
@@ -100,7 +102,8 @@ class BlockCommands(Commands):
             yield tail
 
         query = {
-            # The daemon's own pin would replace one of the operator, and search for missing blocks.
+            # A pin made by the import would replace the operator's pin of that root, and would search the
+            # network for missing blocks.
             "pin-roots": "false",
             "allow-big-block": "true",
             "stats": "true",
@@ -152,7 +155,10 @@ class BlockCommands(Commands):
         return await self._http.read("block/get", query, timeout_s=self._request_timeout_s)
 
     async def _refs(self, cid: bytes, *, fetch_s: float = 0) -> AsyncGenerator[bytes]:
-        """Yield the CIDs below ``cid``. With ``fetch_s``, wait so long for each missing block."""
+        """Yield the CIDs below ``cid``.
+
+        If ``fetch_s`` is set, wait that many seconds for each missing block.
+        """
         query = {"arg": cid_text(cid), "recursive": "true", "unique": "true"}
         query |= {} if fetch_s else {"offline": "true"}
         timeout_s = fetch_s or self._request_timeout_s
@@ -241,7 +247,7 @@ def _put_query(cid: bytes) -> dict[str, str]:
     codec, multihash = codec_and_multihash(cid)
     hash_code, hash_bytes = hash_of(cid)
     return {
-        # A pin that waits for the block notices it only under the same CID version.
+        # Keep the CID version: a pin that waits for this block notices it only under the same version.
         **({"format": "v0"} if cid == multihash else {"cid-codec": str(Code(codec))}),
         "mhtype": str(Code(hash_code)),
         "mhlen": str(hash_bytes),

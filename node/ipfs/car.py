@@ -18,12 +18,12 @@ from pinstate.cid import check_cid_bytes, read_varint, varint
 
 T = TypeVar("T")
 _Reading: TypeAlias = Generator[None, None, T]
-"""Yields whenever it needs more input."""
+"""A parsing step: a generator that yields whenever it needs more input."""
 
 MAX_BLOCK_BYTES: Final = 4_000_000
-"""A block must fit into one message between IPFS daemons, which has at most 4 MiB."""
+"""Maximum size of a block. A block must fit into one message between IPFS daemons, which is at most 4 MiB."""
 MAX_CID_BYTES: Final = 200
-"""Kubo accepts digests of up to 128 bytes."""
+"""Maximum size of a CID. Kubo accepts digests of up to 128 bytes."""
 MAX_HEADER_BYTES: Final = 64 * 1024
 _V0_PREFIX: Final = b"\x12\x20"
 _V0_BYTES: Final = 34
@@ -49,10 +49,10 @@ class CarReader:
 
     def __init__(self) -> None:
         self.root = b""
-        """Known before the first block is returned."""
+        """The root CID. It is set before the first block is returned."""
         self._unread = bytearray()
         self._position = 0
-        """Of the first unread byte in the file."""
+        """The file offset of the first unread byte."""
         self._found: list[Block] = []
         self._may_end = False
         self._reading = self._read_file()
@@ -98,7 +98,10 @@ class CarReader:
             yield
 
     def _blocks(self, end: int | None) -> _Reading[None]:
-        """Read at least one block, up to the position ``end``, or without an end."""
+        """Read blocks up to the file offset ``end``, or indefinitely if it is None.
+
+        At least one is required.
+        """
         while True:
             section = yield from self._section("a block", MAX_CID_BYTES + MAX_BLOCK_BYTES)
             if end is not None and self._position > end:

@@ -1,4 +1,4 @@
-"""Has the IPFS daemon store the blocks of an uploaded CAR file.
+"""Stores the blocks of an uploaded CAR file on the IPFS daemon.
 
 The daemon makes no pin, so the blocks are as unprotected as those of ``node.ipfs.importer``. It gets
 only whole blocks, in a CAR that this module writes. So it never reads a length that was not checked.

@@ -156,7 +156,7 @@ class IPFSDaemon(BlockCommands):
             raise failure
 
     async def _try_to_connect(self, origin: bytes) -> None:
-        with suppress(IPFSError, ValueError):  # Nobody checked the address.
+        with suppress(IPFSError, ValueError):  # ValueError: the origin may be malformed.
             await self.connect([origin_text(origin)])
 
     async def _update_pin(self, old: bytes, new: bytes) -> bool:
@@ -208,7 +208,8 @@ class IPFSDaemon(BlockCommands):
         try:
             named = await self._ask("pin/add", query, lambda answer: set(answer.get("Pins") or ()))
         except IPFSError as error:
-            # The error names the missing root, which a later call pins and counts alone.
+            # The error names the first missing root, so the roots before it were pinned. A later call pins
+            # and counts the missing one.
             places = (place for place, text in enumerate(texts) if text in str(error))
             self.activity.pinned_at_once(next(places, 0))
             raise

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from pinstate.cid import read_varint, varint
 
 DAG_PB: Final = 0x70
-"""The codec of these blocks, and of all CIDs of version 0."""
+"""The multicodec code of DAG-PB, which every CIDv0 implies."""
 _NUMBER: Final = 0
 _BYTES: Final = 2
 """The two wire types of protobuf that these formats use."""
@@ -46,7 +46,7 @@ class Link(NamedTuple):
     name: bytes
     cid: bytes
     size_bytes: int
-    """The sum of the linked block and all blocks below it."""
+    """The total size of the linked block and all blocks below it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,10 @@ class Node:
 
     links: list[Link]
     fields: Mapping[int, int | bytes]
-    """By their numbers in ``UnixFS``. A repeated field has only its last value."""
+    """The UnixFS fields, keyed by field number (see ``UnixFS``).
+
+    A repeated field keeps only its last value.
+    """
 
     @property
     def file_bytes(self) -> int:

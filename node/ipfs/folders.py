@@ -1,4 +1,4 @@
-"""Gives uploaded folders the blocks that IPFS Cluster's importer gives them.
+"""Rewrites uploaded folders so that they have the same blocks as with IPFS Cluster's importer.
 
 A large folder is *sharded*: it becomes a hash trie (HAMT) of blocks. Kubo decides from its ``Import``
 settings which folders are large, and no option of ``add`` overrides that. So each folder is read back,
@@ -28,9 +28,12 @@ if TYPE_CHECKING:
 
 SHARDING_BYTES: Final = 256 * 1024
 FANOUT: Final = 256
-"""The slots of a shard. Each level of the trie uses one byte of the hash of a name."""
+"""The number of slots in a shard. Each level of the trie uses one byte of a name's hash."""
 _SLOT_CHARS: Final = 2
-"""The name of a link in a shard begins with its slot in hexadecimal. A link to a shard has no more."""
+"""Length of the hexadecimal slot number that begins each link name in a shard.
+
+The entry's name follows the slot number. A link to a child shard has only the slot number.
+"""
 _MURMUR3: Final = 0x22
 _LEVELS: Final = 8
 
@@ -41,10 +44,13 @@ class Folders:
     def __init__(self, ipfs: IPFSDaemon) -> None:
         self._ipfs = ipfs
         self._rewritten: dict[bytes, Link] = {}
-        """By the CID that Kubo gave a folder."""
+        """The link to each rewritten folder, keyed by the CID that Kubo gave the folder."""
 
     async def settle(self, cid: bytes) -> Link | None:
-        """Rewrite the folder ``cid`` if it needs that, and return a link to the new one."""
+        """Rewrite the folder ``cid`` if necessary.
+
+        Return a link to the new folder, or None if it is unchanged.
+        """
         if codec_and_multihash(cid)[0] != DAG_PB:
             return None
         node = await self._read(cid)
@@ -67,7 +73,7 @@ class Folders:
         return new
 
     async def _entries_if_few(self, shard: Node) -> list[Link] | None:
-        """Return the entries of a sharded folder; None if they are enough for its sharding."""
+        """Return the entries of a sharded folder, or None if they exceed ``SHARDING_BYTES``."""
         entries: list[Link] = []
         unread, size_bytes = list(shard.links), 0
         while unread and size_bytes <= SHARDING_BYTES:
@@ -80,7 +86,7 @@ class Folders:
         return entries if size_bytes <= SHARDING_BYTES else None
 
     async def _relink(self, cid: bytes, shard: Node) -> Link | None:
-        """Write ``shard`` with links to the rewritten folders; None if it has no such entry."""
+        """Rewrite ``shard`` to link to the rewritten subfolders. Return None if no link changes."""
         links = []
         for link in shard.links:
             if link.name[_SLOT_CHARS:]:

@@ -55,7 +55,7 @@ class Imported:
     is_root: bool
     """Whether no folder of the upload contains it. A root comes right after its contents."""
     car_bytes: int = 0
-    """The data of all blocks, if they came in a CAR."""
+    """The total size of the blocks' data, if the upload was a CAR."""
 
 
 async def import_files(
@@ -79,7 +79,8 @@ async def import_files(
                 if isinstance(item, Imported):
                     is_complete = item.is_root
                     roots += item.is_root
-                    # An answer does not say whether it is about a folder. Hashes of paths save memory.
+                    # Kubo's answer does not say whether an item is a folder, so look it up among the parents
+                    # of earlier items. ``parents`` holds hashes of paths to save memory.
                     if hash(item.name) in parents and (new := await folders.settle(item.cid)):
                         item = replace(item, cid=new.cid, size_bytes=new.size_bytes)
                     if not item.is_root:

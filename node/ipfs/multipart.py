@@ -120,9 +120,9 @@ class _Scanner:
         self._delimiter = f"\n--{boundary}".encode()
         self._unread = b"\n"
         self._header_bytes = 0
-        """How much of ``_unread`` is the end of headers, and no content."""
+        """The number of bytes at the start of ``_unread`` that belong to headers, not to content."""
         self._before_delimiter = b"\r"
-        """Empty if the lines of the body end with a line feed alone."""
+        """The CR that precedes the next delimiter. Empty if the body's lines end with LF alone."""
 
     def feed(self, piece: bytes) -> list[Message | bytes]:
         """Return the headers that end in ``piece``, and the content before and after them."""

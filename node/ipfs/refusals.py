@@ -1,4 +1,4 @@
-"""Tells the errors of Kubo that the client of an upload caused. Kubo answers all errors with 500."""
+"""Recognises the Kubo errors that an upload's client caused. Kubo reports every error with status 500."""
 
 from __future__ import annotations
 
@@ -24,18 +24,21 @@ _BAD_INPUT: Final = re.compile(
     # a block of a CAR, whose decoders have too many messages to list
     "|import failed"
 )
-"""The beginnings of such errors."""
+"""Matches the start of Kubo's error messages for bad input."""
 _DAEMON_FAULT: Final = re.compile(
     "no space left|quota exceeded|file too large|too many open files|permission denied"
     "|read-only file system|input/output error|no such file or directory"
     "|context canceled|deadline exceeded|datastore|leveldb|pebble|badger"
 )
-"""Kubo reports a failed write like a bad block of a CAR."""
+"""Matches failures of the daemon itself.
+
+Kubo reports a failed write with the same prefix as a bad CAR block.
+"""
 
 
 @contextmanager
 def blaming_the_client() -> Iterator[None]:
-    """Raise ``BadUpload`` in place of an ``IPFSError`` that a repeated upload would get again."""
+    """Convert an ``IPFSError`` that the client's input caused into ``BadUpload``."""
     try:
         yield
     except IPFSUnavailable:

@@ -34,7 +34,7 @@ from node.ipfs.dialer import Dialer
 _Handler: TypeAlias = Callable[[Command, Request], Awaitable[ASGIApp]]
 
 _PUTS: Final = ("block/put", "dag/put")
-"""The cluster runs these commands only if they are to pin."""
+"""The commands that the cluster handles only with ``pin=true``. Otherwise they go to the IPFS daemon."""
 _ONLY_POST: Final = {"Allow": "OPTIONS, POST"}
 
 

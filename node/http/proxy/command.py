@@ -29,7 +29,7 @@ _FLAGS: Final = {
     **dict.fromkeys(("", "1", "t", "true"), True),
     **dict.fromkeys(("0", "f", "false"), False),
 }
-"""As Kubo reads a flag, in lower case. A flag without a value is true."""
+"""The values that Kubo accepts for a flag, in lower case. A flag without a value is true."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,7 @@ class Command:
     """A command that the cluster may run."""
 
     name: str
-    """Such as ``pin/add``."""
+    """The command's path below ``/api/v0``, such as ``pin/add``."""
     arguments: tuple[str, ...]
     options: tuple[tuple[str, str], ...]
 
@@ -113,7 +113,7 @@ def command_in(path: bytes, query: bytes, names: Collection[str]) -> Command | N
 
 
 def with_lines_of(command: Command, body: bytes, content_type: str) -> Command:
-    """Return ``command`` with the arguments in a multipart ``body``, which has one on each line.
+    """Return ``command`` with the arguments from a multipart ``body`` added, one argument per line.
 
     Raises:
         APIError, BadUpload: the body is malformed, or there are too many arguments.

@@ -75,7 +75,10 @@ class Listing:
         return _Row(pin.cid_text, type_of(pin), pin.name)
 
     def _pages(self, state: PinState) -> Iterator[list[_Row]]:
-        """Yield the wanted pins. This reads three fields of each, which is faster than decoding it."""
+        """Yield the matching pins.
+
+        For speed, this reads three fields of each pin instead of decoding it fully.
+        """
         for page in state.pages():
             pins = (pin_pb2.Pin.FromString(value) for _, value in page)
             rows = (
@@ -99,5 +102,5 @@ def type_of(pin: Pin) -> str:
 
 
 def _type(max_depth: int, *, is_meta: bool) -> str:
-    """The root of a sharded file has no depth, but its shards hold all of its content."""
+    """Return Kubo's pin type. A sharded file's root has depth 0, but counts as recursive."""
     return "recursive" if max_depth or is_meta else "direct"

@@ -30,7 +30,7 @@ from pinstate.cid import cid_text, cid_texts
 from pinstate.pin import Pin
 
 _NOT_PINNED: Final = "not pinned or pinned indirectly"
-"""The text of Kubo, which programs look for."""
+"""Kubo's error message. Client programs match on this exact text."""
 
 
 class PinCommands:
@@ -81,7 +81,10 @@ class PinCommands:
         return json_response({"Pins": cid_texts(cids)})
 
     async def update(self, command: Command, _request: Request) -> ASGIApp:
-        """Pin the second argument with the options of the first, which goes when the second is stored."""
+        """Pin the second path with the options of the first.
+
+        Unless ``unpin=false`` is given, the old pin is removed once the new content is stored.
+        """
         if len(command.arguments) != 2:  # noqa: PLR2004 - the old and the new path
             raise APIError(400, 'the two arguments "from-path" and "to-path" are required')
         is_unpinned, timeout_s = (
@@ -142,7 +145,7 @@ def _last_expiry(pins: Sequence[Pin]) -> int | None:
 async def _change_each(
     cids: Sequence[bytes], change: Callable[[bytes], Awaitable[None]], done: str
 ) -> bytes:
-    """Change the pins in their order, and return the last CID. An error says how many were ``done``."""
+    """Change the pins in order, and return the last CID. An error reports how many pins were changed."""
     unique = [*dict.fromkeys(cids)]
     for count, cid in enumerate(unique):
         try:

@@ -12,7 +12,7 @@ from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import JSONObject, Lines, StreamResponse
 
 _AS_KUBO: Final = {404: 500, 409: 500}
-"""Kubo's command line replaces the message of status 404 by "Command not found"."""
+"""Maps our status codes to Kubo's. For a 404, Kubo's command line would only print "Command not found"."""
 
 
 def error_response(failure: Failure) -> Response:

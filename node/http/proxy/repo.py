@@ -33,7 +33,7 @@ class RepoCommands:
         self._backend = backend
 
     async def stat(self, _command: Command, _request: Request) -> ASGIApp:
-        """Add the sizes of the repositories that answer. A daemon that members share counts once."""
+        """Sum the repository sizes of the members that respond. A daemon that members share counts once."""
         members = self._backend.consensus.peers()
         stats = await call_each(self._stat_of, members)
         daemons = {

@@ -38,7 +38,10 @@ _UNSUPPORTED_VALUES: Final = (
 )  # fmt: skip
 """Options of Kubo that change the CID, and that the cluster's uploads lack."""
 _WITHOUT_EFFECT: Final = frozenset({"0", "recursive", "direct"})
-"""Values of these options. IPFS Cluster has a ``mode``, too, and ignores it in an upload."""
+"""Values of ``_UNSUPPORTED_VALUES`` options that are accepted and ignored.
+
+"recursive" and "direct" are values of IPFS Cluster's own ``mode`` option, which an upload ignores.
+"""
 
 
 class UploadCommands:
@@ -52,7 +55,7 @@ class UploadCommands:
         self._config = backend.config
 
     async def add(self, command: Command, request: Request) -> ASGIApp:
-        """Do as ``POST /add``, with the options of Kubo and those of IPFS Cluster."""
+        """Handle ``add`` like ``POST /add``. Accepts the options of both Kubo and IPFS Cluster."""
         _refuse_unsupported(command)
         upload = replace(
             upload_request(_in_cluster_names(command).query, self._config),
@@ -146,7 +149,7 @@ def _refuse_unsupported(command: Command) -> None:
 
 
 def _in_cluster_names(command: Command) -> Command:
-    """Return ``command`` with the options of ``POST /add`` that mean the same as Kubo's."""
+    """Return ``command`` with Kubo's options translated to those of ``POST /add``."""
     has_other_hash = (command.text("hash") or "sha2-256").lower() != "sha2-256"
     version = command.text("cid-version") or ("1" if has_other_hash else "0")
     flags = {
@@ -155,7 +158,7 @@ def _in_cluster_names(command: Command) -> Command:
         "progress": command.flag("progress", "p"),
         "nocopy": command.flag("nocopy"),
         "raw-leaves": command.flag("raw-leaves", default=version == "1" or command.flag("nocopy")),
-        "stream-channels": True,  # Kubo has no other form.
+        "stream-channels": True,  # Kubo always streams its response.
     }
     return command.changed(
         {
@@ -174,7 +177,8 @@ async def _as_kubo(
 ) -> AsyncGenerator[Lines]:
     async with aclosing(batches):
         async for batch in batches:
-            if not is_silent:  # The line of a failure is left out: ``streamed`` adds Kubo's own.
+            # Drop the failure line, because ``streamed`` adds one in Kubo's format.
+            if not is_silent:
                 yield [_added(line) for line in batch if "message" not in line]
 
 

@@ -31,7 +31,7 @@ from node.http.proxy.limits import MAX_FRAMING_BYTES, STALLED_DAEMON_S
 from raft_over_libp2p.raft.single_error import single_error
 
 Headers: TypeAlias = list[tuple[bytes, bytes]]
-"""The names are in lower case."""
+"""HTTP headers as pairs of name and value. The names are in lower case."""
 
 _ResultT = TypeVar("_ResultT")
 
@@ -49,7 +49,7 @@ _NOT_FOR_DAEMON: Final = frozenset({b"host", b"expect", b"content-length", b"tra
 _NOT_FOR_CLIENT: Final = frozenset(
     {b"date", b"access-control-allow-origin", b"access-control-allow-credentials"}
 )
-"""The server adds the date, and only the settings of the proxy say which web pages may read."""
+"""Response headers that are not forwarded. Our server adds the date, and the proxy's settings decide CORS."""
 
 
 class Upstream:
@@ -58,7 +58,10 @@ class Upstream:
     def __init__(
         self, connect: Callable[[], Awaitable[trio.abc.Stream]], host: str, *, has_password: bool
     ) -> None:
-        """``connect`` raises ``IPFSUnavailable``. The daemon does not get the proxy's password."""
+        """``connect`` may raise ``IPFSUnavailable``.
+
+        With ``has_password``, Authorization is not forwarded.
+        """
         self._connect = connect
         self._host = host.encode("ascii")
         self._withheld = _NOT_FOR_DAEMON | ({b"authorization"} if has_password else set())
@@ -98,7 +101,8 @@ class Upstream:
     async def headers_at(self, path: bytes) -> Headers:
         """Return the headers with which the daemon answers a POST to ``path``, or raise ``APIError``."""
         async with self._connection() as stream:
-            with suppress(trio.BrokenResourceError):  # Reading the response reports it.
+            # If the connection broke, reading the response raises the error.
+            with suppress(trio.BrokenResourceError):
                 await stream.send_all(self._head("POST", path, [(b"content-length", b"0")]))
             response = _Response(stream, has_body=False)
             await response.read_head()
@@ -135,7 +139,8 @@ async def _send_request(
         return b"%x\r\n%b\r\n" % (len(piece), piece) if is_chunked and piece else piece
 
     async def to_daemon(data: bytes) -> None:
-        # While this waits, the server reads nothing, so it would not notice that the client has left.
+        # While this write blocks, the server does not read from the client, and so cannot notice a
+        # disconnect. Hence the timeout.
         with trio.move_on_after(STALLED_DAEMON_S):
             return await stream.send_all(data)
         raise _broken(f"it has read nothing for {STALLED_DAEMON_S:g} s")
@@ -169,7 +174,10 @@ async def _relay(response: _Response, send: Send) -> None:
 
 
 async def _in_time(step: Awaitable[_ResultT]) -> _ResultT:
-    """Limit a wait for the client. The server's own limit covers only one direction at a time."""
+    """Await ``step`` with a timeout for a stalled client.
+
+    The server's timeout covers one direction at a time.
+    """
     with trio.move_on_after(limits.STALLED_CLIENT_S):
         return await step
     raise APIError(408, "the client has stalled", outcome="unknown")
@@ -187,7 +195,7 @@ class _Response:
 
     def __init__(self, stream: trio.abc.ReceiveStream, *, has_body: bool) -> None:
         self.status = 0
-        """0 until the head is complete."""
+        """The HTTP status code, or 0 until the headers are complete."""
         self.headers: Headers = []
         self.trailers: Headers = []
         self.is_complete = False
@@ -198,7 +206,7 @@ class _Response:
         self._parser = HttpResponseParser(self)
         self._body: list[bytes] = []
         self._framing_bytes = 0
-        """Received since the last byte of the body."""
+        """The number of bytes received since the last byte of the body."""
 
     async def read_head(self) -> None:
         while not self.status:

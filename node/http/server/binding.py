@@ -46,7 +46,7 @@ class Binding:
         return cls(bound, bound.getsockname()[:2])
 
     def url(self, scheme: str) -> str:
-        """Return the URL for clients. That of a Unix socket does not show the ``scheme``."""
+        """Return the URL for clients. A Unix socket's URL begins with ``unix://``, whatever ``scheme`` is."""
         host, port = self.address
         if port is None:
             return f"unix://{host}"

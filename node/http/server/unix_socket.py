@@ -1,8 +1,8 @@
 """The file of a listening Unix socket, which a crash leaves behind.
 
 1. A file is removed only if it is a socket that refuses connections. A symbolic link is not followed.
-2. A socket also refuses between ``bind`` and ``listen``. So a peer holds a lock on the folder for these
-   two calls, and from the test of a file until its removal. Without the lock it removes nothing.
+2. A socket also refuses connections between ``bind`` and ``listen``. So a peer locks the folder during
+   these two calls, and also while it tests and removes a file. Without the lock it removes nothing.
 3. The file has the permissions that the umask leaves, as in Go. A client needs the right to write it.
 """
 
@@ -42,7 +42,8 @@ def listen_at(unbound: socket.socket, path: Path, backlog: int) -> None:
 
 def remove_closed(path: Path) -> None:
     """Remove the file of a closed socket, unless another program has taken its name meanwhile."""
-    with _locked(path.parent) as is_locked, suppress(OSError):  # The next start tries again.
+    # If the removal fails, the next start retries it.
+    with _locked(path.parent) as is_locked, suppress(OSError):
         if is_locked and _is_stale(path):
             path.unlink()
 

@@ -1,4 +1,4 @@
-"""Remembers the blocks of an uploaded CAR. Those of a partial DAG cannot be found from its root."""
+"""Records the CIDs in an uploaded CAR, because the blocks of a partial DAG cannot be found from its root."""
 
 from __future__ import annotations
 
@@ -57,5 +57,5 @@ class CarBlocks:
         return True
 
     async def aclose(self) -> None:
-        """Remove the temporary file of a long list."""
+        """Remove the temporary file that holds the CIDs, if there is one."""
         await self._cids.aclose()

@@ -1,4 +1,7 @@
-"""Holds a list of an upload until it is needed. An upload can have millions of files or blocks."""
+"""Buffers a list that an upload produces, on disk if needed.
+
+An upload can have millions of files or blocks.
+"""
 
 from __future__ import annotations
 
@@ -17,9 +20,9 @@ from node.http.errors import APIError
 T = TypeVar("T")
 
 MAX_MEMORY_BYTES: Final = 256 * 1024
-"""More lines than fit in here go to a temporary file."""
+"""Maximum size of the lines kept in memory. Further lines go to a temporary file."""
 MAX_HELD_BYTES: Final = 4 * 1024**3
-"""All lines of one list. A line has about 100 bytes, and the path of its file."""
+"""Maximum total size of one list. A line takes about 100 bytes plus the path of its file."""
 
 
 class HeldLines(Generic[T]):
@@ -67,5 +70,6 @@ class HeldLines(Generic[T]):
     async def aclose(self) -> None:
         """Remove the temporary file."""
         if self._file is not None:
-            with trio.CancelScope(shield=True), suppress(OSError):  # It repeats a failed write.
+            # After a failed write, close() flushes the buffer and fails again.
+            with trio.CancelScope(shield=True), suppress(OSError):
                 await trio.to_thread.run_sync(self._file.close)

@@ -18,7 +18,7 @@ _FLAGS: Final = {
     **dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True),
     **dict.fromkeys(("0", "f", "F", "false", "FALSE", "False"), False),
 }
-"""Go's ``strconv.ParseBool``."""
+"""The values that Go's ``strconv.ParseBool`` accepts."""
 _IGNORED: Final = frozenset({"mode", "pin-update"})
 """Options of a pin that IPFS Cluster ignores in an upload."""
 
@@ -37,7 +37,7 @@ class UploadRequest:
     is_streamed: bool
     """Whether progress is reported at once, and not only after the success."""
     timeout_s: float
-    """For each commit."""
+    """The timeout of each commit."""
 
 
 def upload_request(query: QueryParams, config: APIConfig) -> UploadRequest:

@@ -30,12 +30,12 @@ from pinstate.cid import cid_text
 from raft_over_libp2p.raft.single_error import single_error
 
 _CHECK_AFTER_S: Final = 0.1
-"""The IPFS daemon adds a small file in less time, and then needs no other check."""
+"""How long an upload may produce no output before the IPFS daemon is probed. A small file takes less."""
 _CID: Final = re.compile(r"\b(Qm\w{44}|ba[a-z2-7]{30,})\b")
 
 
 def uploads_of(backend: Backend) -> Uploads:
-    """Return what brings content from the peer's IPFS daemon to its holders."""
+    """Return the ``Uploads`` that copies content from this peer's IPFS daemon to the holders."""
     return Uploads(
         backend.consensus,
         backend.pins,
@@ -94,9 +94,8 @@ class Uploader:
         self, request: UploadRequest, roots: list[bytes], car: CarBlocks | None
     ) -> list[list[PeerID]]:
         def count_blocks(count: int) -> None:
-            if (
-                car is None
-            ):  # ``import_car`` counts the blocks of a CAR, which may be a part of a DAG.
+            # ``import_car`` has already counted the blocks of a CAR, which may hold only part of a DAG.
+            if car is None:
                 self._ipfs.activity.blocks += count
 
         try:
@@ -117,7 +116,11 @@ class Uploader:
     async def _first_of(
         self, items: AsyncGenerator[Imported | Progress]
     ) -> Imported | Progress | None:
-        """Return the first item. If it is late, check the daemon: one that hangs would take minutes."""
+        """Return the first item.
+
+        If the item is late, probe the IPFS daemon. Otherwise a hung daemon would be noticed only after
+        minutes.
+        """
         item, failure = None, None
 
         async def check_daemon() -> None:
@@ -126,7 +129,8 @@ class Uploader:
             try:
                 with short_question():
                     await self._ipfs.identity()
-            except IPFSError as error:  # If the upload fails too, only its error is raised.
+            except IPFSError as error:
+                # Saved, not raised: if the upload fails too, the upload's error wins.
                 failure = error
                 nursery.cancel_scope.cancel()
 
@@ -143,7 +147,10 @@ class Uploader:
 async def with_failure(
     batches: AsyncGenerator[list[JSONObject]],
 ) -> AsyncGenerator[list[JSONObject]]:
-    """Yield ``batches``, and raise their error without CIDs. After progress, it is a line, too."""
+    """Yield ``batches``. If they fail, raise an ``APIError`` in whose message all CIDs are shortened.
+
+    If a batch has already been yielded, yield the error as a last line before raising it.
+    """
     has_begun = False
     try:
         async with aclosing(batches):
