@@ -15,12 +15,12 @@ from pinstate.pin import Pin
 from pinstate.pin_protobuf import encode_pin
 
 _MAX_PIN_BYTES: Final = MAX_RECORD_BYTES - 4 * KIB
-"""A record of a snapshot also has the CID in base32."""
+"""Maximum size of an encoded pin. It leaves room for the base32 CID in the pin's snapshot record."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Overrides:
-    """Values that all pins get. With 0 or without peers, the pins keep theirs."""
+    """Values that override those of every imported pin. 0 or an empty tuple keeps the pin's own value."""
 
     replication_min: int = 0
     replication_max: int = 0
@@ -33,7 +33,7 @@ class ExportFile:
 
     file: BinaryIO
     report: Callable[[str], None]
-    """Is told how a list was read that is not a current export."""
+    """Called with a summary of how the file was read, unless it is in IPFS Cluster's current JSON."""
     overrides: Overrides = Overrides()
     dialect: Dialect = field(default_factory=Dialect)
 

@@ -54,7 +54,7 @@ class NewPeer:
     settings: Mapping[str, JSONValue] = field(default_factory=dict)
     """Other values of service.json, by their full names."""
     environ: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """Variables to save. The other fields take precedence."""
+    """The environment variables to save in service.json. The other fields take precedence."""
     identity: Identity | None = None
     is_rewritten: bool = False
     """Replace an existing service.json and peerstore; keep the identity, the secret and API passwords."""
@@ -102,10 +102,11 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
             # CLUSTER_PEERSTOREFILE may name another file.
             peerstore = str(load_config(new, {}).values["cluster.peerstore_file"])
             founders.merged(to_join).write(folder.path / (peerstore or folder.peerstore))
-            if stored and not folder.identity_json.exists():  # Only the old service.json has it.
+            # The identity exists only in the old service.json, which is replaced next.
+            if stored and not folder.identity_json.exists():
                 stored.save(folder.identity_json)
             new.service_json.replace(folder.service_json)
-            if not stored:  # CLUSTER_PRIVATEKEY must not destroy a key.
+            if not stored:  # Never overwrite a stored key with CLUSTER_PRIVATEKEY.
                 new.identity_json.replace(folder.identity_json)
         if created.members:  # The operator asks for a new cluster.
             folder.member_file.unlink(missing_ok=True)
@@ -148,7 +149,7 @@ def _check_unused(folder: Folder, peer: NewPeer) -> None:
 
 
 def _data_folders(folder: Folder, environ: Mapping[str, str]) -> list[Path]:
-    """Return where the log is with and without the variables, even if other settings are refused."""
+    """Return the data folders that apply with and without ``environ``, even if other settings are invalid."""
     try:
         found = {load_config(folder, each, refusals=[]).data_folder for each in ({}, environ)}
     except ConfigError:

@@ -37,7 +37,7 @@ COPY_SUFFIX: Final = ".crdt"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Role:
-    """The place of a converted peer in the new cluster."""
+    """How a converted peer enters the new cluster."""
 
     join: tuple[str, ...] = ()
     """Full multiaddrs of members. Without any, the peer founds the cluster."""
@@ -48,7 +48,7 @@ class Role:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Conversion:
-    """The result of a conversion, or of its rehearsal."""
+    """The result of a conversion or of a dry run."""
 
     peer_id: ServerID
     tally: PinTally
@@ -159,7 +159,7 @@ def _check_crdt(service: ServiceJSON, role: Role) -> None:
 
 
 def _keep_copies(config: NodeConfig) -> None:
-    """Copy the files that this program rewrites, for the way back."""
+    """Back up the files that this program rewrites, so that the operator can return to Go."""
     for file in (config.folder.service_json, config.cluster.peerstore):
         content = read_limited(file) if file.exists() else b""
         replace_file(RealFileSystem(), f"{file}{COPY_SUFFIX}", [content])

@@ -24,19 +24,19 @@ class PinTally:
 
     pins: int = 0
     listed: list[int] = field(default_factory=list)
-    """The pins in each export."""
+    """The number of pins in each export."""
     conflicts: int = 0
-    """How often a pin differed from that of an earlier export."""
+    """The number of pins that differed from the same CID's pin in an earlier export."""
     expired: int = 0
     short_of_holders: int = 0
-    """Pins with fewer allocations than ``replication_factor_min``."""
+    """The number of pins with fewer allocations than ``replication_factor_min``."""
 
 
 @contextmanager
 def collected(
     folder: Path, exports: Sequence[Iterable[Pin]]
 ) -> Iterator[tuple[PinState, PinTally]]:
-    """Yield a pinset with each pin that is in one of ``exports``. It is in ``folder`` meanwhile.
+    """Yield a pinset with the pins of all ``exports``. It is stored temporarily in ``folder``.
 
     Within the first export, the last pin of a CID counts, as in Go. A pin of a further export replaces
     an earlier one only if its timestamp is later.

@@ -28,7 +28,8 @@ def extract_old_identity(folder: Folder) -> None:
     cluster = service.table(("cluster",))
     if not cluster.get("private_key") or service.table(("consensus", "raft")).get("data_folder"):
         return
-    service.findings.raise_refusals()  # Other users may have read the key.
+    # Refuse a faulty service.json. If other users can read the file, they may know the key.
+    service.findings.raise_refusals()
     try:
         Identity.from_json(json.dumps(cluster)).save(folder.identity_json)
     except InvalidIdentity as error:

@@ -23,7 +23,7 @@ from raft_over_libp2p.types import Configuration, Index, ServerID, Term
 
 _FIRST_INDEX: Final = Index(2)
 _FIRST_TERM: Final = Term(1)
-"""Where the snapshot of an import ends, as in Go. No leader has the term 1, so no log has this entry."""
+"""The last term of an imported snapshot, as in Go. No leader has term 1, so no log has a matching entry."""
 
 
 def has_files(data: Path) -> bool:
@@ -98,7 +98,7 @@ def build(parent: Path, own: ServerID, pinset: PinState | None) -> Path:
 
 
 def set_aside(data: Path) -> Path | None:
-    """Rename ``data`` to a backup with a new name, and return that. None if ``data`` has no files."""
+    """Rename ``data`` to a new backup, and return the backup's path. Return None if ``data`` has no files."""
     if not has_files(data):
         return None
     name = f"{data.name}.old-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"

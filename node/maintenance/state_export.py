@@ -34,7 +34,10 @@ class StoredPins:
 
     pinset: PinState
     is_certain: bool
-    """Whether the peer is the only voter. Then it has every write, and commits all of its log."""
+    """Whether the peer is the only voter.
+
+    If so, its log has every write, and all entries will be committed.
+    """
 
     def lines(self) -> Iterator[bytes]:
         """Yield the pins as lines of JSON, in the form of IPFS Cluster's ``state export``."""
@@ -50,7 +53,7 @@ class StoredPins:
 
 @contextmanager
 def stored_pins(folder: Folder) -> Iterator[StoredPins]:
-    """Yield the pins of the peer in ``folder``, which may be a Go peer. It cannot start meanwhile.
+    """Yield the pins of the Python or Go peer in ``folder``. The peer cannot start until the block ends.
 
     Raises:
         FolderError: ``folder`` is not a peer's, or the peer has lost its Raft data.

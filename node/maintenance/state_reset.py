@@ -42,7 +42,7 @@ class Reset:
 
     peer_id: ServerID
     backup: Path | None
-    """None if there was no data."""
+    """The path of the backup, or None if there was no data."""
     remembers_cluster: bool
     """Whether other peers may continue the old cluster, so that this one must not found a new one."""
 
@@ -106,7 +106,10 @@ def install(config: NodeConfig, new: Path) -> Path | None:
 
 
 def take_over_pins_of_go(folder: Folder, own: ServerID, pinset: PinState) -> None:
-    """Let the next start record what the Go peer ``own`` has pinned for ``pinset`` as the cluster's."""
+    """Record which CIDs of ``pinset`` the Go peer ``own`` holds.
+
+    The next start adopts them as cluster pins.
+    """
     held = held_cids(pinset, PeerID.parse(own).multihash)
     replace_file(RealFileSystem(), f"{folder.path}/{PINNED_BY_GO}", held)
 
@@ -121,7 +124,8 @@ def _had_others(config: NodeConfig, own: ServerID) -> bool:
         elif raft_folder.has_files(data):
             with open_data(config, own) as stores:
                 members = get_configuration(stores).ids
-                if not members and not stores.is_fresh:  # It has voted, and has no entries yet.
+                # The peer has voted, but has no log entries yet.
+                if not members and not stores.is_fresh:
                     return True
     except DataDirLocked:
         raise
@@ -138,7 +142,7 @@ def _mark_as_member(folder: Folder) -> None:
 
 
 def _forget_cluster(config: NodeConfig, own: ServerID) -> None:
-    """Remove the two signs by which a peer without Raft data knows that it was a member."""
+    """Remove the evidence of past membership: the member file, and this peer's own entry in the peerstore."""
     stored = _peerstore(config)
     try:
         if own in stored.addresses:

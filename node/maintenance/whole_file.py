@@ -16,7 +16,7 @@ def write_whole_file(
 ) -> None:
     """Write ``parts`` to the file ``path``, with mode 0600. An error leaves an earlier file unchanged.
 
-    ``verify`` gets the complete file before that has its name.
+    ``verify`` is called with the complete temporary file, before it is renamed to ``path``.
 
     Raises:
         OSError: the file cannot be written.
@@ -29,7 +29,8 @@ def write_whole_file(
             synced_bytes = 0
             for part in parts:
                 file.write(part)
-                if file.tell() - synced_bytes >= SNAPSHOT_SYNC_BYTES:  # A peer may share the disk.
+                # Sync in steps, so that one large fsync does not stall a peer on the same disk.
+                if file.tell() - synced_bytes >= SNAPSHOT_SYNC_BYTES:
                     os.fsync(descriptor)
                     synced_bytes = file.tell()
             file.flush()

@@ -107,7 +107,7 @@ def _summarise(
 
 
 def _check_owner(go: GoFolder, peer: PeerFolder) -> None:
-    """Refuse a log that may be another peer's. Go records no owner, so only the members show it."""
+    """Refuse a log that may belong to another peer. Go records no owner, so check the log's members."""
     members = go.state.configuration
     if members.servers and not members.has(peer.peer_id):
         raise FolderError(

@@ -17,7 +17,7 @@ from node.migration.steps import read_file, replace_file
 from raft_over_libp2p.storage.filesystem import FileSystem
 
 Adapt: TypeAlias = Callable[[Mapping[str, bytes]], tuple[dict[str, bytes], list[str]]]
-"""Takes ``PeerFolder.files``. Returns them for the other program, and a note for each change."""
+"""A function that converts ``PeerFolder.files`` for the other program. It also returns a note per change."""
 
 _SERVICE: Final = "service.json"
 _NODE: Final = "node_multiaddress"

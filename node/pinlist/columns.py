@@ -27,7 +27,10 @@ _SPELLINGS: Final = {
     "user_allocations": "userallocations",
     "origins": "origins",
 }
-"""The headers of each field, without case, spaces and punctuation. An earlier spelling wins."""
+"""The accepted headers of each field, normalised by :func:`word_of`.
+
+If several occur, the first listed wins.
+"""
 _FIELDS: Final = {word: field for field, words in _SPELLINGS.items() for word in words.split()}
 _METADATA_KEY: Final = re.compile(r"meta(?:data)?[-_.: ](.+)", re.IGNORECASE)
 _META: Final = "meta-"
@@ -96,7 +99,9 @@ def _read_cell(field: str, text: str, fields: dict[str, Any]) -> None:
     if field == "mode" or (field == "type" and text.lower() in _MODES):
         fields["mode"] = text.lower()
     elif field == "type":
-        if text.lower() != "pin":  # With a type, a row would replace the options that it lacks.
+        # Omit the default type. A record with a type counts as a complete pin, and would reset the options
+        # that the row lacks.
+        if text.lower() != "pin":
             fields[field] = text.lower()
     elif field == "metadata":
         fields[field] = _metadata(text) | fields.get(field, {})

@@ -37,7 +37,10 @@ def take_values(cursor: Cursor) -> Iterator[tuple[int, object]]:
 
 
 def _members(cursor: Cursor, closing: str) -> Iterator[int]:
-    """Take the brackets and the commas. The caller takes a member after each line that is yielded."""
+    """Consume the brackets and commas of an array or object, and yield the line number of each member.
+
+    The caller must consume the member after each yield.
+    """
     cursor.move_to(cursor.at + 1)
     while cursor.skip_space() != closing:
         yield cursor.line
@@ -64,7 +67,7 @@ def _take_value(cursor: Cursor) -> object:
         try:
             value, end = _DECODER.raw_decode(cursor.buffer, cursor.at)
         except json.JSONDecodeError as error:
-            # No token contains a line end, so more text cannot repair an error before one.
+            # No JSON token spans lines, so reading more text cannot fix an error that a newline follows.
             if "\n" not in cursor.buffer[error.pos :]:
                 _check_size(cursor, ahead)
                 cursor.fill(min(2 * ahead, MAX_JSON_PIN_CHARS) + 1)

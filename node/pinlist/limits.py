@@ -7,14 +7,17 @@ from typing import Final
 from node.limits import KIB
 
 CHUNK_BYTES: Final = 16 * KIB
-"""Read from the file at a time. The first chunk decides the encoding."""
+"""The number of bytes read from the file at a time. The encoding is detected from the first chunk."""
 MAX_LINE_CHARS: Final = 64 * KIB
-"""One line of text, or one row of a spreadsheet."""
+"""Maximum length of a line of text, or of a spreadsheet row."""
 MAX_JSON_PIN_CHARS: Final = 8 * KIB * KIB
-"""One pin in JSON. A log entry has at most 1 MiB, and JSON may take six characters for a byte."""
+"""Maximum length of one pin in JSON.
+
+A log entry has at most 1 MiB, and JSON may take six characters a byte.
+"""
 MAX_HEAD_LINES: Final = 100
-"""Lines that are not empty in which the header and the separator of a spreadsheet are looked for."""
+"""The number of non-empty lines that are searched for a spreadsheet's header and separator."""
 MAX_NOTES: Final = 20
-"""Different remarks about one list."""
+"""Maximum number of distinct notes about one list."""
 MAX_SHOWN_CHARS: Final = 80
-"""A bad value in a message."""
+"""Maximum length of a bad value that an error message quotes."""

@@ -37,7 +37,7 @@ _MODE_NOTE: Final = (
 
 
 class _Item(NamedTuple):
-    """A line that is not empty or a comment, or else a value in JSON."""
+    """One JSON value, or one line that is neither empty nor a comment."""
 
     line: int
     text: str = ""
@@ -104,7 +104,7 @@ class LineReader:
         return _plain(line, text)
 
     def _check_line_ends(self, first: Record) -> None:
-        """Refuse what a shell makes of ``echo $(ipfs pin ls)``: all entries on the only line."""
+        """Refuse a list whose entries are all on one line, as ``echo $(ipfs pin ls)`` prints them."""
         words = first.fields.get("name", "").split()[:-1]
         has_others = any(word != first.fields["cid"] and is_target(word) for word in words)
         if has_others and not list(islice(self._items(), 1, 2)):
@@ -154,7 +154,10 @@ class LineReader:
 
     @cached_property
     def _last_wrapper_index(self) -> int:
-        """The folder of ``ipfs add -w`` has no name, and contains the entries before it."""
+        """Return the index of the last folder of ``ipfs add -w``, or 0.
+
+        Such a folder has no name, and contains the entries before it.
+        """
         return max((index for index, name in self._added_names() if name == ""), default=0)
 
     def _is_inside(self, index: int, name: str) -> bool:
@@ -172,7 +175,10 @@ def _named(line: int, text: str) -> Record:
 
 
 def _is_path_in_folder(word: str) -> bool:
-    """Return whether ``word`` ends with the name of a file. Unlike a URL, it may go on after a space."""
+    """Return whether ``word`` is an IPFS path inside a folder.
+
+    Unlike a URL, such a path may contain spaces.
+    """
     if "/" in word and "://" not in word:
         with suppress(ValueError):
             return target_of(word).text.count("/") > _PAIR
@@ -194,7 +200,8 @@ def _plain(line: int, text: str) -> list[Record]:
     if len(set(words)) == 1 or not all(map(is_target, reversed(words))):
         return [_named(line, text)]
     if len(words) == _PAIR:
-        if "/" in words[1] and "/" not in words[0]:  # A CID is named after its URL or IPNS name.
+        # The second word is a URL or a path, and serves as the CID's name.
+        if "/" in words[1] and "/" not in words[0]:
             return [_named(line, text)]
         raise PinListError(
             line,

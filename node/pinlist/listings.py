@@ -10,7 +10,7 @@ from node.pinlist.records import Dialect, Form, PinListError, Record
 from node.pinlist.times import expiry_of
 
 _ADDED: Final = re.compile(r"(?:.*\x1b\[2K)?added (\w+)(?: (.*))?")
-"""With ``2>&1``, a progress bar and the code that erases it come first."""
+"""Matches an "added" line of ``ipfs add``. With ``2>&1``, a progress bar and its erase code precede it."""
 _DECORATION: Final = re.compile(r"[\d.]+ (?:[KMGT]i)?B [/?].*|\d+ pins?|-+(?: +-+)*")
 _PINNED: Final = re.compile(r"pinned (\w+) (recursive|direct)ly")
 REMOTE_STATUSES: Final = ("queued", "pinning", "pinned", "failed")
@@ -37,7 +37,10 @@ _TABLE_CELLS: Final = {
 }
 _ALL_COLUMNS: Final = ["NAME", "MODE", "ALLOCATED", "ADDED", "EXPIRES"]
 _WITHOUT_HEADING: Final = (*(_ALL_COLUMNS[:count] for count in (5, 4, 3, 2)), ["NAME", "CREATED"])
-"""A terminal gets only the columns that fit, and a search has other columns."""
+"""The column layouts to try for a table without a heading.
+
+``raft-node pin ls`` prints only the columns that fit the terminal. A search prints different columns.
+"""
 _TABLE_NOTE: Final = (
     "the table does not show all options of a pin, such as its metadata; `pin ls --json` does"
 )
@@ -96,7 +99,7 @@ def record_of(line: int, text: str, columns: list[str], dialect: Dialect) -> Rec
 
 
 def _unescaped(name: str) -> str:
-    """Kubo prints backslashes and control characters in a name as Go's escapes."""
+    """Undo the Go escapes with which Kubo prints backslashes and control characters in a name."""
     if "\\" in _ESCAPE.sub("", name):
         return name
     return _ESCAPE.sub(lambda found: found[0].encode().decode("unicode_escape"), name)

@@ -36,9 +36,12 @@ class Entry(NamedTuple):
 
     line: int
     position: int
-    """Grows with each entry. It is the line, unless several entries have shared a line."""
+    """A number that increases with each entry.
+
+    It equals ``line``, unless several entries have shared a line.
+    """
     fields: dict[str, Any]
-    """Only what the list gives, in the JSON of IPFS Cluster 1.x. ``cid`` is a CID or an IPFS path."""
+    """The fields that the list gives, in the JSON of IPFS Cluster 1.x. ``cid`` is a CID or an IPFS path."""
     pin: Pin
     """A data pin unless the list gives a type. Replication factors that it does not give are 0.
 
@@ -121,7 +124,10 @@ class PinList:
         return Entry(record.line, position, fields | {"cid": target.text}, pin)
 
     def _is_expired(self, pin: Pin) -> Skip | None:
-        """A peer refuses a pin with less than a second left. Go means "never" by 1970, too."""
+        """Return ``Skip.EXPIRED`` if ``pin`` has less than a second left, because a peer would refuse it.
+
+        As in Go, an expiry of 0 (the year 1970) means "never".
+        """
         if self._clock_ns and pin.expire_at:
             return Skip.EXPIRED if pin.expire_at < self._clock_ns() + NANOSECONDS_PER_S else None
         return None

@@ -24,13 +24,16 @@ class PinListError(NodeError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Dialect:
-    """What a list does not say about itself. With None, the reader finds out or refuses."""
+    """The user's hints on how to read a list. The reader detects a missing form or encoding, or fails."""
 
     form: Literal["plain", "ipfs-pin-ls", "csv"] | None = None
     encoding: str | None = None
     date_order: Literal["dmy", "mdy"] | None = None
     time_zone: tzinfo | None = None
-    """The zone of times that name none. With None, they are read as UTC, with a note."""
+    """The time zone for times that have none.
+
+    If None, such times are read as UTC, and the user gets a note.
+    """
 
 
 class Form(StrEnum):
@@ -65,14 +68,17 @@ class Record(NamedTuple):
     line: int
     form: Form
     fields: dict[str, Any]
-    """As in the JSON of IPFS Cluster 1.x, but ``cid`` may be a path or a URL."""
+    """The pin's fields as in the JSON of IPFS Cluster 1.x, except that ``cid`` may be a path or a URL."""
     skip: Skip | None = None
     problem: str = ""
-    """Why the options of the pin are not known. The CID is good enough to remove the pin."""
+    """Why the pin's options could not be read, if so. The entry can still be used to remove the pin."""
     notes: tuple[str, ...] = ()
     """What the user should know about the options."""
     doubt: str = ""
-    """Why the entry may not be meant as a pin. It is then pinned with a note, but never removed."""
+    """Why the entry may not be meant as a pin, if so.
+
+    Such an entry is pinned with a note, but removes no pin.
+    """
 
 
 def shown(text: str) -> str:

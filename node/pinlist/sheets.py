@@ -28,7 +28,7 @@ _SEP_LINE: Final = re.compile(r'"?sep=(.)"?[,;\t]*', re.IGNORECASE)
 _JSON: Final = re.compile(r'\s*(?:\{|\[\s*(?:[{"\]]|$))')
 _WORD_AND_NAME: Final = re.compile(r"\s*(?:added )?([^\s,;|]+) +(?!\|\s)[^\s,;]")
 _AS_TEXT: Final = re.compile(r'="(.*)"')
-"""A formula that keeps a spreadsheet from converting a value."""
+"""Matches ``="..."``, the formula that keeps a spreadsheet from converting a value."""
 _PAIR: Final = 2
 _OPEN_QUOTE: Final = "a quote is not closed"
 _QUOTE_FIX: Final = 'Write a quote inside a cell as ""'
@@ -47,7 +47,7 @@ class _Row(NamedTuple):
 
     @property
     def is_remark(self) -> bool:
-        """Whether the row is a comment if it has no CID. A spreadsheet may put quotes around one."""
+        """Whether the first cell begins with #, quoted or not. Such a row is a comment if it has no CID."""
         return self.cells[0].startswith("#")
 
 
@@ -69,7 +69,7 @@ def separator_of(text: Text, dialect: Dialect) -> str | None:
 
 
 def _separator_in(line: str) -> str | None:
-    """Return the separator that sets a CID, or the header of the CIDs, apart in ``line``."""
+    """Return the separator that splits ``line`` so that one cell is a CID or the header of the CID column."""
     for separator in sorted(_SEPARATORS, key=line.count, reverse=True):
         cells = [cell.strip().strip('="') for cell in line.split(separator)]
         if (len(cells) > 1 or '"' in line) and any(
@@ -136,7 +136,7 @@ def _header_notes(line: int, header: list[str], fields: list[str]) -> tuple[str,
 def _rows(text: Text, separator: str) -> Iterator[_Row]:
     """Yield each row that is not empty, without empty last cells."""
     start, mark, chars = 0, "", 0
-    # Programs that print tabs do not quote, so a cell may be: "Best of" 2024
+    # Programs that print TSV do not quote cells, so quotes may be literal, as in: "Best of" 2024
     sep, plain = re.escape(separator), f'[^"{re.escape(separator)}]'
     literal = re.compile(rf'(?<![^{sep}])"{plain}++" *+{plain}++(?![^{sep}])')
 
@@ -183,7 +183,11 @@ def _quoted(cell: re.Match[str]) -> str:
 
 
 def _header_and_first_pin(rows: Iterator[_Row]) -> tuple[_Row, _Row | None]:
-    """The header is the row that names the CID, or else a row as wide as the first pin above it."""
+    """Return the header row and the first row with a pin.
+
+    The header is the row that names the CID column. Failing that, it is the row just above the first pin, if
+    that row is at least as wide.
+    """
     above = nothing = _Row(0, [])
     header: _Row | None = None
     for row in rows:
@@ -204,7 +208,7 @@ def _header_and_first_pin(rows: Iterator[_Row]) -> tuple[_Row, _Row | None]:
 
 
 def _fields(header: list[str], first: list[str]) -> list[str]:
-    """Return the field of each column. Without a header for it, the first pin shows the CID's."""
+    """Return the field of each column. If no header names the CID column, find it in the row ``first``."""
     fields = fields_of_header(header)
     found = [index for index, cell in enumerate(first) if resembles_target(cell)]
     if "cid" in fields:
@@ -212,7 +216,7 @@ def _fields(header: list[str], first: list[str]) -> list[str]:
         is_certain = index in found or len(found) != 1 or "cid" in word_of(header[index])
         if is_certain:
             return fields
-        fields[index] = ""  # Such as a column "hash" with checksums.
+        fields[index] = ""  # The column has no CIDs after all, like a column "hash" with checksums.
     if header and len(found) > 1:
         raise ValueError("several columns contain CIDs. Name the right one cid")
     fields += [""] * (max(len(first), found[0] + _PAIR) - len(fields))

@@ -28,7 +28,10 @@ _USUAL_CID_CHARS: Final = 59
 
 
 class Target(NamedTuple):
-    """``text`` is a CID, and ``cid`` its bytes; or it is a path that only an IPFS daemon resolves."""
+    """What an entry pins.
+
+    ``text`` is a CID or an IPFS path. ``cid`` is the binary CID, and empty for a path.
+    """
 
     text: str
     cid: bytes = b""
@@ -115,5 +118,5 @@ def _segments(text: str) -> list[str]:
 
 
 def _dnslink_name(label: str) -> str:
-    """A subdomain gateway writes a domain as one label: a dot is a hyphen, and a hyphen is two."""
+    """Decode a DNSLink name from a subdomain gateway's label, in which "-" means "." and "--" means "-"."""
     return label if "." in label else "-".join(p.replace("-", ".") for p in label.split("--"))

@@ -12,7 +12,7 @@ from node.pinlist.records import PinListError
 
 BOM: Final = "\ufeff"
 _MARKED: Final = ("UTF-32-LE", "UTF-32-BE", "UTF-16-LE", "UTF-16-BE", "UTF-8")
-"""The mark of UTF-32-LE begins with that of UTF-16-LE, so it comes first."""
+"""The encodings with a byte order mark. UTF-32-LE is first because its mark begins with UTF-16-LE's."""
 _BINARY: Final = {
     b"PK\x03\x04": "it is a workbook or a ZIP archive. Save the sheet as CSV",
     b"\xd0\xcf\x11\xe0": "it is an Excel workbook. Save the sheet as CSV",
@@ -42,7 +42,7 @@ class Text:
         return Cursor(self._chunks())
 
     def lines(self) -> Iterator[tuple[int, str]]:
-        """Yield the number and the text of each line. A line above the limit is cut after it."""
+        """Yield the number and the text of each line. A line longer than ``MAX_LINE_CHARS`` is truncated."""
         cursor = self.cursor()
         while cursor.peek(1):
             yield cursor.line, cursor.take_line()
@@ -75,7 +75,10 @@ class Text:
 
 
 def _unmarked_encoding(head: bytes) -> str:
-    """CIDs are ASCII, so UTF-16 has many zeros, and nearly all are in one half of a code unit."""
+    """Guess the encoding of a text without a byte order mark.
+
+    CIDs are ASCII, so UTF-16 has many zero bytes. Nearly all are at even offsets, or nearly all at odd ones.
+    """
     even, odd = head[::2].count(0), head[1::2].count(0)
     if max(even, odd) > max(len(head) // 16, 4 * min(even, odd)):
         return "UTF-16-LE" if odd > even else "UTF-16-BE"
