@@ -37,7 +37,7 @@ MAX_IDENTITY_FILE_BYTES: Final = 64 * 1024
 """Maximum size of the file. An identity takes 200 bytes; one with a large RSA key, below 16 KiB."""
 
 _DATA_BYTES: Final = 64
-"""The data of a private Ed25519 key: the seed and the public key."""
+"""Size of an Ed25519 private key's data, which is the seed followed by the public key."""
 _OLD_DATA_BYTES: Final = 96
 """Until 2019 Go wrote the public key twice. It still accepts that."""
 
@@ -193,7 +193,8 @@ def _identity_of_json(text: str) -> Identity | str:
         return "is not well-formed JSON"
     if not isinstance(fields, dict):
         return "is not a JSON object with id and private_key"
-    fields = {name.casefold(): value for name, value in fields.items()}  # Go matches in any case.
+    # Go matches JSON keys case-insensitively.
+    fields = {name.casefold(): value for name, value in fields.items()}
     peer_id, private_key = fields.get("id"), fields.get("private_key")
     if not isinstance(peer_id, str) or not isinstance(private_key, str):
         return "has no id or no private_key (both must be text)"

@@ -24,12 +24,15 @@ from keys.peer_id import PeerID
 SEED_BYTES: Final = 32
 
 _RSA_BITS: Final = range(2048, 4096 + 1)
-"""Go refuses smaller keys, and py-libp2p larger ones."""
+"""The supported sizes of an RSA key. Go refuses smaller keys, and py-libp2p refuses larger ones."""
 _MAX_RSA_BYTES: Final = 2500
-"""A key of 4096 bits takes at most 2351 bytes. Checking a large key takes seconds."""
+"""Maximum size of an encoded RSA key, because checking a large key takes seconds.
+
+A key of 4096 bits takes at most 2351 bytes.
+"""
 _SECP256K1_BYTES: Final = 32
 _MAX_INLINE_KEY_BYTES: Final = 42
-"""A peer ID contains a ``PublicKey`` message up to this size, and the hash of a larger one."""
+"""Largest ``PublicKey`` message that a peer ID contains as it is. A larger message is hashed."""
 _VARINT_LIMIT: Final = 0x80
 
 

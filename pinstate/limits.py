@@ -10,7 +10,7 @@ MIB: Final = 1024 * KIB
 MAX_CID_TEXT_CHARS: Final = 2 * KIB
 """Maximum length of a CID's text. Real ones have 46 to 110 characters; base58 takes quadratic time."""
 MAX_BASE32_CID_CHARS: Final = 8 * KIB
-"""The same for base32, in which listings show a CID. A request to a Go peer can hold one this long."""
+"""Maximum length of a CID in base32, which listings use. A request to a Go peer can hold one this long."""
 MAX_PEER_TEXT_CHARS: Final = 256
 """Maximum length of a peer ID's text, which is checked before base58 decodes it. Real ones have 52."""
 MAX_MULTIADDR_TEXT_CHARS: Final = 8 * KIB

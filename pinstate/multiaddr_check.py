@@ -102,7 +102,8 @@ def parse_multiaddr(value: bytes | str) -> Multiaddr:
         str(address)
     except (Error, ValueError) as error:
         shown = value[:MAX_DIAGNOSTIC_CHARS]
-        # The package repeats the text, which may have a lone surrogate. No reply could contain that.
+        # The package's error quotes the input, which may contain a lone surrogate. A response could not
+        # encode that.
         cause = str(error).encode(errors="backslashreplace").decode()
         raise ValueError(f"{shown!r} is not a multiaddr: {cause}") from None
     return address

@@ -33,7 +33,7 @@ _READERS: Final[dict[str, tuple[int, Callable[[str], bytes]]]] = {
     "certhash": (_CERTHASH, decode_multibase),
     "http-path": (_HTTP_PATH, lambda text: unquote_to_bytes(text.replace("+", " "))),
 }
-"""The code of a protocol, and the function that reads its value."""
+"""Maps the name of a protocol to its code and the function that parses its value."""
 
 
 def origin_text(origin: bytes) -> str:
@@ -64,7 +64,10 @@ def _text_of(code: int, value: bytes, encoded: bytes) -> str:
 
 
 def _hash_text(value: bytes) -> str:
-    """Use base64, as Go does, unless ``decode_multibase`` would refuse a text of that length."""
+    """Return a hash as multibase text.
+
+    Use base64, as Go does, unless it is too long for ``decode_multibase``.
+    """
     text = "u" + urlsafe_b64encode(value).decode().rstrip("=")
     return (
         text

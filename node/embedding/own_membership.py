@@ -62,7 +62,7 @@ class OwnMembership:
         self.note = AbsenceNote(RealFileSystem(), stored.config.data_folder)
 
     async def run(self) -> None:
-        """Return when this peer has nothing more to do to be a member.
+        """Join or rejoin the cluster if necessary. Return when nothing is left to do.
 
         Raises:
             NodeError: no member added this new peer.
@@ -84,7 +84,8 @@ class OwnMembership:
             departure = await leave(self._consensus, self._client, self.note)
             is_done = departure.outcome is Outcome.DONE
             self._events.add("info" if is_done else "warning", "member", str(departure))
-        elif is_confirmed_member(self._consensus):  # :meth:`run` may not have noticed it yet.
+        elif is_confirmed_member(self._consensus):
+            # :meth:`run` may not have noticed yet that this peer is a member.
             self.note.delete()
 
     async def _join(self) -> None:
@@ -98,7 +99,7 @@ class OwnMembership:
                     f"{address}/p2p/{peer} is this peer itself, not a member of the cluster. Use the "
                     "address that a member's daemon prints: raft-node init --force --join ADDRESS",
                 )
-        # The member that first added a peer which has lost its state may be gone.
+        # A peer that has lost its state asks all members, because the one that first added it may be gone.
         has_lost_state = self._consensus.status().has_lost_state
         joiner = self._joiner(asks_all=has_lost_state, is_non_voter=config.is_non_voter)
         if config.join_multiaddrs:

@@ -9,9 +9,10 @@ The first rule that applies decides:
 1. A Python member has this peer's cluster ID: the peer asks.
 2. The cluster has none of the members in this peer's log: the peer does not ask.
 3. A Go member is at or past the ``Landmark``, and has one of its pins: the peer asks.
-4. A Go member is not: the peer does not ask. If that holds for all members, no lag explains it. The peer
-   then records them in its note, because their log may later grow past the landmark.
-5. The peer asks. A Python leader refuses it if the two have different cluster IDs.
+4. A Go member fails that test: the peer does not ask. If all members fail it, lag is not the cause. The peer
+   then records their IDs in its note, because their log may later grow past the landmark.
+5. No member gives a usable answer: the peer does not ask.
+6. Otherwise the peer asks. A Python leader refuses it if the two have different cluster IDs.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ if TYPE_CHECKING:
 
 _CALL_S: Final = 5.0
 _MEMBER_S: Final = 20.0
-"""For all calls to one member."""
+"""Timeout for all calls to one member together."""
 _START_OVER: Final = (
     "To join it with an empty log, stop this peer, run `raft-node state cleanup`, and start it with "
     "--bootstrap. Its content stays, and `raft-node state export` saves its pins before that"
@@ -130,7 +131,8 @@ class HistoryCheck:
 
     async def _ask_go_member(self, member: PeerID, landmark: Landmark) -> _Answer:
         described = await ask_description(self._client, member)
-        if str(member) not in described.cluster_peers:  # It may have no term yet.
+        # A Go peer that is not a member yet may have no term.
+        if str(member) not in described.cluster_peers:
             return _Answer.SILENT
         end = await self._log_end(member)
         if end is None:

@@ -14,7 +14,7 @@ _LEVELS: Final = {
     "warning": "warning",
     **dict.fromkeys(("error", "dpanic", "panic", "fatal"), "error"),
 }
-"""The levels of Go and of this program. Errors are always logged, because one may say why the daemon ends."""
+"""Maps each accepted level name to our level. Errors are always logged: one may say why the daemon exits."""
 _LOGGERS: Final = {
     **{
         name: f"node.{name}"

@@ -44,7 +44,10 @@ class LogOutput:
             logging.getLogger(name).setLevel(level.upper())
 
     def set_levels(self, levels: LogLevels, default: str) -> None:
-        """Use the levels of a command line. Those of single components outlast :meth:`set_level`."""
+        """Apply the levels from the command line.
+
+        A later :meth:`set_level` keeps the per-component levels.
+        """
         self.set_level(levels.overall or default)
         for name, level in levels.by_logger.items():
             logging.getLogger(name).setLevel(level.upper())

@@ -227,8 +227,9 @@ class Overview:
     async def _ask_members(self) -> tuple[_Answers, Sequence[PeerID], set[str]]:
         """Return the reports of the connected members that answer in time, and this peer's.
 
-        Also return the peers that refuse to answer, because this peer is no member for them. And if
-        this peer lacks a connection, return the members that Go members reach.
+        The second result lists the peers that refuse to answer, because they do not consider this peer a
+        member. The third has the members that Go members reach. It is filled only if this peer is
+        disconnected from some member.
         """
         refusing: list[PeerID] = []
         reached_by_go: set[str] = set()

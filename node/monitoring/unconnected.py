@@ -19,7 +19,7 @@ _SHOWN_PAIRS: Final = 6
 
 
 def link_report(status: RaftStatus) -> dict[str, bool]:
-    """Return True for each connected member, and False for each one that this peer dialled in vain."""
+    """Map each connected member to True, and each member that this peer failed to dial to False."""
     return {
         link.peer: link.is_connected
         for link in status.links.values()
@@ -48,9 +48,10 @@ def unconnected_pairs(
 ) -> list[list[str]]:
     """Return the sorted pairs of running ``members`` that cannot connect.
 
-    ``reports`` has the ``link_report`` of the members that gave one. A member runs if it gave a report,
-    if one shows a connection to it, or if a Go member reaches it. A pair counts if all reports of its two
-    members agree, so a member that has just started and has not dialled yet is in no pair.
+    ``reports`` has the ``link_report`` of the members that gave one. A member is running if it gave a
+    report, if a report shows a connection to it, or if a Go member reaches it. A pair is returned only if
+    every report from its two members shows a failed dial. So a member that reports before it has dialled
+    is in no pair.
     """
     running = {peer for links in reports.values() for peer in links if links[peer]} | set(reports)
     running.update(reached_by_go)

@@ -1,4 +1,4 @@
-"""The file ``ABSENT``, which says that this peer wants to be a member, and may be none.
+"""The file ``ABSENT``, which records that this peer wants to be a member but may not be one.
 
 It lies in the data folder, so it is moved away with the log. ``node.peers.leaving`` has the invariants.
 """
@@ -27,12 +27,15 @@ _MAX_CID_BYTES: Final = KIB
 
 
 class Landmark(msgspec.Struct, frozen=True):
-    """What a cluster had when this peer left. It identifies a cluster that has no ID."""
+    """The cluster's log position and some of its pins when this peer left.
+
+    Identifies a cluster without an ID.
+    """
 
     term: int
-    """The term of a leader."""
+    """The term of this peer's last log entry."""
     index: int
-    """The index of a committed entry."""
+    """This peer's commit index."""
     pins: tuple[tuple[bytes, int], ...]
     """Some pins, each as its CID and the result of :func:`pinned_at_s`."""
 
@@ -43,7 +46,7 @@ class Absence(msgspec.Struct, frozen=True, kw_only=True):
     is_non_voter: bool
     """Whether the peer is to be added without a vote."""
     landmark: Landmark | None = None
-    """None if the peer has not left, but joins for the first time."""
+    """None if the peer is joining for the first time, rather than returning."""
     restarted: tuple[str, ...] = ()
     """The IDs of former members that were found in a cluster without the landmark."""
 

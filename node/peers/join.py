@@ -129,7 +129,7 @@ class Joiner:
     async def rejoin(
         self, until_member: Callable[[], Awaitable[None]], objection: _Objection
     ) -> None:
-        """Have this peer, which has a log, added again. Return when ``until_member`` does.
+        """Ask members to add this peer again, keeping its log. Return when ``until_member`` returns.
 
         It never gives up: the peer may still be a voter that the others need for an election.
         """

@@ -9,7 +9,7 @@ These rules keep leadership from going back and forth:
   network that does not change, each transfer leaves fewer members stranded, and the transfers end.
 - Both peers apply the same test: a member is reached if it answers ``Cluster.ID``. An open
   connection is no evidence, because a frozen member keeps its connections.
-- Two surveys must choose the same voter. The pause between them doubles with each transfer by this
+- Two searches must choose the same voter. The pause between them doubles with each transfer by this
   peer, which slows the transfers down in a network that keeps changing.
 """
 
@@ -34,19 +34,22 @@ if TYPE_CHECKING:
 
 _FIRST_PAUSE_S: Final = 4.0
 _LONGEST_SURVEY_PAUSE_S: Final = 32.0
-"""Between surveys while no voter reaches a silent member, which is then probably down."""
+"""Longest pause between two searches for a better leader.
+
+The pause grows while no voter reaches a silent member, because that member is probably down.
+"""
 _LONGEST_CONFIRMATION_S: Final = 600.0
 _CALM_S: Final = 3600.0
-"""After this time without a transfer by this peer, the confirmation takes ``_FIRST_PAUSE_S`` again."""
+"""After this long without a transfer, the pause before confirming an offer resets to ``_FIRST_PAUSE_S``."""
 _NO_ANSWER: Final = (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError)
 
 
 class _Offer(NamedTuple):
-    """A voter that would be a better leader. A greater offer is a better one."""
+    """A voter that would be a better leader. Offers compare as tuples, and the greatest is the best."""
 
     gain: int
     is_python: bool
-    """A Go leader lacks linearisable reads and non-voters."""
+    """Python voters are preferred, because a Go leader supports neither linearisable reads nor non-voters."""
     voter: PeerID
     stranded: frozenset[PeerID]
     """The members that this voter reaches and the leader does not."""

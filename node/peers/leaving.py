@@ -5,11 +5,11 @@ Invariants
 1. Leaving changes no file but the absence note. The peer keeps its log, its vote and its record of
    pins. So it cannot vote twice, it stays in the same history, and it unpins only on evidence.
 2. The note is durable before the peer asks to be removed, and before a new peer asks to be added.
-   So a peer that is no member through its own doing has the note, wherever it crashed.
+   So a peer that left, or has not finished joining, has the note after a crash at any point.
 3. The note is deleted only when the peer is a member, or when its removal was definitely not done.
 4. A peer with a log asks to be added only while it has the note. A peer that was removed while it
    was down still finds itself in its log, but has no leader. So it writes the note only while it has a
-   leader, and ``peers rm`` lasts.
+   leader. It therefore never undoes a ``peers rm``.
 5. The leader never removes the last voter. The peer does not ask unless a majority of the other
    voters responds, and one of them is connected to the rest of that majority. Otherwise nothing could be
    committed any more, even after its return.
@@ -49,7 +49,10 @@ if TYPE_CHECKING:
     from node.consensus import Consensus
 
 LEAVE_S: Final = 5.0
-"""For all attempts to leave. ``SHUTDOWN_S`` must also cover running requests and the last snapshot."""
+"""Timeout for all attempts to leave.
+
+``SHUTDOWN_S`` must cover this, running requests and the last snapshot.
+"""
 _JOINING_S: Final = 2.0
 _PROBE_S: Final = 1.0
 _TRANSFER_S: Final = 1.5
@@ -76,7 +79,7 @@ class Departure(NamedTuple):
 
 
 async def leave(consensus: Consensus, client: RpcClient, note: AbsenceNote) -> Departure:
-    """Remove this peer within ``LEAVE_S``. It must not be asking to be added any more."""
+    """Remove this peer from the cluster within ``LEAVE_S``. The caller must have stopped asking to join."""
     raft, deadline = consensus.raft, trio.current_time() + LEAVE_S
     if note.exists:  # A leader may be adding this peer right now.
         with trio.move_on_after(_JOINING_S):
@@ -98,20 +101,22 @@ async def leave(consensus: Consensus, client: RpcClient, note: AbsenceNote) -> D
 async def _remove_self(
     consensus: Consensus, client: RpcClient, note: AbsenceNote, deadline: float
 ) -> Departure:
-    """Repeat a removal that was definitely not done, because other members may be leaving, too."""
+    """Remove this peer. Retry while the removal definitely failed, as other members may be leaving too."""
     raft = consensus.raft
     departure = Departure(Outcome.NOT_DONE, "there is no leader")
     with trio.move_on_at(deadline):
         while True:
             if obstacle := await _obstacle(consensus, client):
                 return Departure(Outcome.NOT_DONE, obstacle)
-            if raft.is_leader:  # Otherwise the others wait for an election timeout.
+            # Transfer leadership first, or the others would wait for an election timeout.
+            if raft.is_leader:
                 with suppress(RaftError):
                     await consensus.transfer_leadership(timeout_s=_TRANSFER_S)
             while raft.leader() is None:
                 await raft.changed()
             note.write(absence_of(consensus))
-            # The call ends before the deadline, so that its error tells the outcome.
+            # Let the call time out before the deadline, so that its error says whether the removal may have
+            # happened.
             if (left_s := deadline - trio.current_time() - _RETRY_S) <= 0:
                 return departure
             departure = Departure(Outcome.UNKNOWN, "the leader did not answer in time")
@@ -143,7 +148,7 @@ async def _obstacle(consensus: Consensus, client: RpcClient) -> str:
     if not others:
         return "it is the last voter"
     connected: dict[str, set[str]] = {}
-    """For each voter that responds: itself, and the voters to which it is connected."""
+    """Maps each responding voter to a set of itself and the voters that it is connected to."""
 
     def has_majority() -> bool:
         return any(len(each & connected.keys()) > len(others) / 2 for each in connected.values())
@@ -166,7 +171,7 @@ async def _obstacle(consensus: Consensus, client: RpcClient) -> str:
 
 
 async def _links_of(client: RpcClient, voter: PeerID) -> Mapping[str, bool] | None:
-    """Return whether ``voter`` is connected to each member. A Go peer responds, but does not tell."""
+    """Return whether ``voter`` is connected to each member. Return None if it cannot say (a Go peer)."""
     try:
         reply = await client.call(voter, PEER_REPORT, EMPTY_STRUCT, timeout_s=_PROBE_S)
     except RemoteError:

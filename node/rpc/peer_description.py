@@ -146,7 +146,7 @@ async def ask_description(
 async def ask_peers(
     client: RpcClient, member: PeerID, *, timeout_s: float
 ) -> list[PeerDescription]:
-    """Have ``member`` describe all members. One that it does not reach has an ``error``.
+    """Ask ``member`` to describe all members. The description of an unreachable member has an ``error``.
 
     Raises:
         CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError: ``member`` gave no list.

@@ -62,7 +62,7 @@ class PeerReport:
     content: ContentReport | None = None
     """None from a peer of an earlier release."""
     links: Mapping[str, bool] | None = None
-    """By the ID of a member: whether it is connected. None from a peer of an earlier release."""
+    """Whether the peer is connected to each member, keyed by ID. None if the peer runs an earlier release."""
 
 
 def encode_report(report: PeerReport) -> bytes:

@@ -277,7 +277,7 @@ def own_addresses(
 
 
 def _hides(hidden: str, address: str) -> bool:
-    """Tell whether ``hidden`` is ``address``, or a network such as ``/ip4/10.0.0.0/ipcidr/8`` with it."""
+    """Tell whether ``hidden`` is ``address``, or a network (``/ip4/10.0.0.0/ipcidr/8``) that contains it."""
     network, bits = _ip_of(hidden), hidden.partition("/ipcidr/")[2]
     if network is None or not bits.isdigit() or int(bits) > network.max_prefixlen:
         return hidden == address

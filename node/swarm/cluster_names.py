@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 async def with_peer_ids(
     swarm: PeerSwarm, multiaddrs: Iterable[str], failed: Callable[[str], None]
 ) -> list[str]:
-    """Return ``multiaddrs``, with ``/dnsaddr/NAME/p2p/<ID>`` for each other peer of a cluster name.
+    """Return ``multiaddrs`` with each cluster name expanded to a ``/dnsaddr/NAME/p2p/<ID>`` per other peer.
 
     ``failed`` is called with the reason if a cluster name gives no other peer.
     """

@@ -342,7 +342,7 @@ def storage_error(what: str, cause: Exception) -> StorageError:
     """Return ``DiskFull`` or ``StorageError`` for an error of SQLite or of the file system."""
     is_full = (
         getattr(cause, "errno", None) == errno.ENOSPC
-        # The second code means that the index of the write-ahead log could not grow.
+        # SQLITE_IOERR_SHMSIZE means that the index of the write-ahead log could not grow.
         or getattr(cause, "sqlite_errorcode", 0)
         in {sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_SHMSIZE}
     )

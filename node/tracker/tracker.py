@@ -141,7 +141,10 @@ class IPFSTracker:
             self._operations.close()
 
     async def _open_record(self, stack: AsyncExitStack) -> None:
-        """Wait for space if the disk is full. The peer already votes, and must not end because of that."""
+        """Open the record.
+
+        If the disk is full, wait for space: the peer is already voting, and must not exit.
+        """
         while True:
             try:
                 opening = self.custody.histories.open(self._record_path, inline=self._is_inline)

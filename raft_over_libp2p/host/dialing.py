@@ -97,7 +97,8 @@ class Dialler:
             try:
                 known = self.addresses(peer, addresses)
                 candidates = dict.fromkeys((*known, *self._book.cluster_names))
-                # The reason for an unsupported address is of interest only if there is no other.
+                # Fall back to unsupported addresses only if there are no others, so that the error says why
+                # they cannot be dialled.
                 if not (wanted := list(candidates or (*addresses, *self._book.addresses(peer)))):
                     raise DialFailed(f"no addresses known for {peer}")
                 await self._try_all(peer, wanted, self._dial, failures)
@@ -160,7 +161,7 @@ class Dialler:
         attempt: Callable[[ID, Multiaddr], Awaitable[None]],
         failures: dict[str, str],
     ) -> bool:
-        """Try ``addresses``, one ``DIAL_STAGGER_S`` after another; tell whether one succeeded."""
+        """Try ``addresses``, starting one every ``DIAL_STAGGER_S``. Return whether an attempt succeeded."""
         succeeded = trio.Event()
         async with trio.open_nursery() as nursery:
 
@@ -185,7 +186,10 @@ class Dialler:
         attempt: Callable[[ID, Multiaddr], Awaitable[None]],
         failures: dict[str, str],
     ) -> bool:
-        """Try ``address``, or those behind a ``/dnsaddr``; note in ``failures`` why one failed."""
+        """Try ``address``, or the addresses that a ``/dnsaddr`` resolves to.
+
+        Record errors in ``failures``.
+        """
         text = str(address)
         if unsupported := why_cannot_dial(text):
             failures[text] = unsupported

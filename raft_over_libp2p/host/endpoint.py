@@ -32,12 +32,12 @@ _UNSUPPORTED: Final = {
     "quic": "QUIC",
     "quic-v1": "QUIC",
 }
-"""Names of transports by protocol. Of two protocols in one address, the outer one comes first."""
+"""Maps an unsupported protocol to its name in messages. The first entry that matches an address is used."""
 
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """A TCP port, and what is spoken there below libp2p."""
+    """A host and TCP port, and the layers (TLS, WebSocket) between TCP and libp2p."""
 
     host: str
     port: int

@@ -19,20 +19,20 @@ IDENTIFY_PUSH_S: Final = 5.0
 """For one identify push to all peers, so that a stuck peer does not delay the next push."""
 
 DNSADDR_S: Final = 5.0
-"""To resolve one ``/dnsaddr`` with all names in its records, as in IPFS Cluster."""
+"""Timeout for resolving one ``/dnsaddr``, including nested names, as in IPFS Cluster."""
 MAX_DNSADDR_DEPTH: Final = 4
-"""Names in a chain in which the records of each one name the next, as in go-libp2p."""
+"""Maximum nesting depth of ``/dnsaddr`` names, as in go-libp2p."""
 MAX_DNSADDR_LOOKUPS: Final = 64
-"""Names that are looked up for one ``/dnsaddr``: one for the cluster, and one for each member."""
+"""Maximum number of DNS look-ups for one ``/dnsaddr``. A cluster may need one, plus one for each member."""
 MAX_DNSADDR_RECORDS: Final = 256
-"""Records that are read of one name, and addresses that are kept of all names."""
+"""Maximum number of TXT records read for one name. Also the maximum number of addresses in a result."""
 MAX_DNSADDR_RECORD_BYTES: Final = 640
-"""One record: two domain names of 253 bytes, and a peer ID."""
+"""Maximum size of a TXT record. It fits two domain names of 253 bytes and a peer ID."""
 
 MAX_WEBSOCKET_HANDSHAKE_BYTES: Final = 16 * KIB
-"""The HTTP request or answer that begins a WebSocket connection."""
+"""Maximum size of the HTTP request or response that opens a WebSocket connection."""
 WEBSOCKET_FRAMES_PER_TURN: Final = 64
-"""Frames that are parsed before other tasks run. One read may contain thousands of tiny frames."""
+"""The number of frames to parse before other tasks run. One read may contain thousands of tiny frames."""
 
 INITIAL_WINDOW_BYTES: Final = 256 * KIB
 """The window of a new stream, as yamux defines it."""

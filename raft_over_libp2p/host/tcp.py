@@ -136,7 +136,7 @@ class TCPTransport(ITransport):
 
         Raises:
             CannotConnect: there is no connection on which to try the secret.
-            ConnectionClosedError: only if this peer has two secrets; the other one lacks ``secret``.
+            ConnectionClosedError: the remote peer lacks ``secret``. Raised only if we have two secrets.
 
         """
         try:

@@ -44,7 +44,7 @@ class NoWebSocket(ConnectionClosedError):
     """The other side did not agree on a WebSocket connection."""
 
     def __init__(self, reason: str) -> None:
-        """Name the ``reason``."""
+        """Create the error, with ``reason`` in its message."""
         super().__init__(f"no WebSocket connection: {reason}", transport="websocket")
 
 
@@ -52,7 +52,7 @@ class WebSocketConnection(ReadWriteCloser):
     """One WebSocket connection; one task writes to it and one reads from it."""
 
     def __init__(self, inner: ReadWriteCloser, *, is_dialled: bool) -> None:
-        """Wrap ``inner``. If it ``is_dialled``, call :meth:`upgrade` first."""
+        """Wrap ``inner``. The side that dialled (``is_dialled``) must call :meth:`upgrade` before any I/O."""
         self._inner = inner
         self._protocol = WSConnection(
             ConnectionType.CLIENT if is_dialled else ConnectionType.SERVER
@@ -85,7 +85,7 @@ class WebSocketConnection(ReadWriteCloser):
     def write_nowait(self, data: bytes) -> bool:
         """Like ``TCPConnection.write_nowait``. Use it only after the handshake."""
         if self._has_ended:
-            return False  # The following ``write`` reports it.
+            return False  # The caller then calls ``write``, which raises the error.
         return cast("DirectWriter", self._inner).write_nowait(self._frames(data))
 
     async def read(self, n: int | None = None) -> bytes:
