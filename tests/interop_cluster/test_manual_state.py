@@ -33,9 +33,16 @@ def listed(member: Member) -> dict[str, dict[str, Any]]:
 
 
 def start_go(cluster: Cluster, *members: Member) -> None:
+    """Start Go daemons with CRDT. They panic if a request arrives before they have logged READY."""
+
+    def count_ready() -> int:
+        return sum(member.daemon.said().count("IPFS Cluster is READY") for member in members)
+
     for member in members:
         member.set_language("go")
+    expected = count_ready() + len(members)
     start(*members)
+    cluster.wait_until(lambda: count_ready() == expected, "the Go daemons are ready")
     cluster.wait_until_ready(*members)
 
 
