@@ -7,7 +7,8 @@ there would keep entries that the others lack. At the next snapshot it would unp
 The first rule that applies decides:
 
 1. A Python member has this peer's cluster ID: the peer asks.
-2. The cluster has none of the members in this peer's log: the peer does not ask.
+2. The cluster has none of the members in this peer's log, or has one that rule 4 recorded earlier: the
+   peer does not ask.
 3. A Go member is at or past the ``Landmark``, and has one of its pins: the peer asks.
 4. A Go member fails that test: the peer does not ask. If all members fail it, lag is not the cause. The peer
    then records their IDs in its note, because their log may later grow past the landmark.
