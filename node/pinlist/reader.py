@@ -10,6 +10,7 @@ Invariants:
 
 from __future__ import annotations
 
+import re
 import shutil
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -28,6 +29,8 @@ from pinstate.errors import MalformedPin
 from pinstate.pin import DEPTH_OF_MODE, NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.pin_json import pin_from_json
 
+_OWNER_MARK: Final = re.compile(r"raft-node \w{46,}")
+"""The name that a peer gives its pins on Kubo. It must not replace the name of the cluster's pin."""
 _BARE: Final = Pin(type=PinType.DATA, max_depth=DEPTH_OF_MODE[PinMode.RECURSIVE])
 
 
@@ -106,6 +109,8 @@ class PinList:
         if record.doubt and self._is_cids_only:
             raise ValueError(record.doubt)
         fields = {} if self._is_cids_only or record.skip else record.fields
+        if record.form is Form.KUBO_LS and _OWNER_MARK.fullmatch(str(fields.get("name"))):
+            fields = {name: value for name, value in fields.items() if name != "name"}
         if fields:
             if record.problem:
                 raise ValueError(record.problem)

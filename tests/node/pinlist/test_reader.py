@@ -17,8 +17,10 @@ from node.pinlist.limits import MAX_LINE_CHARS
 from node.pinlist.reader import PinList
 from node.pinlist.records import Dialect, PinListError
 from node.pinlist.times import expiry_of
+from node.tracker.histories import NAME_PREFIX
 from pinstate.pin import PinType
 from pinstate.pin_json import pin_to_json
+from tests.node.fake_ipfs import PEER_IDS
 from tests.node.pinlist.samples import CTL_LINE, EXPORTED, SAMPLES, SITE, A, B, C
 from tests.node.watched_pins import traced_peak
 
@@ -54,6 +56,13 @@ def test_encoding_line_ends_and_chunks_change_nothing(
         data = (mark + sample.text.replace("\n", line_end)).encode(encoding)
 
         assert sample.pins == fields_in(data), sample.text
+
+
+@pytest.mark.parametrize(
+    "listing", ["%s recursive %s", '{"Keys": {"%s": {"Type": "recursive", "Name": "%s"}}}']
+)
+def test_name_that_a_peer_gave_its_pin_on_kubo_is_not_read(listing: str) -> None:
+    assert [{"cid": A, "mode": "recursive"}] == fields_in(listing % (A, NAME_PREFIX + PEER_IDS[0]))
 
 
 def test_exported_pin_keeps_every_field() -> None:
