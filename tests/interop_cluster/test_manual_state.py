@@ -40,6 +40,7 @@ def start_go(cluster: Cluster, *members: Member) -> None:
 
     for member in members:
         member.set_language("go")
+        member.daemon.log.touch()
     expected = count_ready() + len(members)
     start(*members)
     cluster.wait_until(lambda: count_ready() == expected, "the Go daemons are ready")
