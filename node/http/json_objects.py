@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
 from contextlib import aclosing
 from itertools import islice
 from typing import Final, TypeAlias, TypeVar
@@ -46,25 +46,32 @@ def json_response(body: object, headers: dict[str, str] | None = None) -> Respon
 
 
 class StreamResponse:
-    """A response that streams objects as IPFS Cluster does, one per line; 204 if there are none.
+    """A response that streams objects as IPFS Cluster does, one per line. An empty one has ``empty_status``.
 
     An error before the first object is answered as usual. A later one is in the trailer
     ``X-Stream-Error``, which IPFS Cluster's client reads.
     """
 
     def __init__(
-        self, batches: AsyncGenerator[Lines], headers: dict[str, str] | None = None
+        self,
+        batches: AsyncGenerator[Lines],
+        headers: dict[str, str] | None = None,
+        *,
+        empty_status: int = 204,
     ) -> None:
         """Send each of ``batches`` at once, so that the client gets it without delay."""
         self._batches = batches
         self._headers = headers
+        self._empty_status = empty_status
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Send the response (ASGI)."""
         async with aclosing(self._batches) as batches:
             first = await anext(batches, None)
             if first is None:
-                empty = Response(status_code=204, media_type=_MEDIA_TYPE, headers=self._headers)
+                empty = Response(
+                    status_code=self._empty_status, media_type=_MEDIA_TYPE, headers=self._headers
+                )
                 await empty(scope, receive, send)
                 return
             head = Response(media_type=_MEDIA_TYPE, headers=self._headers)
@@ -97,21 +104,37 @@ async def _send_lines(first: Lines, others: AsyncGenerator[Lines], send: Send) -
     return ""
 
 
-async def marked_if_broken(pieces: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
-    """Yield ``pieces`` of a list, and the line ``BROKEN_LIST`` if an error follows the first one.
+async def with_error_line(
+    batches: AsyncGenerator[_ItemT], report: Callable[[Exception], tuple[_ItemT, Exception]]
+) -> AsyncGenerator[_ItemT]:
+    """Yield ``batches``. If they fail after the first one, yield a line about the error before raising.
 
-    Most clients drop the trailer. None can overlook a line that is no JSON.
+    The status 200 has been sent by then, and most clients drop the trailer that holds the error.
+    ``report`` returns that line, and the error to raise.
     """
     has_begun = False
     try:
-        async with aclosing(pieces):
-            async for piece in pieces:
+        async with aclosing(batches):
+            async for batch in batches:
                 has_begun = True
-                yield piece
-    except EXPECTED_ERRORS as error:
-        if has_begun:
-            yield BROKEN_LIST + " ".join(str(error).split()).encode(errors="replace") + b"\n"
-        raise
+                yield batch
+    except EXPECTED_ERRORS as cause:
+        if not has_begun:
+            raise
+        line, error = report(cause)
+    else:
+        return
+    yield line
+    raise error
+
+
+def marked_if_broken(pieces: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
+    """Return ``pieces`` of a list. After an error, the last line is not JSON, so no client overlooks it."""
+
+    def report(error: Exception) -> tuple[bytes, Exception]:
+        return BROKEN_LIST + " ".join(str(error).split()).encode(errors="replace") + b"\n", error
+
+    return with_error_line(pieces, report)
 
 
 class ArrayResponse:

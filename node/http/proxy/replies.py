@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator
-from contextlib import aclosing
 from typing import Final
 
 from starlette.responses import JSONResponse, Response
 
-from node.http.errors import EXPECTED_ERRORS, APIError, Failure
-from node.http.json_objects import JSONObject, Lines, StreamResponse
+from node.http.errors import APIError, Failure
+from node.http.json_objects import JSONObject, Lines, StreamResponse, with_error_line
 
 _AS_KUBO: Final = {404: 500, 409: 500}
 """Maps our status codes to Kubo's. For a 404, Kubo's command line would only print "Command not found"."""
@@ -27,24 +26,13 @@ def streamed(batches: AsyncGenerator[Lines]) -> StreamResponse:
     An error after the first batch is in the trailer, as in Kubo. It is also the last line, because most
     HTTP libraries drop trailers. Kubo's command line reads both.
     """
-    return StreamResponse(_with_error_line(batches), {"X-Chunked-Output": "1"})
+    lines = with_error_line(batches, _report)
+    return StreamResponse(lines, {"X-Chunked-Output": "1"}, empty_status=200)
 
 
-async def _with_error_line(batches: AsyncGenerator[Lines]) -> AsyncGenerator[Lines]:
-    has_begun = False
-    try:
-        async with aclosing(batches):
-            async for batch in batches:
-                has_begun = True
-                yield batch
-    except EXPECTED_ERRORS as error:
-        if not has_begun:
-            raise
-        line = _error_object(Failure.of(error))
-        yield [line]
-        raise APIError(500, str(line["Message"])) from error
-    if not has_begun:
-        yield b""  # Kubo answers 200, not 204.
+def _report(error: Exception) -> tuple[Lines, Exception]:
+    line = _error_object(Failure.of(error))
+    return [line], APIError(500, str(line["Message"]))
 
 
 def _error_object(failure: Failure) -> JSONObject:

@@ -19,7 +19,7 @@ from node.content.uploads import Uploads
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
-from node.http.json_objects import JSONObject
+from node.http.json_objects import JSONObject, with_error_line
 from node.http.upload.car_blocks import CarBlocks
 from node.http.upload.held_lines import HeldLines
 from node.http.upload.request import UploadRequest
@@ -144,26 +144,29 @@ class Uploader:
         return item
 
 
-async def with_failure(
+def with_failure(batches: AsyncGenerator[list[JSONObject]]) -> AsyncGenerator[list[JSONObject]]:
+    """Return ``batches``, whose error names no whole CID. After the first batch, it is also a last line."""
+
+    def report(error: Exception) -> tuple[list[JSONObject], Exception]:
+        return [{"name": "", "cid": None, **Failure.of(error).to_json()}], error
+
+    return with_error_line(_shortening_cids(batches), report)
+
+
+async def _shortening_cids(
     batches: AsyncGenerator[list[JSONObject]],
 ) -> AsyncGenerator[list[JSONObject]]:
-    """Yield ``batches``. If they fail, raise an ``APIError`` in whose message all CIDs are shortened.
-
-    If a batch has already been yielded, yield the error as a last line before raising it.
-    """
-    has_begun = False
+    """Shorten the CIDs in an error, because a client may take any CID in the response for a success."""
     try:
         async with aclosing(batches):
             async for batch in batches:
-                has_begun = True
                 yield batch
     except EXPECTED_ERRORS as cause:
         failure = Failure.of(cause)
         message = _CID.sub(lambda cid: f"...{cid[0][-6:]}", failure.message)
-        error = APIError(failure.status, message, headers=failure.headers, outcome=failure.outcome)
-        if has_begun:
-            yield [{"name": "", "cid": None, **Failure.of(error).to_json()}]
-        raise error from cause
+        raise APIError(
+            failure.status, message, headers=failure.headers, outcome=failure.outcome
+        ) from cause
 
 
 def _to_json(item: Imported | Progress) -> JSONObject:
