@@ -291,13 +291,18 @@ def is_passing(error: sqlite3.Error) -> bool:
     }
 
 
+def is_disk_full(error: Exception) -> bool:
+    """Tell whether an error of SQLite or of the file system means that the disk is full."""
+    # SQLITE_IOERR_SHMSIZE means that the index of the write-ahead log could not grow.
+    codes = {sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_SHMSIZE}
+    return (
+        getattr(error, "errno", 0) == errno.ENOSPC or getattr(error, "sqlite_errorcode", 0) in codes
+    )
+
+
 def storage_error(path: Path, error: sqlite3.Error | OSError) -> StorageError:
     """Return the error to raise if ``path`` cannot be read or written."""
-    is_full = (
-        getattr(error, "errno", None) == errno.ENOSPC
-        or getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_FULL
-    )
-    return (DiskFull if is_full else StorageError)(f"cannot use {path}: {error}")
+    return (DiskFull if is_disk_full(error) else StorageError)(f"cannot use {path}: {error}")
 
 
 def delete(path: Path) -> None:

@@ -4,7 +4,6 @@
 
 from __future__ import annotations
 
-import errno
 import logging
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
@@ -19,6 +18,7 @@ import trio
 from node import limits
 from node.config.folder import PINNED_BY_GO
 from node.consensus.history import History
+from node.pinset.database import is_disk_full
 from pinstate.cid import parse_cid
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import DiskFull, StorageError
@@ -340,10 +340,4 @@ def marks(count: int, mark: str = "?") -> str:
 
 def storage_error(what: str, cause: Exception) -> StorageError:
     """Return ``DiskFull`` or ``StorageError`` for an error of SQLite or of the file system."""
-    is_full = (
-        getattr(cause, "errno", None) == errno.ENOSPC
-        # SQLITE_IOERR_SHMSIZE means that the index of the write-ahead log could not grow.
-        or getattr(cause, "sqlite_errorcode", 0)
-        in {sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_SHMSIZE}
-    )
-    return (DiskFull if is_full else StorageError)(f"{what}: {cause}")
+    return (DiskFull if is_disk_full(cause) else StorageError)(f"{what}: {cause}")

@@ -21,7 +21,7 @@ from pinstate.cid import cid_text
 from pinstate.log_op import LogOp
 from pinstate.pin import PinMode, PinType
 from pinstate.state import PinState
-from raft_over_libp2p.errors import StorageError
+from raft_over_libp2p.errors import DiskFull, StorageError
 from tests.node.fake_ipfs import PEER_IDS, fake_ipfs
 from tests.node.tracker_rig import (
     CONFIG,
@@ -605,6 +605,31 @@ async def test_record_that_cannot_be_opened_ends_the_tracker(tmp_path: Path) -> 
 
         with pytest.raises(StorageError, match="cannot read"):
             await tracker.run()
+
+
+@pytest.mark.parametrize(
+    ("code", "kind"),
+    [
+        (sqlite3.SQLITE_FULL, DiskFull),
+        (sqlite3.SQLITE_IOERR_SHMSIZE, DiskFull),
+        (sqlite3.SQLITE_IOERR_READ, StorageError),
+    ],
+)
+def test_only_a_lack_of_space_is_reported_as_a_full_disk(tmp_path, monkeypatch, code, kind):
+    def connect(*_arguments, **_options):
+        error = sqlite3.OperationalError("it failed")
+        error.sqlite_errorcode = code
+        raise error
+
+    monkeypatch.setattr(sqlite3, "connect", connect)
+
+    with (
+        pytest.raises(StorageError, match="it failed") as raised,
+        PinRecord.open(tmp_path / "pinned"),
+    ):
+        pass
+
+    assert raised.type is kind
 
 
 async def test_tracker_that_starts_on_a_full_disk_waits_for_space(
