@@ -77,8 +77,6 @@ def parse_endpoint(text: str, *, example_port: int = 9094) -> Endpoint:
             "an address cannot contain a user or a password; write, for example, "
             f"/ip4/127.0.0.1/tcp/{example_port}"
         )
-    # Parsed by hand, because the multiaddr package refuses host names with an underscore. Containers often
-    # have such names.
     match text.rstrip("/").split("/"):
         case ["", "ip6zone", zone, "ip6" as kind, address, "tcp", port, *later]:
             host = f"{_ip_address(kind, address)}%{_ascii_name(zone)}"

@@ -53,7 +53,7 @@ class Daemon:
     folder: Folder
     log: LogOutput
     environ: Mapping[str, str]
-    """The environment variables, plus those that flags such as ``--stats`` set."""
+    """The process's environment. A flag such as ``--stats`` is added as its ``CLUSTER_...`` variable."""
     listen_multiaddrs: tuple[str, ...] = ()
     api_listen_multiaddrs: tuple[str, ...] = ()
     bootstrap_multiaddrs: tuple[str, ...] = ()

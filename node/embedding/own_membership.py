@@ -78,7 +78,7 @@ class OwnMembership:
                 await self._connect_to_named_members()
 
     async def stop(self) -> None:
-        """Stop asking to be added. Leave the cluster if ``leave_on_shutdown`` is set."""
+        """Cancel this peer's requests to join the cluster. With ``leave_on_shutdown``, also leave it."""
         self._asking.cancel()
         if self._config.cluster.leave_on_shutdown:
             departure = await leave(self._consensus, self._client, self.note)

@@ -159,7 +159,7 @@ def _check_crdt(service: ServiceJSON, role: Role) -> None:
 
 
 def _keep_copies(config: NodeConfig) -> None:
-    """Back up the files that this program rewrites, so that the operator can return to Go."""
+    """Back up service.json and the peerstore, so that the operator can undo the conversion to Raft."""
     for file in (config.folder.service_json, config.cluster.peerstore):
         content = read_limited(file) if file.exists() else b""
         replace_file(RealFileSystem(), f"{file}{COPY_SUFFIX}", [content])

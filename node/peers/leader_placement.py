@@ -1,4 +1,4 @@
-"""Moves leadership to a voter that reaches members which the leader cannot reach.
+"""Transfers leadership if the leader cannot connect to a member, but another voter can.
 
 Two members behind NAT cannot connect to each other. If one of them leads, the other gets no entries
 and cannot write. Raft does not correct that, because the leader still has a majority.
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from node.consensus import Consensus
 
 _FIRST_PAUSE_S: Final = 4.0
-_LONGEST_SURVEY_PAUSE_S: Final = 32.0
+_LONGEST_SEARCH_PAUSE_S: Final = 32.0
 """Longest pause between two searches for a better leader.
 
 The pause grows while no voter reaches a silent member, because that member is probably down.
@@ -95,7 +95,7 @@ class LeaderPlacement:
             if offer := await self._best_offer():
                 return offer
             pause_s = (
-                min(2 * pause_s, _LONGEST_SURVEY_PAUSE_S) if self._silent() else _FIRST_PAUSE_S
+                min(2 * pause_s, _LONGEST_SEARCH_PAUSE_S) if self._silent() else _FIRST_PAUSE_S
             )
 
     def _silent(self) -> list[PeerID]:

@@ -37,7 +37,7 @@ class Dialect:
 
 
 class Form(StrEnum):
-    """The forms of a list, as they are named to the user."""
+    """The file formats of a pin list. Each value is the text that the command prints after "read as:"."""
 
     PLAIN = "CIDs with optional names"
     PATHS = "IPFS paths or URLs"

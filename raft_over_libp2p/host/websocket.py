@@ -89,7 +89,7 @@ class WebSocketConnection(ReadWriteCloser):
         return cast("DirectWriter", self._inner).write_nowait(self._frames(data))
 
     async def read(self, n: int | None = None) -> bytes:
-        """Return at most ``n`` bytes, or nothing at the end.
+        """Return at most ``n`` bytes, or ``b""`` once the other side has closed the connection.
 
         Raises:
             ConnectionClosedError: the handshake failed, or the connection was lost.
