@@ -324,7 +324,8 @@ def _moves(rest: Caller, first: Daemon) -> None:
 def _without_quorum(rest: Caller, second: Daemon) -> None:
     second.stop(signal.SIGKILL)
     rest("POST /pins/{cid}", D, params={"timeout": "100ms"}, status=None)
-    rest.until(lambda body: not body["ready"], "GET /health/ready")
+    # A new leader that has not committed an entry yet is not ready either, but it still leads.
+    rest.until(lambda body: body.get("reason") == "no-quorum", "GET /health/ready")
     soon = {"timeout": "50ms"}
     assert "no-leader" == rest("POST /pins/{cid}", D, params=soon, status=503)["outcome"]
     rest("GET /allocations", params=soon | {"consistency": "linearizable"}, status=503)
