@@ -45,7 +45,7 @@ def _time_zone(name: str) -> tzinfo | None:
 dialect_options = combined(
     click.option(
         "--format",
-        type=click.Choice(["plain", "ipfs-pin-ls", "csv"]),
+        type=click.Choice(["plain", "ipfs-pin-ls", "ipfs-add-w", "csv"]),
         help="The form of a list that can be read in two ways.",
     ),
     click.option(

@@ -16,7 +16,7 @@ MAX_JSON_PIN_CHARS: Final = 8 * KIB * KIB
 A log entry has at most 1 MiB, and JSON may take six characters a byte.
 """
 MAX_HEAD_LINES: Final = 100
-"""The number of non-empty lines that are searched for a spreadsheet's header and separator."""
+"""The number of non-empty lines from which the form of a whole list is detected, such as CSV."""
 MAX_NOTES: Final = 20
 """Maximum number of distinct notes about one list."""
 MAX_SHOWN_CHARS: Final = 80

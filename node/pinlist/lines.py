@@ -1,10 +1,13 @@
 """Reads lists with one pin on a line: plain CIDs, and the text that programs print.
 
-Each line shows its own form, and forms may be mixed, also with JSON. Three things depend on other lines:
+Each line shows its own form, and forms may be mixed, also with JSON. These things depend on other lines:
 
 - ``CID direct mail`` is a line of ``ipfs pin ls``, or a CID with a name. All lines decide together.
 - An entry of ``ipfs add`` is skipped only if a later line names the folder that contains it. So a list
   that is cut off before that line loses no file.
+- The folder of ``ipfs add -w`` has no name, and nothing shows where its upload begins. It contains the
+  file or folder above it. If there are several, some may be of earlier uploads, and the list is refused.
+- ``CID ok`` is a CID with a name. But if all lines are like it, the list may be that of ``ipfs pin verify``.
 - A name may contain a CID. But if that line is the only one, the list may have lost its line ends.
 """
 
@@ -20,16 +23,23 @@ from typing import Final, NamedTuple
 from node.pinlist import listings
 from node.pinlist.json_pins import added_in_json, record_of_json
 from node.pinlist.json_values import take_values
+from node.pinlist.limits import MAX_HEAD_LINES
 from node.pinlist.records import Dialect, Form, PinListError, Record, Skip, shown
 from node.pinlist.targets import is_target, resembles_target, target_of
 from node.pinlist.text import Text, check_length
 
 _KUBO_LS: Final = re.compile(r"(\w+) +(?:(recursive|direct)(?: +(.*))?|indirect(?: through \w+)?)")
+_JOINED: Final = re.compile(r"\b(?:added (\w+)|(\w+) (?:recursive|direct|indirect)\b)")
 _COMMENTS: Final = ("#", "//")
 _PAIR: Final = 2
 _WRAPPER_NOTE: Final = (
-    "an added CID without a name was taken for the folder of `ipfs add -w`, which contains all "
-    "entries above it. Import the output of other uploads separately"
+    "an added CID without a name was taken for the folder of `ipfs add -w`, which contains the "
+    "entries above it"
+)
+_WRAPPER_PROBLEM: Final = (
+    "this folder of `ipfs add -w` may contain all entries above it, or some may be of earlier "
+    "uploads. Give --format ipfs-add-w if it contains all. Otherwise replace the lines of its "
+    "upload with the folder's CID alone"
 )
 _MODE_NOTE: Final = (
     "recursive and direct were read as parts of names; --format ipfs-pin-ls reads them as modes"
@@ -57,9 +67,13 @@ class LineReader:
         self._columns: list[str] = []
         self._roots = ((index, name) for index, name in self._added_names() if "/" not in name)
         self._root: tuple[int, str] | None = (-1, "")
+        self._wrapped = 0
+        """The number of top files and folders since the last folder of ``ipfs add -w``."""
 
     def records(self) -> Iterator[Record]:
         """Yield all entries. Raises ``PinListError``."""
+        if not self._is_plain:
+            self._check_command()
         for index, item in enumerate(self._items()):
             if not self._is_plain and (added := item.added()):
                 records = [self._added_record(index, item.line, *added)]
@@ -67,8 +81,8 @@ class LineReader:
                 records = self._records_of(item.line, item.text)
             else:
                 records = [record_of_json(item.line, item.value)]
-            if index == 0 and item.text and records and not self._is_plain:
-                self._check_line_ends(records[0])
+            if item.text and records and "name" in records[0].fields and not self._is_plain:
+                self._check_line_ends(records[0], is_first=index == 0)
             yield from records
 
     @property
@@ -83,8 +97,8 @@ class LineReader:
                 continue
             line, text = cursor.line, cursor.take_line()
             check_length(line, len(text))
-            if not text.startswith(_COMMENTS):
-                yield _Item(line, listings.cleaned(text))
+            if (text := listings.cleaned(text)) and not text.startswith(_COMMENTS):
+                yield _Item(line, text)
 
     def _records_of(self, line: int, text: str) -> list[Record]:
         if self._is_plain or text.isalnum():
@@ -103,15 +117,26 @@ class LineReader:
             return [Record(line, Form.KUBO_LS, fields, None if mode else Skip.INDIRECT)]
         return _plain(line, text)
 
-    def _check_line_ends(self, first: Record) -> None:
-        """Refuse a list whose entries are all on one line, as ``echo $(ipfs pin ls)`` prints them."""
-        words = first.fields.get("name", "").split()[:-1]
-        has_others = any(word != first.fields["cid"] and is_target(word) for word in words)
-        if has_others and not list(islice(self._items(), 1, 2)):
+    def _check_command(self) -> None:
+        head = list(islice(self._items(), MAX_HEAD_LINES))
+        if command := listings.command_without_names([item.text for item in head]):
             raise PinListError(
-                first.line,
-                "the only line has several CIDs. Write one pin on each line, or give --format "
-                "plain if the others are a part of the name",
+                head[0].line,
+                f"the list may be the output of `{command}`, in which no name follows a CID "
+                "directly. Keep only the CIDs, or give --format plain if the rest are names",
+            )
+
+    def _check_line_ends(self, record: Record, *, is_first: bool) -> None:
+        """Refuse a line that has several entries, as ``echo $(ipfs pin ls)`` prints them."""
+        name = record.fields["name"]
+        words = [added or listed for added, listed in _JOINED.findall(name)]
+        if is_first and not list(islice(self._items(), 1, 2)):
+            words += name.split()[:-1]
+        if any(word != record.fields["cid"] and is_target(word) for word in words):
+            raise PinListError(
+                record.line,
+                "the line has several CIDs. Write one pin on each line, or give --format plain if "
+                "the others are a part of the name",
             )
 
     @cached_property
@@ -143,9 +168,17 @@ class LineReader:
         )
 
     def _added_record(self, index: int, line: int, cid: str, name: str) -> Record:
-        skip = Skip.INSIDE if self._is_inside(index, name) else None
-        notes = () if name or index == 0 else (_WRAPPER_NOTE,)
-        return Record(line, Form.KUBO_ADD, listings.fields_of(cid, name), skip, notes=notes)
+        record = Record(line, Form.KUBO_ADD, listings.fields_of(cid, name))
+        if not name:
+            wrapped, self._wrapped = self._wrapped, 0
+            if wrapped > 1 and self._dialect.form != "ipfs-add-w":
+                raise PinListError(line, _WRAPPER_PROBLEM)
+            return record._replace(notes=(_WRAPPER_NOTE,) if wrapped else ())
+        if not self._is_in_named_folder(index, name):
+            if index > self._last_wrapper_index:
+                return record
+            self._wrapped += 1
+        return record._replace(skip=Skip.INSIDE)
 
     def _added_names(self) -> Iterator[tuple[int, str]]:
         for index, item in enumerate(self._items()):
@@ -154,15 +187,10 @@ class LineReader:
 
     @cached_property
     def _last_wrapper_index(self) -> int:
-        """Return the index of the last folder of ``ipfs add -w``, or 0.
+        """Return the index of the last folder of ``ipfs add -w``, or -1."""
+        return max((index for index, name in self._added_names() if name == ""), default=-1)
 
-        Such a folder has no name, and contains the entries before it.
-        """
-        return max((index for index, name in self._added_names() if name == ""), default=0)
-
-    def _is_inside(self, index: int, name: str) -> bool:
-        if name and index < self._last_wrapper_index:
-            return True
+    def _is_in_named_folder(self, index: int, name: str) -> bool:
         while self._root and self._root[0] < index:
             self._root = next(self._roots, None)
         return self._root is not None and name.startswith(f"{self._root[1]}/")
@@ -197,15 +225,14 @@ def _plain(line: int, text: str) -> list[Record]:
             f"{shown(text)} may be a path with a space, or a path and a name. Write the path as an "
             "ipfs:// URL with %20 for a space, or give --format plain if a name follows",
         )
-    if len(set(words)) == 1 or not all(map(is_target, reversed(words))):
-        return [_named(line, text)]
-    if len(words) == _PAIR:
-        # The second word is a URL or a path, and serves as the CID's name.
-        if "/" in words[1] and "/" not in words[0]:
-            return [_named(line, text)]
+    if len(words) > _PAIR and len(set(words)) > 1 and all(map(is_target, reversed(words))):
+        return [_named(line, word) for word in words]
+    second = "".join(words[1:2])
+    # A URL or a path after a CID serves as that CID's name.
+    if second != words[0] and is_target(second) and ("/" in words[0] or "/" not in second):
         raise PinListError(
             line,
             "the second CID may be a pin, or the name of the first. Write one CID on each line, or "
             "give --format plain if it is a name",
         )
-    return [_named(line, word) for word in words]
+    return [_named(line, text)]

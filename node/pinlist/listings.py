@@ -9,9 +9,16 @@ from typing import Any, Final
 from node.pinlist.records import Dialect, Form, PinListError, Record
 from node.pinlist.times import expiry_of
 
-_ADDED: Final = re.compile(r"(?:.*\x1b\[2K)?added (\w+)(?: (.*))?")
-"""Matches an "added" line of ``ipfs add``. With ``2>&1``, a progress bar and its erase code precede it."""
-_DECORATION: Final = re.compile(r"[\d.]+ (?:[KMGT]i)?B [/?].*|\d+ pins?|-+(?: +-+)*")
+_ADDED: Final = re.compile(r"added (\w+)(?: (.*))?")
+_PROGRESS: Final = re.compile(
+    r"(?:\x1b\[2K|[\d.]+ (?:[KMGT]i)?B (?=[/?])"
+    r"(?:/s|[\d ./?%\[\]=>_-]|(?:[KMGT]i)?B\b|ETA|(?<=\d)(?:ms|[hms]))*)+"
+)
+"""Matches the progress bars of ``ipfs add 2>&1`` and their erase codes.
+
+A bar has no line end. So the next result follows it on the same line, also that of the next command.
+"""
+_DECORATION: Final = re.compile(r"Fetched/Processed \d+ nodes(?: \(.*\))?|\d+ pins?|-+(?: +-+)*")
 _PINNED: Final = re.compile(r"pinned (\w+) (recursive|direct)ly")
 REMOTE_STATUSES: Final = ("queued", "pinning", "pinned", "failed")
 _REMOTE: Final = re.compile(rf"(\w+)\t(?:{'|'.join(REMOTE_STATUSES)})(?:\t([^\t]*))?")
@@ -23,6 +30,11 @@ _CTL: Final = re.compile(
     r"(?P<depth>Direct|Recursive(?:-\d+)?)"
     r"(?: \| Metadata: (?P<metadata>yes|no)(?: \| Exp: (?P<expiry>[^|]+?)(?: \| Added: [^|]+)?)?)?"
 )
+_LIKE_NAMES: Final = {
+    "ipfs pin verify": re.compile(r"\w+ (?:ok|broken)|\w+: .+"),
+    "ipfs ls": re.compile(r"\w+ +(?:- +.+/|(?!0\d|(?:19|20)\d\d )\d+ +.+)"),
+}
+"""The lines of commands that print something else than a name after a CID. A year is not taken for a size."""
 _CUT_EXPIRY: Final = re.compile(r"\| Exp: [\d-]+$")
 _CTL_FIX: Final = "Use `ipfs-cluster-ctl --enc=json pin ls`"
 _STAMP: Final = r"\d{4,}-\d\d-\d\dT[\d:.+Z-]{8,}"
@@ -47,8 +59,13 @@ _TABLE_NOTE: Final = (
 
 
 def cleaned(line: str) -> str:
-    """Strip ``line``. If a no-break space ends its first word, all such spaces become plain ones."""
+    """Return ``line`` without progress bars, and without white space at its ends.
+
+    If a no-break space ends the first word, all such spaces become plain ones.
+    """
     text = line.strip()
+    if progress := _PROGRESS.match(text):
+        text = text[progress.end() :]
     return text.replace("\xa0", " ") if "\xa0" in text and _FROM_WEB_PAGE.match(text) else text
 
 
@@ -59,12 +76,12 @@ def fields_of(cid: str, name: str | None) -> dict[str, Any]:
 
 def added(text: str) -> tuple[str, str] | None:
     """Return the CID and the name in a line of ``ipfs add`` or ``ipfs-cluster-ctl add``."""
-    found = _ADDED.fullmatch(text) if "added " in text else None
+    found = _ADDED.fullmatch(text)
     return (found[1], _unescaped(found[2] or "")) if found else None
 
 
 def is_decoration(text: str) -> bool:
-    """Return whether ``text`` is a progress bar, the dashes below a heading, or a table's count."""
+    """Return whether ``text`` is a count of pins or of fetched blocks, or the dashes below a heading."""
     return bool(_DECORATION.fullmatch(text))
 
 
@@ -76,6 +93,12 @@ def is_ctl_pin(text: str) -> bool:
 def is_remote_pin(text: str) -> bool:
     """Return whether ``text`` is a line of ``ipfs pin remote ls``."""
     return bool(_REMOTE.fullmatch(text))
+
+
+def command_without_names(lines: list[str]) -> str | None:
+    """Return the command that may have printed all ``lines``, and whose output only looks like names."""
+    fitting = (name for name, form in _LIKE_NAMES.items() if all(map(form.fullmatch, lines)))
+    return next(fitting, None) if len(lines) > 1 else None
 
 
 def table_heading(text: str) -> list[str]:

@@ -26,7 +26,7 @@ class PinListError(NodeError):
 class Dialect:
     """The user's hints on how to read a list. The reader detects a missing form or encoding, or fails."""
 
-    form: Literal["plain", "ipfs-pin-ls", "csv"] | None = None
+    form: Literal["plain", "ipfs-pin-ls", "ipfs-add-w", "csv"] | None = None
     encoding: str | None = None
     date_order: Literal["dmy", "mdy"] | None = None
     time_zone: tzinfo | None = None

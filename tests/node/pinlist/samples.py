@@ -115,7 +115,11 @@ SAMPLES = {
     ),
     "ipfs pin ls json": Sample(_lines([_KUBO_KEYS]), Form.KUBO_LS, _WITH_MODES, (Skip.INDIRECT,)),
     "ipfs pin ls stream": Sample(_lines(_KUBO), Form.KUBO_LS, _WITH_MODES, (Skip.INDIRECT,)),
-    "ipfs pin add": Sample(f"pinned {A} directly\n", Form.KUBO_PIN_ADD, [{"cid": A} | DIRECT]),
+    "ipfs pin add": Sample(
+        f"Fetched/Processed 1 nodes (10 B)\npinned {A} directly\n",
+        Form.KUBO_PIN_ADD,
+        [{"cid": A} | DIRECT],
+    ),
     "ipfs add -r": Sample(
         f"added {B} notes\nadded {C} site/a/b\nadded {C} site/a\nadded {A} site\n",
         Form.KUBO_ADD,
@@ -123,10 +127,10 @@ SAMPLES = {
         (Skip.INSIDE,) * 2,
     ),
     "ipfs add -w": Sample(
-        f"added {C} site\nadded {A} \nadded {B} notes\n",
+        f"added {C} a/b\nadded {C} a\nadded {A} \nadded {A} a\nadded {C} \nadded {B} notes\n",
         Form.KUBO_ADD,
-        [{"cid": A}, NOTES],
-        (Skip.INSIDE,),
+        [{"cid": A}, {"cid": C}, NOTES],
+        (Skip.INSIDE,) * 3,
     ),
     "ipfs add, cut before the folder": Sample(
         f"added {C} a/b\nadded {A} site\nadded {B} site/c\n",

@@ -90,9 +90,16 @@ def test_pin_without_a_depth_is_recursive_and_not_direct() -> None:
         (f"/ipfs/{A}/my file", 1, "a path with a space"),
         (f"{A}/my file", 1, "a path with a space"),
         (f"{A}\u2028{B}", 1, "one CID on each line"),
-        (f"{A} site {B} notes", 1, "the only line has several CIDs"),
-        (f"{A} recursive {B} recursive {C} indirect", 1, "the only line has several CIDs"),
-        (f"added {B} site/a added {A} site", 1, "the only line has several CIDs"),
+        (f"{A} site {B} notes", 1, "the line has several CIDs"),
+        (f"{A} recursive {B} recursive {C} indirect", 1, "the line has several CIDs"),
+        (f"{C} recursive\n{A} recursive {B} direct", 2, "the line has several CIDs"),
+        (f"added {B} site/a added {A} site", 1, "the line has several CIDs"),
+        (f"added {B} notes added {A}", 1, "the line has several CIDs"),
+        (f"{C}\n{A} {B} {C} # sites", 2, "the second CID may be a pin"),
+        (f"added {B} a\nadded {C} b\nadded {A} \n", 3, "earlier uploads.*--format ipfs-add-w"),
+        (f"added {B} cut/a\nadded {C} b\nadded {A} \n", 3, "earlier uploads"),
+        (f"{A} ok\n{B} broken\n  {C}: not found\n", 1, "output of `ipfs pin verify`"),
+        (f"{A} 12 a.html\n{B} -  b/\n", 1, "output of `ipfs ls`"),
         (f"{A[1:]},site\n{B},notes\n", 1, "is not a CID. Correct it"),
         (f'{A}\t"a\n{B}\tb"\n', 1, "a quote is not closed before the pin in line 2"),
         (f"{A},Direct\n", 1, "Add a first row that names the columns"),
@@ -156,6 +163,34 @@ def test_dialect_decides_what_is_ambiguous(
     data: str | bytes, dialect: Dialect, pin: dict[str, str]
 ) -> None:
     assert [{"cid": A} | pin] == fields_in(data, dialect)
+
+
+def test_format_says_that_a_folder_without_a_name_contains_all_entries_above_it() -> None:
+    data = f"added {C} a/b\nadded {C} c\nadded {B} a\nadded {A} \n"
+
+    assert [{"cid": A}] == fields_in(data, Dialect(form="ipfs-add-w"))
+
+
+@pytest.mark.parametrize(
+    "bar",
+    [
+        "4 B / 4 B [----->] ?/s 100.00% ETA ?",
+        "2 B / 4 B [-->___] ?/s 50.00% ETA 1m2s4 B / 4 B [------] 1.50 MiB/s 100.00% 0s",
+        " 1.00 KiB / 1.00 KiB [======] 100.00%",
+    ],
+)
+@pytest.mark.parametrize("line", [A, B, B.upper(), f"added {A} {A}"])
+def test_progress_bar_does_not_hide_the_result_that_follows_it(bar: str, line: str) -> None:
+    assert [{"cid": line.rsplit(maxsplit=1)[-1]}] == fields_in(f"{bar}{line}\n{bar}")
+
+
+@pytest.mark.parametrize(
+    "names", [["ok"], ["ok", "site"], ["2023 report", "2024 report"], ["01 a", "02 b"]]
+)
+def test_names_may_resemble_the_output_of_a_command(names: list[str]) -> None:
+    data = "".join(f"{A} {name}\n" for name in names)
+
+    assert names == [fields["name"] for fields in fields_in(data)]
 
 
 @pytest.mark.parametrize(
