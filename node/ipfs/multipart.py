@@ -21,7 +21,8 @@ _DISPOSITION: Final = re.compile(rf"{_WORD}(?:{_PARAMETER.pattern})*\s*+;?\s*")
 """RFC 2183, as Go's ``mime.ParseMediaType`` reads it.
 
 The groups are not possessive, because Python before 3.11.5 matches those wrongly."""
-_FOLDER_TYPES: Final = frozenset({"application/x-directory", "multipart/form-data"})
+_NESTED_TYPE: Final = "multipart/form-data"
+_FOLDER_TYPES: Final = frozenset({"application/x-directory", _NESTED_TYPE})
 _SYMLINK_TYPE: Final = "application/symlink"
 NO_FILE: Final = "the upload contains no file"
 
@@ -46,14 +47,21 @@ async def checked_body(body: AsyncIterable[bytes], boundary: str) -> AsyncGenera
 
     Kubo accepts some multipart bodies that lack their closing boundary. Kubo also skips the part ``d/a``
     if it follows a file named ``d``. That happens if a client sends a folder with a file's content type.
-    And it drops all parts from the first one whose ``Content-Disposition`` it cannot parse.
+    It drops all parts from the first one whose ``Content-Disposition`` it cannot parse. And it stores a
+    nested multipart form as an empty folder.
     """
     scanner = _Scanner(boundary)
-    last_file = None
+    last_file, is_nested = None, False
     async for piece in body:
         for headers in scanner.feed(piece):
             if isinstance(headers, bytes):
+                if is_nested and headers.strip():
+                    raise BadUpload(
+                        f"a part of the type {_NESTED_TYPE} has content; send each file of a "
+                        "folder as a part of its own, with its path as the filename"
+                    )
                 continue
+            is_nested = headers.get_content_type() == _NESTED_TYPE
             _check_disposition(headers)
             path = _path_of(headers)
             if last_file and path.startswith(f"{last_file}/"):

@@ -20,7 +20,7 @@ _BAD_INPUT: Final = re.compile(
     "|nocopy option|either the filestore|missing file path|cannot add filestore references"
     # the multipart body and its paths
     "|expected a file|malformed MIME|mime:|multipart:|quotedprintable:|invalid URL escape"
-    "|directory already has entry|file already exists"
+    "|directory already has entry|file already exists|no path given to Mkdir"
     # a block of a CAR, whose decoders have too many messages to list
     "|import failed"
 )

@@ -11,6 +11,7 @@ from node.ipfs.multipart import MAX_HEADERS_BYTES, BadUpload, checked_body
 pytestmark = pytest.mark.parametrize("piece_bytes", [1, 7, 100_000])
 
 FOLDER = "application/x-directory"
+NESTED = "multipart/form-data; boundary=in"
 
 
 def part(name: str, kind: str = "application/octet-stream", content: str = "") -> str:
@@ -51,6 +52,7 @@ async def test_part_below_a_file_is_refused(parts: list[str], piece_bytes: int) 
     [
         [part("d", FOLDER), part("d/a"), part("d/ab"), part("d/e/f")],
         [part("d", "Application/X-Directory; charset=utf-8"), part("d/a")],
+        [part("d", NESTED), part("d/a", content="text")],
         [part(""), part("a")],
         [part('a\\"; name=b'), part("c").replace('; filename="c"', " ;\r\n filename = c.txt;")],
         [part("%FF"), part("%FE/a")],
@@ -76,6 +78,13 @@ async def test_other_bodies_pass_unchanged(parts: list[str], piece_bytes: int) -
 async def test_malformed_name_is_refused(name: str, piece_bytes: int) -> None:
     with pytest.raises(BadUpload, match="Content-Disposition is malformed"):
         await passes([part("a").replace('filename="a"', name)], piece_bytes)
+
+
+async def test_nested_form_is_refused(piece_bytes: int) -> None:
+    inner = part("a", content="text").replace("--b", "--in") + "--in--"
+
+    with pytest.raises(BadUpload, match="multipart/form-data has content"):
+        await passes([part("d", NESTED, inner)], piece_bytes)
 
 
 async def test_part_without_a_disposition_is_refused(piece_bytes: int) -> None:
