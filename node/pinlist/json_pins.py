@@ -14,6 +14,7 @@ from pinstate.pin_json import TYPE_NAMES, pin_to_json
 
 _LINKS: Final = ("cid", "reference", "pin_update")
 _KNOWN: Final = frozenset({*pin_to_json(Pin()), "replication_factor", "expected"})
+_KUBO_KNOWN: Final = frozenset({"cid", "name", "type"})
 
 
 def added_in_json(value: object) -> tuple[str, str] | None:
@@ -42,13 +43,17 @@ def record_of_json(line: int, value: object) -> Record:
     kind = fields.get("type")
     if isinstance(kind, str) and kind.partition(" ")[0] in {"recursive", "direct", "indirect"}:
         skip = Skip.INDIRECT if kind.startswith("indirect") else None
-        return Record(line, Form.KUBO_LS, _cid_and_name(fields) | {"mode": kind}, skip)
+        pin, notes = _cid_and_name(fields) | {"mode": kind}, _unread_notes(fields, _KUBO_KNOWN)
+        return Record(line, Form.KUBO_LS, pin, skip, notes=notes)
     if "Status" in value and "Cid" in value:
         return Record(line, Form.KUBO_REMOTE, _cid_and_name(fields))
-    changes = _changes_of_old_export(fields)
-    unread = sorted({key.lower() for key in fields.keys() - _KNOWN} - _KNOWN)[:MAX_NOTES]
-    notes = (f"these fields were not read: {', '.join(map(shown, unread))}",) if unread else ()
+    changes, notes = _changes_of_old_export(fields), _unread_notes(fields, _KNOWN)
     return Record(line, Form.OLD_EXPORT if changes else Form.JSON, fields | changes, notes=notes)
+
+
+def _unread_notes(fields: dict[str, Any], known: frozenset[str]) -> tuple[str, ...]:
+    unread = sorted({key.lower() for key in fields.keys() - known} - known)[:MAX_NOTES]
+    return (f"these fields were not read: {', '.join(map(shown, unread))}",) if unread else ()
 
 
 def _cid_and_name(fields: dict[str, Any]) -> dict[str, Any]:

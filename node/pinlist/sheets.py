@@ -29,6 +29,9 @@ _JSON: Final = re.compile(r'\s*(?:\{|\[\s*(?:[{"\]]|$))')
 _WORD_AND_NAME: Final = re.compile(r"\s*(?:added )?([^\s,;|]+) +(?!\|\s)[^\s,;]")
 _AS_TEXT: Final = re.compile(r'="(.*)"')
 """Matches ``="..."``, the formula that keeps a spreadsheet from converting a value."""
+_FORMULA_ERROR: Final = re.compile(r"#(?:N/[AD]|NV|[^\W\d_a-z]+(?:/0)?[!?])")
+"""Matches what a spreadsheet saves for a failed formula, such as #N/A or #REF!."""
+_WORD: Final = re.compile(r"[0-9A-Za-z]+")
 _PAIR: Final = 2
 _OPEN_QUOTE: Final = "a quote is not closed"
 _QUOTE_FIX: Final = 'Write a quote inside a cell as ""'
@@ -48,7 +51,7 @@ class _Row(NamedTuple):
     @property
     def is_remark(self) -> bool:
         """Whether the first cell begins with #, quoted or not. Such a row is a comment if it has no CID."""
-        return self.cells[0].startswith("#")
+        return self.cells[0].startswith("#") and not _FORMULA_ERROR.fullmatch(self.cells[0])
 
 
 def separator_of(text: Text, dialect: Dialect) -> str | None:
@@ -105,10 +108,11 @@ def sheet_records(text: Text, separator: str, dialect: Dialect) -> Iterator[Reco
     notes = _header_notes(header_line, header, fields)
     if head[0].line < top_line:
         notes += (f"the rows above line {top_line} were taken for titles",)
-    for line, row, mark in chain([first], rows):
+    for current in chain([first], rows):
+        line, row, mark = current
         cells = {field: cell for field, cell in zip(fields, row, strict=False) if field}
         cid = cells.get("cid", "")
-        if row == header or (row[0].startswith("#") and not resembles_target(cid)):
+        if row == header or (current.is_remark and not resembles_target(cid)):
             continue
         if mark == "# ":
             yield Record(line, form, {"cid": cid}, Skip.COMMENT)
@@ -118,6 +122,8 @@ def sheet_records(text: Text, separator: str, dialect: Dialect) -> Iterator[Reco
             _check_row(line, row, fields, header)
             if not cid:
                 raise PinListError(line, "the row has no CID. Remove it, or begin it with #")
+            if _FORMULA_ERROR.fullmatch(cid):
+                raise PinListError(line, f"the formula for the CID gave {cid}. Correct the row")
             record = record_of_row(line, form, cells, dialect)
             guess = (_NO_HEADER,) if not header and "name" in record.fields else ()
             yield record._replace(notes=notes + guess + record.notes, doubt=mark and _DOUBT)
@@ -186,25 +192,35 @@ def _header_and_first_pin(rows: Iterator[_Row]) -> tuple[_Row, _Row | None]:
     """Return the header row and the first row with a pin.
 
     The header is the row that names the CID column. Failing that, it is the row just above the first pin, if
-    that row is at least as wide.
+    that row is at least as wide. A title may mention a CID only above a header that names the column.
     """
     above = nothing = _Row(0, [])
     header: _Row | None = None
+    damaged: PinListError | None = None
     for row in rows:
         if any(map(resembles_target, row.cells)) and (header or row.mark != "# "):
+            if damaged and not header:
+                raise damaged
             is_header = len(above.cells) >= max(len(row.cells), _PAIR) and not above.is_remark
             return header or (above if is_header else nothing), row
         if any(map(names_cid, row.cells)) and len(row.cells) >= len((header or nothing).cells):
             header = row
         elif header and not row.is_remark:
             return header, row
-        elif not row.is_remark and (damaged := next(filter(is_long_word, row.cells), None)):
-            problem = f"{shown(damaged)} is not a CID. Correct it, or begin the row with #"
-            raise PinListError(row.line, problem)
+        elif not row.is_remark and (cell := next(filter(_has_damaged_cid, row.cells), None)):
+            problem = f"{shown(cell)} is not a CID. Correct it, or begin the row with #"
+            damaged = PinListError(row.line, problem)
+            if is_long_word(cell):
+                raise damaged
         above = row
     if header is None and above.line:
         raise PinListError(above.line, "no row contains a CID")
     return header or above, None
+
+
+def _has_damaged_cid(cell: str) -> bool:
+    words = filter(is_long_word, _WORD.findall(cell))
+    return is_long_word(cell) or any(map(resembles_target, words))
 
 
 def _fields(header: list[str], first: list[str]) -> list[str]:

@@ -114,6 +114,10 @@ def test_pin_without_a_depth_is_recursive_and_not_direct() -> None:
         (f"cid,name\n{A},a,b\n", 2, "3 cells, and the header has 2"),
         (f'cid,name\n{A},"a\n{B},b\n', 2, "a quote is not closed"),
         (f"cid,name\n{A},a\n,b\n", 3, "the row has no CID"),
+        (f"cid,name\n#N/A,a\n{A},b\n", 2, "the formula for the CID gave #N/A"),
+        (f"cid,name\n{A},a\n#REF!,b\n", 3, "the formula for the CID gave #REF!"),
+        (f"site,\u200b{A}\nnotes,{B}\n", 1, "is not a CID. Correct it"),
+        (f"'{A}',site\n{B},notes\n", 1, "is not a CID. Correct it"),
         (f"cid,name,Name\n{A},a,b\n", 1, "two columns are named 'name'"),
         (f"old,new\n{A},{B}\n", 1, "several columns contain CIDs"),
         (f"{A},site,2131-01-01\n", 1, "Add a first row that names the columns"),
@@ -246,6 +250,7 @@ def test_summary_names_all_that_was_left_out() -> None:
         (f"oops,site\n{B},notes\n", "line 1 was taken for the header"),
         (f"name,cid\n#old,{A}\n", "may be a pin or a comment"),
         (json.dumps({"CID": A, "Expires": "2131-01-25"}), "these fields were not read: 'expires'"),
+        (json.dumps({"cid": A, "type": "direct", "metadata": {}}), "were not read: 'metadata'"),
     ],
 )
 def test_summary_names_each_guess(data: str, note: str) -> None:
@@ -253,6 +258,10 @@ def test_summary_names_each_guess(data: str, note: str) -> None:
     list(pins)
 
     assert note in " ".join(pins.summary())
+
+
+def test_title_above_a_header_may_mention_a_cid() -> None:
+    assert [SITE] == fields_in(f"Files in {C},\ncid,name\n{A},site\n")
 
 
 def test_line_of_another_program_does_not_make_a_mode_a_name() -> None:
