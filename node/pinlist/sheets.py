@@ -120,10 +120,7 @@ def sheet_records(text: Text, separator: str, dialect: Dialect) -> Iterator[Reco
             yield from (Record(line, form, {"cid": cell}) for cell in row)
         else:
             _check_row(line, row, fields, header)
-            if not cid:
-                raise PinListError(line, "the row has no CID. Remove it, or begin it with #")
-            if _FORMULA_ERROR.fullmatch(cid):
-                raise PinListError(line, f"the formula for the CID gave {cid}. Correct the row")
+            _check_cid_cell(line, cid)
             record = record_of_row(line, form, cells, dialect)
             guess = (_NO_HEADER,) if not header and "name" in record.fields else ()
             yield record._replace(notes=notes + guess + record.notes, doubt=mark and _DOUBT)
@@ -245,6 +242,13 @@ def _fields(header: list[str], first: list[str]) -> list[str]:
 
 def _is_row_of_cids(row: list[str]) -> bool:
     return len(row) > _PAIR and all(map(is_target, row))
+
+
+def _check_cid_cell(line: int, cid: str) -> None:
+    if not cid:
+        raise PinListError(line, "the row has no CID. Remove it, or begin it with #")
+    if _FORMULA_ERROR.fullmatch(cid):
+        raise PinListError(line, f"the formula for the CID gave {cid}. Correct the row")
 
 
 def _check_row(line: int, row: list[str], fields: list[str], header: list[str]) -> None:
