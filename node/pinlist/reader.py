@@ -10,7 +10,6 @@ Invariants:
 
 from __future__ import annotations
 
-import re
 import shutil
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -21,6 +20,7 @@ from typing import Any, BinaryIO, Final, NamedTuple, cast
 from node.errors import NodeError
 from node.pinlist.limits import MAX_NOTES
 from node.pinlist.lines import LineReader
+from node.pinlist.owner_mark import OWNER_MARK
 from node.pinlist.records import Dialect, Form, PinListError, Record, Skip
 from node.pinlist.sheets import separator_of, sheet_records
 from node.pinlist.targets import target_of
@@ -29,8 +29,6 @@ from pinstate.errors import MalformedPin
 from pinstate.pin import DEPTH_OF_MODE, NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.pin_json import pin_from_json
 
-_OWNER_MARK: Final = re.compile(r"raft-node \w{46,}")
-"""The name that a peer gives its pins on Kubo. It must not replace the name of the cluster's pin."""
 _BARE: Final = Pin(type=PinType.DATA, max_depth=DEPTH_OF_MODE[PinMode.RECURSIVE])
 
 
@@ -109,7 +107,8 @@ class PinList:
         if record.doubt and self._is_cids_only:
             raise ValueError(record.doubt)
         fields = {} if self._is_cids_only or record.skip else record.fields
-        if record.form is Form.KUBO_LS and _OWNER_MARK.fullmatch(str(fields.get("name"))):
+        # The name that a peer gave its pin on Kubo must not replace the name of the cluster's pin.
+        if record.form is Form.KUBO_LS and OWNER_MARK.fullmatch(str(fields.get("name"))):
             fields = {name: value for name, value in fields.items() if name != "name"}
         if fields:
             if record.problem:

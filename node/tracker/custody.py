@@ -27,7 +27,8 @@ import trio
 from node import limits
 from node.errors import IPFSError
 from node.ipfs.daemon import HeldPin, IPFSDaemon, NoProviderError
-from node.tracker.histories import NAME_PREFIX, Histories, UploadHolds, mode_of
+from node.pinlist.owner_mark import NAME_PREFIX
+from node.tracker.histories import Histories, UploadHolds, mode_of
 from node.tracker.record import Entry, PinRecord
 from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode

@@ -12,12 +12,13 @@ from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import trio
 
 from node import limits
 from node.ipfs.daemon import IPFSDaemon
+from node.pinlist.owner_mark import NAME_PREFIX
 from node.tracker.record import Entry, PinRecord
 from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState
@@ -25,8 +26,6 @@ from raft_over_libp2p.errors import NoState, StorageError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
-
-NAME_PREFIX: Final = "raft-node "
 
 
 @dataclass(slots=True)

@@ -14,10 +14,10 @@ import pytest
 
 from node.pinlist import json_values, text
 from node.pinlist.limits import MAX_LINE_CHARS
+from node.pinlist.owner_mark import NAME_PREFIX
 from node.pinlist.reader import PinList
 from node.pinlist.records import Dialect, PinListError
 from node.pinlist.times import expiry_of
-from node.tracker.histories import NAME_PREFIX
 from pinstate.pin import PinType
 from pinstate.pin_json import pin_to_json
 from tests.node.fake_ipfs import PEER_IDS
