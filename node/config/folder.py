@@ -137,16 +137,34 @@ class Folder:
                 f"{data_folder / 'raft.db'} is the Raft log of a Go peer (ipfs-cluster-service). "
                 "Convert the folder with `raft-node migrate from-go`, or use an empty one."
             )
-        if data_folder == self.raft or not data_folder.is_relative_to(self.path):
+
+    def check_no_go_log_elsewhere(self, named: str) -> None:
+        """Raise FolderError if Go may have a log elsewhere for the ``data_folder`` setting ``named``.
+
+        Go resolves a relative path against its working directory, and records that directory nowhere.
+        So a missing log proves that the peer is new only if the folder was made for this program.
+        """
+        data = self.path / named
+        has_log = any(os.path.exists(data / name) for name in ("FORMAT", "raft.db"))  # noqa: PTH110
+        if not named or Path(named).is_absolute() or has_log:
             return
-        # Go resolves a relative path against its working directory.
-        of_go = data_folder.relative_to(self.path)
-        if not data_folder.exists() and os.path.isfile(of_go / "raft.db"):  # noqa: PTH113
-            raise FolderError(
-                f"{of_go.absolute()} has the Raft log of a Go peer, which began the relative "
-                "consensus.raft.data_folder at its working directory. Write the whole path into "
-                f"{self.service_json}, and run `raft-node migrate from-go`."
-            )
+        if os.path.isfile(Path(named, "raft.db")):  # noqa: PTH113 - raises no error
+            cause = f"{Path(named).absolute()} has the Raft log of a Go peer"
+        elif self._is_made_for_this_program():
+            return
+        else:
+            cause = f"{data} has no Raft log, but a Go peer may have one elsewhere"
+        raise FolderError(
+            f"{cause}: Go resolves the relative consensus.raft.data_folder {named!r} against its "
+            f"working directory. Nothing was changed. Write the whole path into {self.service_json}, "
+            "or into CLUSTER_RAFT_DATAFOLDER if that is set. If Go has run with this folder, then "
+            "run `raft-node migrate from-go`."
+        )
+
+    def _is_made_for_this_program(self) -> bool:
+        # Every `raft-node init` writes this key, and Go's init does not.
+        own = ServiceJSON.read(self.service_json).table(("consensus", "raft_node"))
+        return "bootstrap" in own or self.member_file.exists()
 
 
 def _folder_at(path: str | Path) -> Folder:

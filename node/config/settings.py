@@ -193,6 +193,10 @@ class NodeConfig(DeprecatedSettings):
         """Return the names of the settings that have another value in ``later``."""
         return tuple(name for name in self.values if self.values[name] != later.values[name])
 
+    def check_no_go_log_elsewhere(self) -> None:
+        """Raise FolderError if a Go peer may have written this peer's log outside ``data_folder``."""
+        self.folder.check_no_go_log_elsewhere(str(self.values["consensus.raft.data_folder"]))
+
     def password_warning(self) -> str:
         """Return a warning if one API has a password and another listens without one, else ""."""
         apis = (self.api, self.pinning_service, self.proxy)

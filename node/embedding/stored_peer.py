@@ -35,6 +35,7 @@ class StoredPeer:
         folder = config.folder
         identity = folder.load_identity(environ)
         folder.check_not_go(config.data_folder)
+        config.check_no_go_log_elsewhere()
         check_not_running(config)
         own = str(identity.peer_id)
         configured = Peerstore.of(config.cluster.peer_addresses, source=folder.service_json)

@@ -151,10 +151,12 @@ def _check_unused(folder: Folder, peer: NewPeer) -> None:
 def _data_folders(folder: Folder, environ: Mapping[str, str]) -> list[Path]:
     """Return the data folders that apply with and without ``environ``, even if other settings are invalid."""
     try:
-        found = {load_config(folder, each, refusals=[]).data_folder for each in ({}, environ)}
+        configs = [load_config(folder, each, refusals=[]) for each in ({}, environ)]
     except ConfigError:
         return [folder.raft]
-    return sorted(found)
+    for config in configs:
+        config.check_no_go_log_elsewhere()
+    return sorted({config.data_folder for config in configs})
 
 
 def is_fresh(folder: Folder, path: Path, environ: Mapping[str, str]) -> bool:

@@ -212,6 +212,7 @@ def read_stopped_peer(folder: Folder) -> tuple[ServerID, NodeConfig]:
     """
     folder.check_initialised()
     config = load_config(folder, os.environ)
+    config.check_no_go_log_elsewhere()
     peer_id = ServerID(str(folder.load_identity().peer_id))
     return peer_id, config
 
