@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import os
 import stat
 from pathlib import Path
@@ -11,29 +10,32 @@ from typing import Final
 from keys.errors import UnsafeFile
 
 _OTHERS: Final = 0o077
+_ROOT: Final = 0
 
 
 def read_private_file(path: Path, max_bytes: int) -> bytes:
-    """Return the content of ``path``.
+    """Return the content of ``path``, which may be a symbolic link, as in a Kubernetes Secret.
+
+    The checks apply to the opened file, so a link that changes meanwhile cannot bypass them.
 
     Raises:
-        UnsafeFile: other users can access the file, it is not a regular file, or it is larger
-            than ``max_bytes``. The message says what to do, and shows nothing of the content.
+        UnsafeFile: other users can access the file, it is not a regular file, it is larger than
+            ``max_bytes``, or a link leads to a file of another user. The message says what to do,
+            and shows nothing of the content.
         OSError: the file cannot be read.
 
     """
     # Without O_NONBLOCK, opening a named pipe would wait for a writer.
-    flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
-    try:
-        descriptor = os.open(path, flags)
-    except OSError as error:
-        if error.errno == errno.ELOOP:
-            raise UnsafeFile("is a symbolic link; replace it with the file") from None
-        raise
-    with os.fdopen(descriptor, "rb") as file:
-        status = os.fstat(descriptor)
+    with open(path, "rb", opener=lambda p, flags: os.open(p, flags | os.O_NONBLOCK)) as file:
+        status = os.fstat(file.fileno())
         if not stat.S_ISREG(status.st_mode):
             raise UnsafeFile("is not a regular file")
+        # A link may lead out of the private folder, to a place where another user can put a key.
+        if status.st_uid not in {_ROOT, os.geteuid(), path.lstat().st_uid}:
+            raise UnsafeFile(
+                f"is a symbolic link to a file of another user (ID {status.st_uid}); "
+                "change that file's owner, or replace the link with a copy"
+            )
         mode = stat.S_IMODE(status.st_mode)
         if mode & _OTHERS:
             raise UnsafeFile(

@@ -6,6 +6,7 @@ import base64
 import copy
 import json
 import os
+import stat
 import pickle
 import traceback
 from pathlib import Path
@@ -137,11 +138,28 @@ def test_read_only_identity_file_is_accepted(go_file: Path) -> None:
     assert Identity.from_json(GO_FILE.read_text()) == Identity.load(go_file)
 
 
-def test_symbolic_link_to_identity_is_rejected(go_file: Path, tmp_path: Path) -> None:
+def test_linked_identity_is_read_only_while_the_file_is_private(
+    go_file: Path, tmp_path: Path
+) -> None:
     link = tmp_path / "link.json"
     link.symlink_to(go_file)
-    with pytest.raises(InvalidIdentity, match=f"{link}: is a symbolic link"):
+    assert Identity.load(go_file) == Identity.load(link)
+    go_file.chmod(0o644)
+    with pytest.raises(InvalidIdentity, match=f"0644.*chmod 600 {link}"):
         Identity.load(link)
+
+
+def test_link_to_the_identity_of_another_user_is_rejected(
+    go_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    link = tmp_path / "link.json"
+    link.symlink_to(go_file)
+    fields = list(go_file.stat())
+    fields[stat.ST_UID] = stranger = os.geteuid() + 1
+    with monkeypatch.context() as patched:  # Only root could change the real owner.
+        patched.setattr(os, "fstat", lambda _: os.stat_result(fields))
+        with pytest.raises(InvalidIdentity, match=rf"file of another user \(ID {stranger}\)"):
+            Identity.load(link)
 
 
 def test_named_pipe_as_identity_is_rejected_without_waiting(tmp_path: Path) -> None:
