@@ -30,6 +30,7 @@ from node.config.unknown_keys import (
     full_name,
     probably_meant,
     protections_in,
+    sets_a_guard,
 )
 from node.config.values import FALSE_TEXTS, check, from_environment, is_unset
 
@@ -204,6 +205,8 @@ class SettingsReader:
     def _check_components(self, section: str) -> None:
         known = tuple(each.path[1] for each in COMPONENTS if each.path[0] == section)
         for name, table in self._service.table((section,)).items():
+            if (section, name) == ("observations", "tracing") and _is_tracing_off(table):
+                continue
             if name not in known and table is not None:
                 self._unknown(section, name, table, known)
             elif not isinstance(table, dict | None):
@@ -238,6 +241,13 @@ class SettingsReader:
                         variables.remove(variable)
                         problem = f"unknown variable; did you mean {component.variable(setting)}?"
                         self.findings.refuse("environment", variable, problem)
+
+
+def _is_tracing_off(table: JSONValue) -> bool:
+    """Tell whether Go, too, sends no traces with this ``observations.tracing``, which its init writes."""
+    if not isinstance(table, dict) or sets_a_guard(table):
+        return False
+    return not any(value for key, value in table.items() if key.casefold() == "enable_tracing")
 
 
 def _api_of(variable: str) -> Component | None:

@@ -42,6 +42,13 @@ def _ignored(folder: Path, content: dict[str, Any], **environ: str) -> set[str]:
 # -- unknown keys
 
 
+@pytest.mark.parametrize("is_on", [True, False])
+def test_tracing_is_named_in_the_warning_only_if_it_is_on(tmp_path: Path, *, is_on: bool) -> None:
+    config = _load(tmp_path, _patch("observations.tracing.enable_tracing", is_on))
+
+    assert is_on == ("observations.tracing" in config.without_effect)
+
+
 @pytest.mark.parametrize(
     "name",
     [
