@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final, TypeAlias
@@ -44,9 +45,13 @@ def files_from_go(files: Mapping[str, bytes]) -> tuple[dict[str, bytes], list[st
 
 
 def adapt_in_place(fs: FileSystem, peer: PeerFolder, adapt: Adapt) -> None:
-    """Replace those files of ``peer`` that ``adapt`` changes."""
+    """Replace those files of ``peer`` that ``adapt`` changes.
+
+    A symbolic link is read through. If its content changes, a file replaces the link, because the
+    linked file may be shared or read-only.
+    """
     paths = {name: path for name in peer.files if fs.exists(path := f"{peer.base}/{name}")}
-    old = {name: read_file(fs, path) for name, path in paths.items()}
+    old = {name: read_file(fs, os.path.realpath(path)) for name, path in paths.items()}
     for name, content in adapt(old)[0].items():
         if content != old[name]:
             replace_file(fs, paths[name], [content])

@@ -233,6 +233,21 @@ def test_all_reasons_are_listed_and_nothing_is_changed(run: Run, tmp_path: Path)
     assert all(r in line for r, line in zip(reasons, ran.err.splitlines(), strict=True)), ran.err
 
 
+def test_linked_files_are_migrated_and_never_written_through(run: Run, tmp_path: Path) -> None:
+    folder = _go_peer(tmp_path, {"api": {"restapi": {"http_listen_multiaddress": ""}}})
+    links = [folder / name for name in ("identity.json", "service.json", "peerstore")]
+    mounted = {link.rename(tmp_path / link.name): link for link in links}
+    for file, link in mounted.items():
+        link.symlink_to(file)
+    before = [file.read_bytes() for file in mounted]
+
+    assert GO_ID == str(_migrate(run, folder)[1].identity.peer_id)
+    assert 0 == run("migrate", "to-go", "-c", str(folder)).code
+
+    assert before == [file.read_bytes() for file in mounted]
+    assert [True, False, True] == [link.is_symlink() for link in links]
+
+
 def test_files_with_a_bom_are_migrated_and_go_gets_none_back(run: Run, tmp_path: Path) -> None:
     folder = _go_peer(tmp_path, {})
     encodings = {"service.json": "utf-16", "identity.json": "utf-8-sig", "peerstore": "utf-8-sig"}
