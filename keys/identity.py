@@ -1,7 +1,7 @@
 """A peer's private key, and IPFS Cluster's file for it (``identity.json``).
 
 The file has the key in go-libp2p's format, which ``key_types`` describes. New identities have an
-Ed25519 key. Those of Go peers may also have an RSA or a secp256k1 key.
+Ed25519 key. Those of Go peers may also have an RSA, a secp256k1 or an ECDSA key.
 
 A traceback may show local variables. Functions that handle key material therefore return a
 description of an error, and a caller without key material raises it.
@@ -23,10 +23,10 @@ from keys.errors import InvalidIdentity, InvalidPeerID, UnsafeFile
 from keys.key_types import (
     SEED_BYTES,
     KeyType,
+    der_public_data,
     ed25519_public_data,
     key_message,
     peer_id_of,
-    rsa_public_data,
     secp256k1_public_data,
     split_private_key,
 )
@@ -225,7 +225,8 @@ def _identity_of_protobuf(message: bytes) -> Identity | str:
     key_type, data = parts
     if key_type is KeyType.ED25519:
         return _identity_of_ed25519(data)
-    public = rsa_public_data(data) if key_type is KeyType.RSA else secp256k1_public_data(data)
+    is_der = key_type is not KeyType.SECP256K1
+    public = der_public_data(key_type, data) if is_der else secp256k1_public_data(data)
     if isinstance(public, str):
         return f"private_key {public}"
     identity = Identity.__new__(Identity)

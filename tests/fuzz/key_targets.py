@@ -8,7 +8,7 @@ from keys import Identity
 from keys.identity import _identity_of_protobuf
 from raft_over_libp2p.host.key_pair import key_pair_of
 from tests.fuzz.target import Target
-from tests.keys.other_types import rsa_identity, secp256k1_identity
+from tests.keys.other_types import go_identity, rsa_identity, secp256k1_identity
 
 
 class _Refused(Exception):
@@ -24,7 +24,7 @@ def private_key(data: bytes) -> None:
 
 @cache
 def _keys() -> list[bytes]:
-    identities = (Identity(bytes(32)), rsa_identity(), secp256k1_identity())
+    identities = (Identity(bytes(32)), rsa_identity(), secp256k1_identity(), go_identity("P-256"))
     return [identity.private_key_protobuf() for identity in identities]
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import base64
 import json
+from functools import cache
+from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
@@ -13,6 +15,16 @@ from libp2p.crypto.secp256k1 import Secp256k1PrivateKey
 from libp2p.peer.id import ID
 
 from keys import Identity
+
+GO_KEYS: dict[str, dict[str, str]] = json.loads(
+    Path(__file__).with_name("go_keys.json").read_text()
+)
+"""Keys for tests only, which go-libp2p 0.48 generated. Each has its signature of the text "data"."""
+
+
+@cache
+def go_identity(name: str) -> Identity:
+    return Identity.from_json(json.dumps(GO_KEYS[name]))
 
 
 def rsa_key(bits: int = 2048) -> RSAPrivateKey:

@@ -6,8 +6,8 @@ import base64
 import copy
 import json
 import os
-import stat
 import pickle
+import stat
 import traceback
 from pathlib import Path
 
@@ -200,12 +200,12 @@ PUBLIC = Identity(SEED).public_key
         (json_with(b""), "not a libp2p private key"),
         (json_with(b"\x12\x40\x08\x01"), "not a libp2p private key"),
         (json_with(b"\x08\x00\x12\x03abc"), "a malformed RSA key"),
-        (json_with(b"\x08\x00\x12\x80\x20" + bytes(4096)), "too large; only RSA keys of"),
+        (json_with(b"\x08\x00\x12\x80\x40" + bytes(8192)), "too large; only RSA keys of"),
         (json_with(b"\x08\x02\x12\x20" + bytes(32)), "a malformed secp256k1 key"),
         (json_with(b"\x08\x02\x12\x20" + b"\xff" * 32), "a malformed secp256k1 key"),
         (json_with(b"\x08\x02\x12\x01?"), "expected 32 for secp256k1"),
-        (json_with(b"\x08\x03\x12\x20" + SEED), "type ECDSA; only Ed25519"),
-        (json_with(b"\x08\x09\x12\x20" + SEED), r"type unknown \(9\)"),
+        (json_with(b"\x08\x03\x12\x20" + SEED), "a malformed ECDSA key"),
+        (json_with(b"\x08\x09\x12\x20" + SEED), "the unknown type 9"),
         (json_with(b"\x08\x01\x12\x20" + SEED), "32 bytes of key data"),
         (json_with(b"\x08\x01\x12\x40" + SEED), "truncated or too long"),
         (json_with(b"\x08\x01\x12\x40" + SEED + PUBLIC + b"x"), "truncated or too long"),

@@ -19,7 +19,7 @@ from node.swarm import limits
 from node.swarm.delimited import delimited, read_delimited
 from node.swarm.floodsub import PROTOCOL_ID, Floodsub
 from raft_over_libp2p.transport.streams import StreamBroken
-from tests.keys.other_types import rsa_identity, rsa_key, secp256k1_identity
+from tests.keys.other_types import go_identity, rsa_identity, rsa_key, secp256k1_identity
 from tests.node.memory_streams import MemoryStream, MemorySwarm
 from tests.pinstate.cluster_vectors import FIXTURES
 
@@ -245,7 +245,7 @@ async def test_malformed_key_of_a_member_with_an_rsa_key_is_ignored(
 async def test_members_with_each_type_of_key_accept_each_others_messages(
     autojump_clock, swarm: MemorySwarm
 ) -> None:
-    identities = [A, rsa_identity(), secp256k1_identity()]
+    identities = [A, rsa_identity(), secp256k1_identity(), go_identity("P-256")]
     peers = [Peer(swarm, identity, ids(*identities)) for identity in identities]
     await trio.sleep(2)
 
@@ -253,7 +253,7 @@ async def test_members_with_each_type_of_key_accept_each_others_messages(
         peer.floodsub.publish(b"data")
     await trio.sleep(1)
 
-    assert [2, 2, 2] == [len(peer.received) for peer in peers]
+    assert [3, 3, 3, 3] == [len(peer.received) for peer in peers]
 
 
 async def test_repeated_pubsub_message_is_ignored(autojump_clock, swarm: MemorySwarm) -> None:
