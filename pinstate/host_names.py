@@ -3,6 +3,9 @@
 Docker gives containers such names, and Go accepts them. The package refuses them by the rules of IDNA
 whenever it reads or prints an address, also inside py-libp2p. Importing this module replaces its
 codec for names. The package then accepts more names, and encodes all others as before.
+
+The change applies to the whole process. A subclass of ``Multiaddr`` would not do, because py-libp2p
+creates and prints addresses itself.
 """
 
 from __future__ import annotations

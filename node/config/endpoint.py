@@ -3,6 +3,9 @@
 As in Go (``manet.DialArgs``), the server's location is a host and a TCP port, or the path of a Unix
 socket. Go ignores all protocols after the port, including ``/https`` and ``/tls``. Here these two enable
 TLS, because an operator who writes them expects an encrypted connection.
+
+The addresses of peers follow other rules, which ``raft_over_libp2p.host.endpoint`` has: they name no
+Unix socket, and the protocols after their port select the transport.
 """
 
 from __future__ import annotations
@@ -119,6 +122,7 @@ def _socket_path(path: str) -> str:
 
 
 def _ascii_name(name: str) -> str:
+    """Return ``name`` in the form that the header ``Host`` and TLS need."""
     try:
         encoded = name.encode("idna").decode("ascii")
     except UnicodeError:

@@ -36,7 +36,7 @@ _UNSUPPORTED: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Endpoint:
+class SwarmEndpoint:
     """A host and TCP port, and the layers (TLS, WebSocket) between TCP and libp2p."""
 
     host: str
@@ -46,13 +46,13 @@ class Endpoint:
     """The name that the server's certificate must have; None without TLS."""
 
 
-def endpoint_of(address: str) -> Endpoint | None:
+def endpoint_of(address: str) -> SwarmEndpoint | None:
     """Return the TCP port that ``address`` names; None for ``/dnsaddr`` and unsupported addresses."""
     found = _ENDPOINT.fullmatch(without_peer_id(address))
     if found is None:
         return None
     tls_name = (found["sni"] or found["host"]) if found["tls"] else None
-    return Endpoint(found["host"], int(found["port"]), bool(found["websocket"]), tls_name)
+    return SwarmEndpoint(found["host"], int(found["port"]), bool(found["websocket"]), tls_name)
 
 
 def dnsaddr_name(address: str) -> str | None:

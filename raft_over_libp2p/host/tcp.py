@@ -32,7 +32,7 @@ from libp2p.transport.exceptions import OpenConnectionError
 from multiaddr import Multiaddr
 
 from raft_over_libp2p.host import sockets
-from raft_over_libp2p.host.endpoint import Endpoint, endpoint_of, why_cannot_listen
+from raft_over_libp2p.host.endpoint import SwarmEndpoint, endpoint_of, why_cannot_listen
 from raft_over_libp2p.host.private_network import PrivateConnection
 from raft_over_libp2p.host.websocket import WebSocketConnection
 
@@ -108,7 +108,7 @@ class TCPConnection(ReadWriteCloser):
 
 
 class TCPTransport(ITransport):
-    """Dials and listens on the multiaddrs that name an ``Endpoint``."""
+    """Dials and listens on the multiaddrs that name a ``SwarmEndpoint``."""
 
     def __init__(self, secret: bytes | None = None, previous_secret: bytes | None = None) -> None:
         """Use the private network of ``secret`` (32 bytes), or none.
@@ -131,7 +131,7 @@ class TCPTransport(ITransport):
             connection = await self._connect(endpoint, self._previous_secret)
         return RawConnection(connection, initiator=True)
 
-    async def _connect(self, endpoint: Endpoint, secret: bytes | None) -> ReadWriteCloser:
+    async def _connect(self, endpoint: SwarmEndpoint, secret: bytes | None) -> ReadWriteCloser:
         """Connect to ``endpoint`` in the private network of ``secret``.
 
         Raises:
@@ -157,7 +157,7 @@ class TCPTransport(ITransport):
             raise
         return private
 
-    async def _upgrade(self, tcp: TCPConnection, endpoint: Endpoint) -> ReadWriteCloser:
+    async def _upgrade(self, tcp: TCPConnection, endpoint: SwarmEndpoint) -> ReadWriteCloser:
         if endpoint.tls_name is not None:
             await tcp.start_tls(self._tls_context, endpoint.tls_name)
         websocket = WebSocketConnection(tcp, is_dialled=True)
@@ -257,7 +257,7 @@ def _connection_lost(error: Exception) -> ConnectionClosedError:
     return ConnectionClosedError(f"TCP connection lost: {reason}", transport="tcp")
 
 
-def _endpoint(maddr: Multiaddr) -> Endpoint:
+def _endpoint(maddr: Multiaddr) -> SwarmEndpoint:
     endpoint = endpoint_of(str(maddr))
     if endpoint is None:
         raise OpenConnectionError(f"{maddr} has no host and TCP port")

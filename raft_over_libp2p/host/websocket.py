@@ -36,7 +36,7 @@ from wsproto.events import (
 from wsproto.utilities import RemoteProtocolError
 
 from raft_over_libp2p.host import limits
-from raft_over_libp2p.host.endpoint import Endpoint
+from raft_over_libp2p.host.endpoint import SwarmEndpoint
 from raft_over_libp2p.host.record_layer import DirectWriter
 
 
@@ -62,7 +62,7 @@ class WebSocketConnection(ReadWriteCloser):
         self._unread = bytearray()
         self._ping: Ping | None = None
 
-    async def upgrade(self, endpoint: Endpoint) -> None:
+    async def upgrade(self, endpoint: SwarmEndpoint) -> None:
         """Ask the server at ``endpoint`` for a WebSocket connection.
 
         Raises:

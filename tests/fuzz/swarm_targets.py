@@ -9,7 +9,7 @@ from libp2p.stream_muxer.exceptions import MuxedStreamError
 from raft_over_libp2p.host import limits
 from raft_over_libp2p.host.dnsaddr import parse_record
 from raft_over_libp2p.host.endpoint import (
-    Endpoint,
+    SwarmEndpoint,
     why_cannot_dial,
     why_cannot_listen,
     without_peer_id,
@@ -217,7 +217,7 @@ def websocket_answer(data: bytes) -> None:
     """No given answer is accepted, because it cannot know the random key of the request."""
     connection = WebSocketConnection(_Wire(list(cuts(data))), is_dialled=True)  # type: ignore[arg-type]
     try:
-        trio.run(connection.upgrade, Endpoint("a.test", 1))
+        trio.run(connection.upgrade, SwarmEndpoint("a.test", 1))
     except ConnectionClosedError:
         return
     raise AssertionError("the answer was accepted")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raft_over_libp2p.host.endpoint import (
-    Endpoint,
+    SwarmEndpoint,
     endpoint_of,
     why_cannot_dial,
     why_cannot_listen,
@@ -19,12 +19,16 @@ A = "12D3KooWMouSYH5NswSHYzd2CaDBS7XPvHCyHswANCS2W24r74E6"
 @pytest.mark.parametrize(
     ("address", "expected", "can_listen"),
     [
-        ("/ip4/10.0.0.1/tcp/1", Endpoint("10.0.0.1", 1), True),
-        ("/dns/quic/tcp/1", Endpoint("quic", 1), True),
-        ("/ip6/::1/tcp/1/ws", Endpoint("::1", 1, True), True),
-        ("/dns4/a.test/tcp/443/wss", Endpoint("a.test", 443, True, "a.test"), False),
-        ("/dns6/a.test/tcp/443/tls/ws", Endpoint("a.test", 443, True, "a.test"), False),
-        ("/ip4/10.0.0.1/tcp/1/tls/sni/b.test/ws", Endpoint("10.0.0.1", 1, True, "b.test"), False),
+        ("/ip4/10.0.0.1/tcp/1", SwarmEndpoint("10.0.0.1", 1), True),
+        ("/dns/quic/tcp/1", SwarmEndpoint("quic", 1), True),
+        ("/ip6/::1/tcp/1/ws", SwarmEndpoint("::1", 1, True), True),
+        ("/dns4/a.test/tcp/443/wss", SwarmEndpoint("a.test", 443, True, "a.test"), False),
+        ("/dns6/a.test/tcp/443/tls/ws", SwarmEndpoint("a.test", 443, True, "a.test"), False),
+        (
+            "/ip4/10.0.0.1/tcp/1/tls/sni/b.test/ws",
+            SwarmEndpoint("10.0.0.1", 1, True, "b.test"),
+            False,
+        ),
         ("/dnsaddr/a.test", None, False),
     ],
 )
