@@ -30,7 +30,6 @@ from node.config.unknown_keys import (
     full_name,
     probably_meant,
     protections_in,
-    sets_a_guard,
 )
 from node.config.values import FALSE_TEXTS, check, from_environment, is_unset
 
@@ -245,7 +244,7 @@ class SettingsReader:
 
 def _is_tracing_off(table: JSONValue) -> bool:
     """Tell whether Go, too, sends no traces with this ``observations.tracing``, which its init writes."""
-    if not isinstance(table, dict) or sets_a_guard(table):
+    if not isinstance(table, dict) or any(protections_in("tracing", table)):
         return False
     return not any(value for key, value in table.items() if key.casefold() == "enable_tracing")
 

@@ -49,6 +49,11 @@ def test_tracing_is_named_in_the_warning_only_if_it_is_on(tmp_path: Path, *, is_
     assert is_on == ("observations.tracing" in config.without_effect)
 
 
+def test_misspelled_protection_below_tracing_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match="unpin_disable is not set"):
+        _load(tmp_path, _patch("observations.tracing.unpin_disabled", value=True))
+
+
 @pytest.mark.parametrize(
     "name",
     [
