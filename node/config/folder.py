@@ -20,6 +20,8 @@ DEFAULT_FOLDER: Final = "~/.raft-node"
 _GO_FOLDER: Final = "~/.ipfs-cluster"
 _GO_DATA: Final = ("pebble", "badger", "badger3", "leveldb")
 """The folders in which a Go peer keeps the state of a CRDT cluster."""
+ABSENCE_NOTE: Final = "ABSENT"
+"""A file in the Raft folder of a peer that has left its cluster, or has not finished joining."""
 PINNED_BY_GO: Final = "pinned-by-go"
 """A file with the CIDs that a Go peer held when its folder was migrated, one per line. It lies next to
 ``Folder.ipfs_pins``, which takes them over at the next start."""

@@ -122,9 +122,12 @@ def consensus_methods(consensus: ServedConsensus) -> dict[str, Method]:
         return await consensus.serve_log_if_unchanged(argument, timeout_s=SERVED_S)
 
     async def non_voters(_caller: PeerID, _argument: bytes) -> bytes:
-        members = consensus.raft.configuration()
+        raft = consensus.raft
+        members = raft.configuration()
         ids = [each for each in members.ids if not members.is_voter(each)]
-        return encode_object({"ids": ids, "cluster_id": consensus.raft.status().cluster_id})
+        return encode_object(
+            {"ids": ids, "cluster_id": raft.status().cluster_id, "is_in_sync": raft.is_in_sync}
+        )
 
     return {
         str(LOG_IF_UNCHANGED): log_if_unchanged,

@@ -28,6 +28,7 @@ from node.maintenance.old_identity import extract_old_identity
 from node.monitoring.log_levels import LogLevels
 from node.monitoring.log_output import LogOutput
 from node.monitoring.start_report import report_start
+from node.peers.returning import HistoryUnproven
 from node.pinset.database import DatabaseDamaged
 from raft_over_libp2p.errors import (
     CorruptLog,
@@ -114,12 +115,14 @@ def run_daemon(daemon: Daemon) -> None:
 
 
 async def _run(daemon: Daemon, peer: StoredPeer, connections: ConnectionLimits) -> None:
-    """Run the peer. Start it once more if its database turns out to be damaged, which rebuilds that."""
+    """Run the peer. Start it once more if it has to rebuild its database, or has set its log aside."""
     async with receive_signals() as signals:
         try:
             await _run_once(daemon, peer, connections, signals)
         except* DatabaseDamaged as errors:
             logger.warning("%s. The peer starts again, and rebuilds it", _first_of(errors))
+        except* HistoryUnproven as errors:
+            logger.warning("%s. It starts again now", _first_of(errors))
         if not signals.stop.is_set():
             config, _ = check_start(daemon.folder, daemon.environ, daemon.read_config)
             peer = StoredPeer.read(config, daemon.environ)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,6 +24,7 @@ from node.embedding.peer_folder import PeerArguments, open_folder
 from node.embedding.running_peer import RunningPeer, run_peer
 from node.errors import FolderError
 from node.http.services import REST_API, bind_servers
+from node.peers.returning import HistoryUnproven
 from raft_over_libp2p.errors import RaftError
 from raft_over_libp2p.host.host import libp2p_off_stderr
 from raft_over_libp2p.types import Suffrage
@@ -107,12 +108,23 @@ class ClusterPeer(LocalCluster):
             has_store=store is not None,
         )
         stored = await trio.to_thread.run_sync(open_folder, Folder.find(Path(folder)), arguments)
-        with libp2p_off_stderr(), bind_servers(stored.config) as servers:
-            async with run_peer(stored, servers, store=store, allocator=allocator) as running:
-                if join:
-                    _check_same_cluster(running)
-                await _wait_until_joined(running, join_timeout_s)
-                yield ClusterPeer(running, has_allocator=allocator is not None)
+
+        @asynccontextmanager
+        async def joined() -> AsyncIterator[RunningPeer]:
+            with libp2p_off_stderr(), bind_servers(stored.config) as servers:
+                async with run_peer(stored, servers, store=store, allocator=allocator) as running:
+                    if join:
+                        _check_same_cluster(running)
+                    await _wait_until_joined(running, join_timeout_s)
+                    yield running
+
+        async with AsyncExitStack() as stack:
+            try:
+                running = await stack.enter_async_context(joined())
+            except HistoryUnproven as error:
+                logger.warning("%s. It starts again now", error)
+                running = await stack.enter_async_context(joined())
+            yield ClusterPeer(running, has_allocator=allocator is not None)
 
     def __init__(self, running: RunningPeer, *, has_allocator: bool) -> None:
         super().__init__(running.backend, has_allocator=has_allocator)
@@ -166,7 +178,8 @@ async def _wait_until_joined(running: RunningPeer, timeout_s: float) -> None:
     consensus = running.backend.consensus
     suffrage = consensus.raft.configuration().suffrage(consensus.raft.server_id)
     is_joining = running.stored.config.join_multiaddrs or running.membership.note.exists
-    if suffrage in {Suffrage.VOTER, Suffrage.NONVOTER} or not is_joining:
+    is_listed = suffrage in {Suffrage.VOTER, Suffrage.NONVOTER}  # The log may lack the removal.
+    if (is_listed and not running.membership.note.has_left()) or not is_joining:
         return
     try:
         await _wait_until_ready(consensus, timeout_s)

@@ -5,12 +5,12 @@ The peer has                    At its start, it
 ==============================  =========================================================
 no log, and addresses to join   asks those members to add it
 no log, and no such addresses   founds a cluster, or waits to be added
-a log and the absence note      asks all members that it knows of, and keeps its log
+a log and the absence note      asks all members that it knows of, or sets its log aside
+a log that it has set aside     asks all members that it knows of
 a log without the note          only connects to the addresses
 ==============================  =========================================================
 
-``node.peers.leaving`` has the invariants, and ``node.embedding.same_history`` says which clusters a peer
-with a log asks.
+``node.peers.leaving`` and ``node.peers.returning`` have the invariants.
 """
 
 from __future__ import annotations
@@ -24,19 +24,17 @@ from multiaddr import Multiaddr
 from keys.peer_id import PeerID
 from node.config.peer_multiaddr import split_peer_addresses
 from node.consensus import Consensus
-from node.embedding.same_history import HistoryCheck
 from node.embedding.stored_peer import StoredPeer
 from node.errors import ConfigError
 from node.monitoring.events import Events
 from node.peers.absence_note import Absence, AbsenceNote
 from node.peers.join import Joiner
-from node.peers.leaving import Outcome, is_confirmed_member, leave, until_member
+from node.peers.leaving import Outcome, is_confirmed_member, leave
+from node.peers.returning import Return
 from node.rpc.client import RpcClient
 from node.swarm.addresses import SwarmAddresses, own_addresses
-from node.swarm.stream_host import SwarmStreams
 from raft_over_libp2p.host import DialFailed, PeerSwarm
 from raft_over_libp2p.host.endpoint import dnsaddr_name
-from raft_over_libp2p.storage.filesystem import RealFileSystem
 
 
 class OwnMembership:
@@ -50,6 +48,7 @@ class OwnMembership:
         consensus: Consensus,
         client: RpcClient,
         events: Events,
+        note: AbsenceNote,
     ) -> None:
         self._stored = stored
         self._config = stored.config
@@ -59,21 +58,22 @@ class OwnMembership:
         self._client = client
         self._events = events
         self._asking = trio.CancelScope()
-        self.note = AbsenceNote(RealFileSystem(), stored.config.data_folder)
+        self.note = note
 
     async def run(self) -> None:
         """Join or rejoin the cluster if necessary. Return when nothing is left to do.
 
         Raises:
             NodeError: no member added this new peer.
+            HistoryUnproven: this peer has left, and can return only with an empty log.
             StorageError: the absence note cannot be used.
 
         """
         with self._asking:
-            if not self._consensus.peers():
+            if not self._consensus.peers() and not self.note.is_emptied():
                 await self._join()
             elif self.note.exists:
-                await self._rejoin()
+                await self._return()
             else:
                 await self._connect_to_named_members()
 
@@ -110,12 +110,13 @@ class OwnMembership:
             self.note.delete()
             await joiner.wait_for_removal()
 
-    async def _rejoin(self) -> None:
+    async def _return(self) -> None:
         joiner = self._joiner(asks_all=True, is_non_voter=self.note.read().is_non_voter)
-        streams = SwarmStreams(self._swarm.host, self._swarm.dial)
-        check = HistoryCheck(self._consensus, streams, self._client, self.note)
-        await joiner.rejoin(partial(until_member, self._consensus), check.objection)
-        self.note.delete()
+        if self._consensus.peers():
+            await Return(self._consensus, self._client, self.note, joiner).run()
+        else:
+            await joiner.join()
+            self.note.delete()
 
     def _joiner(self, *, asks_all: bool, is_non_voter: bool) -> Joiner:
         members = list(self._config.join_multiaddrs)

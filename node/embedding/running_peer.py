@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import trio
 from multiaddr import Multiaddr
@@ -25,11 +25,14 @@ from node.maintenance.folder_setup import NO_SECRET_WARNING
 from node.maintenance.lost_state import member_file_of
 from node.member import Member
 from node.monitoring.events import Events
+from node.peers.absence_note import AbsenceNote
+from node.peers.returning import HistoryUnproven, replace_log
 from node.swarm.addresses import SwarmAddresses, own_addresses
 from node.tracker.record import has_entries
 from raft_over_libp2p.host import PeerSwarm, open_swarm
 from raft_over_libp2p.host.limits import MAX_CONNECTIONS
 from raft_over_libp2p.raft.single_error import single_error
+from raft_over_libp2p.storage.filesystem import RealFileSystem
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,12 +63,14 @@ async def run_peer(
     Raises:
         ListenFailed, StorageError: the peer cannot start, or its disk has failed.
         NodeError: no member added the peer.
+        HistoryUnproven: the peer had left, and has set its log aside. Run it again, so that it joins.
 
     """
     config, own, events = peer.config, peer.identity.peer_id, Events()
     for warning in _warnings(peer, has_store=store is not None):
         events.add("warning", "daemon", warning)
-    with single_error():
+    note = AbsenceNote(RealFileSystem(), config.data_folder)
+    async with _replacing_unproven_log(peer):  # noqa: SIM117 - one statement would be harder to read
         async with open_swarm(
             peer.identity,
             peer.secret,
@@ -75,13 +80,13 @@ async def run_peer(
             addresses = SwarmAddresses(swarm, peer.peerstore, config.cluster.peerstore)
             async with (
                 Consensus.open(
-                    peer.first_voters,
+                    None if note.is_emptied() else peer.first_voters,
                     swarm.host,
                     config.data_folder,
                     config=config.consensus,
                     dial=swarm.dial,
                     addresses=addresses,
-                    member_file=member_file_of(config, str(own)),
+                    member_file=replace(member_file_of(config, str(own)), has_left=note.has_left),
                     serves_rpc=False,
                     database=config.data_folder / "pinset",
                 ) as consensus,
@@ -93,10 +98,23 @@ async def run_peer(
                     swarm, addresses, consensus, ipfs, config, peer.identity, events,
                     allocator=allocator,
                 )  # fmt: skip
-                membership = OwnMembership(peer, swarm, addresses, consensus, member.client, events)
+                membership = OwnMembership(
+                    peer, swarm, addresses, consensus, member.client, events, note
+                )
                 running = RunningPeer(peer, member.backend, addresses, events, servers, membership)
                 async with _serve(running, member, swarm):
                     yield running
+
+
+@asynccontextmanager
+async def _replacing_unproven_log(peer: StoredPeer) -> AsyncIterator[None]:
+    try:
+        with single_error():
+            yield
+    except HistoryUnproven as error:
+        if error.peer_id == peer.identity.peer_id:  # The block may run other peers.
+            await trio.to_thread.run_sync(replace_log, peer.config, error.peer_id)
+        raise
 
 
 def _warnings(peer: StoredPeer, *, has_store: bool) -> Iterator[str]:

@@ -97,11 +97,11 @@ def build(parent: Path, own: ServerID, pinset: PinState | None) -> Path:
     return path
 
 
-def set_aside(data: Path) -> Path | None:
+def set_aside(data: Path, label: str = "old") -> Path | None:
     """Rename ``data`` to a new backup, and return the backup's path. Return None if ``data`` has no files."""
     if not has_files(data):
         return None
-    name = f"{data.name}.old-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
+    name = f"{data.name}.{label}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
     backup, number = data.with_name(name), 1
     while backup.exists():
         number += 1

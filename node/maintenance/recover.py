@@ -11,6 +11,7 @@ from pathlib import Path
 from keys.errors import InvalidPeerID
 from keys.peer_id import PeerID
 from node.config import Folder, NodeConfig, load_config
+from node.config.folder import ABSENCE_NOTE
 from node.errors import FolderError
 from node.maintenance.snapshot_file import open_snapshot, saved_by
 from node.migration.scratch import check_pinset_space, empty_pinset
@@ -87,6 +88,8 @@ def recover(folder: Folder, peers_json: str, *, is_rehearsal: bool) -> Recovery:
             open_data(config, peer_id) as stores,
             replayed(stores, configuration, is_rehearsal=is_rehearsal) as (recovered, _),
         ):
+            if not is_rehearsal:  # A peer that had left is a member now.
+                (config.data_folder / ABSENCE_NOTE).unlink(missing_ok=True)
             return Recovery(peer_id=peer_id, data_folder=stores.path, recovered=recovered)
     except ProposalRefused as error:
         raise FolderError(f"{error}. Nothing was changed.") from error

@@ -5,39 +5,17 @@ It lies in the data folder, so it is moved away with the log. ``node.peers.leavi
 
 from __future__ import annotations
 
-from contextlib import suppress
-from itertools import islice
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-from node.consensus.interface import pinset_of
+from node.config.folder import ABSENCE_NOTE
 from pinstate.limits import KIB
-from pinstate.pin import NANOSECONDS_PER_S, Pin
-from raft_over_libp2p.errors import InconsistentState, StorageError
+from raft_over_libp2p.errors import StorageError
 from raft_over_libp2p.storage.filesystem import FileSystem, read_file, replace_file
 
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-
-_MAX_NOTE_BYTES: Final = 256 * KIB
-_LANDMARK_PINS: Final = 32
-_MAX_CID_BYTES: Final = KIB
-
-
-class Landmark(msgspec.Struct, frozen=True):
-    """The cluster's log position and some of its pins when this peer left.
-
-    Identifies a cluster without an ID.
-    """
-
-    term: int
-    """The term of this peer's last log entry."""
-    index: int
-    """This peer's commit index."""
-    pins: tuple[tuple[bytes, int], ...]
-    """Some pins, each as its CID and the result of :func:`pinned_at_s`."""
+_MAX_NOTE_BYTES: Final = 4 * KIB
 
 
 class Absence(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,58 +23,54 @@ class Absence(msgspec.Struct, frozen=True, kw_only=True):
 
     is_non_voter: bool
     """Whether the peer is to be added without a vote."""
-    landmark: Landmark | None = None
-    """None if the peer is joining for the first time, rather than returning."""
-    restarted: tuple[str, ...] = ()
-    """The IDs of former members that were found in a cluster without the landmark."""
-
-
-def pinned_at_s(pin: Pin) -> int:
-    """Return the timestamp of ``pin`` in whole seconds, which is how Go stores it."""
-    return (pin.timestamp or 0) // NANOSECONDS_PER_S
-
-
-def absence_of(consensus: Consensus) -> Absence:
-    """Return the note of a member that leaves now."""
-    core, pins = consensus.status().core, list[Pin]()
-    with suppress(InconsistentState):
-        pins += islice(pinset_of(consensus).unordered(), _LANDMARK_PINS)
-    sample = tuple((pin.cid, pinned_at_s(pin)) for pin in pins if len(pin.cid) <= _MAX_CID_BYTES)
-    return Absence(
-        is_non_voter=not core.configuration.is_voter(core.server_id),
-        landmark=Landmark(core.last_log_term, core.commit_index, sample),
-    )
+    has_left: bool = False
+    """Whether the peer's removal is committed, and it has not asked to be added since."""
+    is_emptied: bool = False
+    """Whether the peer has set its log aside in order to return. It must not found a cluster."""
 
 
 class AbsenceNote:
-    """The note in one data folder. Methods raise ``StorageError``."""
+    """The note in one data folder. Only one instance may change it. Methods raise ``StorageError``."""
 
     def __init__(self, fs: FileSystem, data_folder: PurePath) -> None:
         self._fs = fs
         self._folder = str(data_folder)
-        self._path = str(data_folder / "ABSENT")
+        self._path = str(data_folder / ABSENCE_NOTE)
+        self._content: Absence | None = None
 
     @property
     def exists(self) -> bool:
         return self._fs.exists(self._path)
 
+    def has_left(self) -> bool:
+        """Tell whether the note exists, and has ``Absence.has_left``."""
+        return self.exists and self.read().has_left
+
+    def is_emptied(self) -> bool:
+        """Tell whether the note exists, and has ``Absence.is_emptied``."""
+        return self.exists and self.read().is_emptied
+
     def read(self) -> Absence:
         """Return the content of the note, which must exist."""
-        data = read_file(self._fs, self._path, _MAX_NOTE_BYTES)
-        try:
-            return msgspec.json.decode(data, type=Absence)
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise StorageError(
-                f"{self._path} is damaged ({error}). Run `raft-node state cleanup`, and start this peer "
-                "with --bootstrap"
-            ) from error
+        if self._content is None:
+            data = read_file(self._fs, self._path, _MAX_NOTE_BYTES)
+            try:
+                self._content = msgspec.json.decode(data, type=Absence)
+            except (msgspec.DecodeError, UnicodeDecodeError) as error:
+                raise StorageError(
+                    f"{self._path} is damaged ({error}). Run `raft-node state cleanup`, and start this "
+                    "peer with --bootstrap"
+                ) from error
+        return self._content
 
     def write(self, absence: Absence) -> None:
         """Create or replace the note. Durable on return."""
+        self._content = None
         replace_file(self._fs, self._path, msgspec.json.encode(absence) + b"\n")
 
     def delete(self) -> None:
         """Delete the note, if it exists. Durable on return."""
+        self._content = None
         if self.exists:
             self._fs.unlink(self._path)
             self._fs.sync_directory(self._folder)

@@ -12,8 +12,7 @@ they cannot give it a vote by mistake.
 
 A peer that has lost its Raft state waits until its removal is committed, and then asks in the same way.
 
-A peer that has left returns with its log. That log may be out of date, so it does not show whether the
-peer is a member.
+A peer that has left still has a log, so ``node.peers.returning`` decides whom it asks.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import trio
 from multiaddr import Multiaddr
@@ -65,19 +64,16 @@ logger = logging.getLogger(__name__)
 _CALL_S: Final = 15.0
 """For one call. A Python member answers within 10 s, even if the new peer still catches up."""
 _DIAL_S: Final = 5.0
-_FIRST_PAUSE_S: Final = 1.0
-_LONGEST_PAUSE_S: Final = 15.0
+FIRST_PAUSE_S: Final = 1.0
+LONGEST_PAUSE_S: Final = 15.0
 _REPORT_EVERY_S: Final = 2.0
 
-_Objection: TypeAlias = Callable[[PeerDescription], Awaitable[str]]
-"""Returns why a peer with a log must not ask the described cluster, or an empty text."""
 
-
-class _AttemptFailed(Exception):
+class AttemptFailed(Exception):
     """One member did not add this peer; the message says why."""
 
 
-class _NotAdded(_AttemptFailed):
+class _NotAdded(AttemptFailed):
     """The leader cannot use this peer, usually because it cannot connect to the given address."""
 
 
@@ -102,7 +98,7 @@ class Joiner:
         self._members = members
         self._own = own_addresses
         self._status = status
-        self._report = report
+        self.report = report
         self._confirm_removal = confirm_removal
         self._is_non_voter = is_non_voter
         self._own_id = swarm.peer_id
@@ -120,87 +116,55 @@ class Joiner:
             suffrage = await self._wait_until_joined()
             nursery.cancel_scope.cancel()
         standing = "votes" if suffrage is Suffrage.VOTER else "is a non-voter"
-        self._report(f"{standing} after {trio.current_time() - started:.1f} s")
+        self.report(f"{standing} after {trio.current_time() - started:.1f} s")
         if self._is_non_voter and suffrage is Suffrage.VOTER:
             logger.warning(
                 "this peer is a voter in spite of non_voter; see `raft-node peers demote`"
             )
 
-    async def rejoin(
-        self, until_member: Callable[[], Awaitable[None]], objection: _Objection
-    ) -> None:
-        """Ask members to add this peer again, keeping its log. Return when ``until_member`` returns.
-
-        It never gives up: the peer may still be a voter that the others need for an election.
-        """
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._keep_asking, objection)
-            await until_member()
-            nursery.cancel_scope.cancel()
-        self._report("this peer is a member of its cluster")
-
-    async def _keep_asking(self, objection: _Objection) -> None:
-        pause_s = _FIRST_PAUSE_S
-        while True:
-            failures: list[str] = []
-            for member in await with_peer_ids(self._swarm, self._members, failures.append):
-                try:
-                    description = await self._visit(member)
-                    await self._check_cluster(description, objection)
-                    await self._ask(member, description)
-                except _AttemptFailed as error:
-                    failures.append(str(error))
-            await trio.sleep(pause_s)
-            reason = "; ".join(dict.fromkeys(failures)) or "no leader has confirmed its membership"
-            self._report(f"this peer has not joined again yet: {reason}")
-            pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
-
-    async def _check_cluster(self, description: PeerDescription, objection: _Objection) -> None:
-        members = description.cluster_peers
-        if description.id not in members:
-            raise _AttemptFailed(f"{description.id} is no member itself")
-        if str(self._own_id) not in members and (why := await objection(description)):
-            raise _AttemptFailed(why)
+    async def members(self, on_failure: Callable[[str], None]) -> Sequence[str]:
+        """Return the addresses to ask, each with a peer ID."""
+        return await with_peer_ids(self._swarm, self._members, on_failure)
 
     async def wait_for_removal(self) -> None:
         """Return when this peer, if it has lost its state, knows that its removal is committed."""
         reported: set[str] = set()
         while self._members and self._status().has_lost_state:
             failures: list[str] = []
-            for member in await with_peer_ids(self._swarm, self._members, failures.append):
+            for member in await self.members(failures.append):
                 try:
-                    description = await self._visit(member)
-                except _AttemptFailed as error:
+                    description = await self.visit(member)
+                except AttemptFailed as error:
                     failures.append(str(error))
                     continue
-                if await self._is_removed(description):
+                if await self.is_removed(description):
                     await self._confirm(description)
-                    self._report("the removal of this peer is committed, so it can be added again")
+                    self.report("the removal of this peer is committed, so it can be added again")
                     return
             for failure in failures:
                 if (subject := failure.partition(": ")[0]) not in reported:
                     reported.add(subject)
-                    self._report(f"cannot ask whether this peer was removed: {failure}")
-            await trio.sleep(_FIRST_PAUSE_S)
+                    self.report(f"cannot ask whether this peer was removed: {failure}")
+            await trio.sleep(FIRST_PAUSE_S)
 
     async def _ask_until_member(self, started: float) -> None:
-        pause_s = _FIRST_PAUSE_S
+        pause_s = FIRST_PAUSE_S
         while True:
             if self._status().has_lost_state:  # The operator may need any time to remove it.
                 await self.wait_for_removal()
-                started, pause_s = trio.current_time(), _FIRST_PAUSE_S
+                started, pause_s = trio.current_time(), FIRST_PAUSE_S
             failures: list[str] = []
-            for member in await with_peer_ids(self._swarm, self._members, failures.append):
+            for member in await self.members(failures.append):
                 try:
-                    await self._ask(member, await self._visit(member))
-                except _AttemptFailed as error:
+                    await self.ask(member, await self.visit(member))
+                except AttemptFailed as error:
                     failures.append(str(error))
                 if self._is_member():
                     return
             if self._status().core.leader is not None:  # It may take a snapshot for this peer.
                 started = trio.current_time()
             while self._status().incoming_snapshot is not None:
-                await trio.sleep(_FIRST_PAUSE_S)
+                await trio.sleep(FIRST_PAUSE_S)
                 started = trio.current_time()
             reason = "; ".join(failures) or "the leader has not contacted this peer yet"
             if trio.current_time() - started > limits.JOIN_GIVE_UP_S:
@@ -209,18 +173,18 @@ class Joiner:
                     "Fix this and start the daemon again, or name other members with "
                     "--bootstrap or `raft-node init --force --join`."
                 )
-            self._report(f"not added yet: {reason}; next attempt in {pause_s:g} s")
+            self.report(f"not added yet: {reason}; next attempt in {pause_s:g} s")
             await trio.sleep(pause_s)
-            pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
+            pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
 
-    async def _visit(self, member: str) -> PeerDescription:
+    async def visit(self, member: str) -> PeerDescription:
         """Connect to ``member``, and return its description of the cluster."""
         peer_text, address = split_peer_address(member)
         peer = PeerID.parse(peer_text)
         try:
             await self._swarm.connect(peer, [Multiaddr(address)], timeout_s=_DIAL_S)
         except DialFailed as error:
-            raise _AttemptFailed(f"cannot connect to {member}: {error}") from error
+            raise AttemptFailed(f"cannot connect to {member}: {error}") from error
         description = await self._describe(peer)
         for line in description.cluster_peers_addresses:
             self._remember(line)
@@ -230,14 +194,14 @@ class Joiner:
         if self._confirm_removal is not None and description.cluster_peers:
             await self._confirm_removal(description.cluster_peers)
 
-    async def _ask(self, member: str, description: PeerDescription) -> None:
+    async def ask(self, member: str, description: PeerDescription) -> None:
         """Ask one member to add this peer, unless it is a member already."""
         peer_text, address = split_peer_address(member)
         peer = PeerID.parse(peer_text)
         if self._status().has_lost_state:
-            raise _AttemptFailed("this peer has lost its Raft state")
+            raise AttemptFailed("this peer has lost its Raft state")
         if str(self._own_id) in description.cluster_peers:
-            self._report(f"this peer is already a member, says {peer}")
+            self.report(f"this peer is already a member, says {peer}")
             await self._connect_to_all(description)  # A Go leader may not find this peer otherwise.
             return
         await self._confirm(description)
@@ -245,7 +209,7 @@ class Joiner:
             try:
                 await self._ask_to_add(peer, description, own)
             except _NotAdded as error:
-                self._report(f"{error}; trying over the connections that this peer opens")
+                self.report(f"{error}; trying over the connections that this peer opens")
             else:
                 return
         await self._connect_to_all(description)
@@ -253,7 +217,7 @@ class Joiner:
 
     async def _ask_to_add(self, peer: PeerID, description: PeerDescription, own: str) -> None:
         """Ask ``peer`` to add this peer at the address ``own``, or over an open connection if it is ""."""
-        self._report(f"asking {peer} to add {own}/p2p/{self._own_id}")
+        self.report(f"asking {peer} to add {own}/p2p/{self._own_id}")
         if self._is_non_voter:
             await self._ask_as_non_voter(peer, description, own)
         elif not await self._ask_python_member(peer, LOG_ADD_PEER, own):
@@ -269,7 +233,7 @@ class Joiner:
                 peer, ADD_NON_VOTER, own
             ):
                 return
-        raise _AttemptFailed(
+        raise AttemptFailed(
             "no member can add a non-voter: those that answer are Go peers or run an earlier release"
         )
 
@@ -281,7 +245,7 @@ class Joiner:
                 return frozenset(map(read_text, ids))
         return None
 
-    async def _is_removed(self, description: PeerDescription) -> bool:
+    async def is_removed(self, description: PeerDescription) -> bool:
         """Return whether a majority of the voters has the described members, without this peer.
 
         Non-voters do not count: they may all have a removal that is not committed.
@@ -291,7 +255,7 @@ class Joiner:
         views: set[frozenset[str]] = set()
 
         async def ask(member: str) -> None:
-            with suppress(_AttemptFailed):
+            with suppress(AttemptFailed):
                 peer = PeerID.parse(member)
                 if set((await self._describe(peer)).cluster_peers) == members:
                     if (non_voters := await self._non_voters_of(peer)) is not None:
@@ -312,7 +276,7 @@ class Joiner:
             reply = await self._client.call(peer, CLUSTER_ID, EMPTY_STRUCT, timeout_s=_CALL_S)
             return decode_description(reply)
         except (CallNotSent, CallOutcomeUnknown, RemoteError, MalformedMessage) as error:
-            raise _AttemptFailed(f"{peer} did not describe its cluster: {error}") from error
+            raise AttemptFailed(f"{peer} did not describe its cluster: {error}") from error
 
     async def _ask_python_member(self, peer: PeerID, method: ServiceID, own: str) -> bool:
         """Ask ``peer`` to add this peer; return False if it is a Go peer."""
@@ -323,10 +287,10 @@ class Joiner:
             if error.error_type is ErrorType.SERVER:
                 return False
             cause = decode_error(str(error))
-            failure = _NotAdded if isinstance(cause, PeerNotAdded) else _AttemptFailed
+            failure = _NotAdded if isinstance(cause, PeerNotAdded) else AttemptFailed
             raise failure(f"{peer} answered: {cause}") from error
         except (CallNotSent, CallOutcomeUnknown) as error:
-            raise _AttemptFailed(f"{peer}: {error}") from error
+            raise AttemptFailed(f"{peer}: {error}") from error
         return True
 
     async def _ask_go_member(self, peer: PeerID) -> None:
@@ -334,7 +298,7 @@ class Joiner:
         try:
             await self._client.call(peer, CLUSTER_PEER_ADD, argument, timeout_s=_CALL_S)
         except (CallNotSent, CallOutcomeUnknown, RemoteError) as error:
-            raise _AttemptFailed(f"{peer} answered: {error}") from error
+            raise AttemptFailed(f"{peer} answered: {error}") from error
 
     async def _connect_to_all(self, description: PeerDescription) -> None:
         async with trio.open_nursery() as nursery:
@@ -368,7 +332,7 @@ class Joiner:
                 return await self._until_joined()
             status = self._status()
             if status.core.leader is not None and (progress := _progress(status)) != reported:
-                self._report(progress)
+                self.report(progress)
                 reported = progress
 
     async def _until_joined(self) -> Suffrage:

@@ -3,7 +3,7 @@
 Invariants
 ----------
 1. Leaving changes no file but the absence note. The peer keeps its log, its vote and its record of
-   pins. So it cannot vote twice, it stays in the same history, and it unpins only on evidence.
+   pins. ``node.peers.returning`` decides at the next start whether the peer can go on with that log.
 2. The note is durable before the peer asks to be removed, and before a new peer asks to be added.
    So a peer that left, or has not finished joining, has the note after a crash at any point.
 3. The note is deleted only when the peer is a member, or when its removal was definitely not done.
@@ -20,15 +20,17 @@ like ``peers rm``.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from enum import Enum
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
+from msgspec.structs import replace
 
 from keys.peer_id import PeerID
-from node.peers.absence_note import AbsenceNote, absence_of
+from node.peers.absence_note import Absence, AbsenceNote
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_report import decode_report
@@ -81,6 +83,8 @@ class Departure(NamedTuple):
 async def leave(consensus: Consensus, client: RpcClient, note: AbsenceNote) -> Departure:
     """Remove this peer from the cluster within ``LEAVE_S``. The caller must have stopped asking to join."""
     raft, deadline = consensus.raft, trio.current_time() + LEAVE_S
+    if note.has_left() and raft.leader() is None:
+        return Departure(Outcome.DONE)
     if note.exists:  # A leader may be adding this peer right now.
         with trio.move_on_after(_JOINING_S):
             await until_member(consensus)
@@ -88,18 +92,21 @@ async def leave(consensus: Consensus, client: RpcClient, note: AbsenceNote) -> D
             return Departure(Outcome.UNKNOWN, "it had not finished joining")
     if not raft.configuration().has(raft.server_id):
         return Departure(Outcome.NOT_DONE, "it is no member")
+    absence = Absence(is_non_voter=not raft.configuration().is_voter(raft.server_id))
     try:
-        departure = await _remove_self(consensus, client, note, deadline)
+        departure = await _remove_self(consensus, client, partial(note.write, absence), deadline)
     except StorageError as error:
         departure = Departure(Outcome.NOT_DONE, str(error))
-    if departure.outcome is Outcome.NOT_DONE:
-        with suppress(StorageError):  # The next start deletes the note of a member.
+    with suppress(StorageError):  # The next start then asks the members for the outcome.
+        if departure.outcome is Outcome.NOT_DONE:
             note.delete()
+        elif departure.outcome is Outcome.DONE:
+            note.write(replace(absence, has_left=True))
     return departure
 
 
 async def _remove_self(
-    consensus: Consensus, client: RpcClient, note: AbsenceNote, deadline: float
+    consensus: Consensus, client: RpcClient, write_note: Callable[[], None], deadline: float
 ) -> Departure:
     """Remove this peer. Retry while the removal definitely failed, as other members may be leaving too."""
     raft = consensus.raft
@@ -114,7 +121,7 @@ async def _remove_self(
                     await consensus.transfer_leadership(timeout_s=_TRANSFER_S)
             while raft.leader() is None:
                 await raft.changed()
-            note.write(absence_of(consensus))
+            write_note()
             # Let the call time out before the deadline, so that its error says whether the removal may have
             # happened.
             if (left_s := deadline - trio.current_time() - _RETRY_S) <= 0:

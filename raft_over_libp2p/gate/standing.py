@@ -266,7 +266,8 @@ class Standing:
         for peer, greeting in list(self.greetings.items()):
             if self.record.is_founder and self._is_claim(peer, greeting):
                 await self._stop(peer)
-        if self.is_admitted and not self.record.is_settled:
+        # A server that has left takes no ID, which would make another cluster look like its own.
+        if self.is_admitted and not (self.record.is_settled or self._store.member_file.has_left()):
             await self._update(self._agreed)
 
     def _agreed(self, record: ClusterRecord) -> ClusterRecord:
@@ -323,7 +324,14 @@ class Standing:
 
     def allows_all(self, peer: ServerID) -> bool:
         """Return whether only the requests for votes between this server and ``peer`` need a check."""
-        return self.is_admitted and self.knows(peer) and not self.mismatch(peer)
+        is_known = self.is_admitted and self.knows(peer)
+        return is_known and not self.mismatch(peer) and not self._lacks_proof(peer)
+
+    def _lacks_proof(self, peer: ServerID) -> bool:
+        """Return whether this server has left its cluster, and ``peer`` does not have that cluster's ID."""
+        greeting, own = self.greetings.get(peer), self.record.cluster_id
+        has_same_id = own and greeting and greeting.cluster_id == own
+        return not has_same_id and self._store.member_file.has_left()
 
     async def check_inbound(self, peer: ServerID, request: Request) -> str:
         """Return why the core must not get ``request`` of ``peer``, who was just greeted, or "".
@@ -355,6 +363,10 @@ class Standing:
 
     def _check_cluster(self, peer: ServerID) -> str:
         mismatch = self.mismatch(peer)
+        if not mismatch and self._lacks_proof(peer):
+            return (
+                f"{self._store.server_id} has left its cluster, and {peer} lacks that cluster's ID"
+            )
         return self._report(peer, mismatch) if mismatch and self._is_trusted(peer) else mismatch
 
     def _may_elect(self, request: VoteRequest) -> bool:

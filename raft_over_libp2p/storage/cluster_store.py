@@ -13,6 +13,7 @@ before the server votes or takes an entry. A folder without these two gets them 
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from dataclasses import dataclass
 from secrets import token_hex
 from typing import Annotated, Final, TypeVar
@@ -80,6 +81,9 @@ class MemberFile:
     is_joining: bool = False
     """Whether the server becomes a member only at its own request. If it is a voter and has no log,
     it has lost its state, even if the file is lost, too."""
+    has_left: Callable[[], bool] = lambda: False
+    """Tells whether the server knows that no cluster needs its log. It then exchanges requests only with
+    peers that have its cluster ID, because any other peer may belong to a cluster that began anew."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import signal
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from tests.interop_cluster.cluster import open_cluster
-from tests.interop_cluster.manual import follows
+from tests.interop_cluster.manual import Files, follows, run, stored_pin
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -37,9 +39,12 @@ def test_a_pod_leaves_a_go_leader_and_returns_with_its_content(
         assert pod.holds(kept, removed)
 
         pod.daemon.start()
-        pod.daemon.wait_for("this peer is a member of its cluster")
-        cluster.wait_until(lambda: not pod.holds(removed), "the pod releases the removed pin")
-        assert pod.holds(kept)
+        # Only Go has led, so the cluster has no ID, and cannot prove that it removed the pin.
+        pod.daemon.wait_for("this peer sets its log aside")
+        cluster.wait_until_ready()
+        Files(cluster).collect_garbage([pod])
+        assert pod.holds(kept, removed)
+        assert removed in run(pod, "pin", "leftovers")
 
         # After a crash the pod is still a member, and starts with its log while the leader is down.
         pod.daemon.stop(signal.SIGKILL)
@@ -50,30 +55,42 @@ def test_a_pod_leaves_a_go_leader_and_returns_with_its_content(
         assert "this peer did not leave the cluster" in pod.daemon.said()
 
 
-@follows("Leaving at each stop")
-def test_a_pod_keeps_its_content_when_the_last_go_peer_has_erased_its_log(
-    network: None, tmp_path: Path
+@follows("Returning after a stop")
+@pytest.mark.parametrize("founder", ["go", "python"])
+def test_a_pod_keeps_its_content_when_its_cluster_has_begun_anew(
+    network: None, tmp_path: Path, founder: str
 ) -> None:
+    """The new cluster has the old founder, one of the two old pins, and a longer log."""
     with open_cluster(
-        tmp_path, "go python", founders=1, environment={"CLUSTER_LEAVEONSHUTDOWN": "true"}
+        tmp_path, "go python", founders=1, environment={"CLUSTER_RAFT_TRAILINGLOGS": "1"}
     ) as cluster:
-        go, pod = cluster.members
-        pod.daemon.arguments = ("--bootstrap", go.daemon.multiaddr)
+        first, pod = cluster.members
+        pod.daemon.arguments = ("--bootstrap", first.daemon.multiaddr, "--leave")
         pod.daemon.start()
         cluster.wait_until_ready()
-        kept = pod.kubo.add("kept")
-        assert 0 == go.ctl("pin", "add", "--no-status", kept).returncode
-        cluster.wait_until(lambda: pod.holds(kept), "the pod stores the pin")
+        imported, forgotten = pod.kubo.add("imported"), pod.kubo.add("forgotten")
+        for cid in (imported, forgotten):
+            assert 0 == first.ctl("pin", "add", "--no-status", cid).returncode
+        cluster.wait_until(lambda: pod.holds(imported, forgotten), "the pod stores both pins")
         assert 0 == pod.daemon.stop()
-        go.daemon.stop()
+        export = tmp_path / "pins.json"
+        export.write_text(json.dumps(stored_pin(first, imported)))
+        first.daemon.stop()
 
-        go.daemon.start()
-        cluster.wait_until_ready(go)
-        for _ in range(8):  # The new log has the same term as the old one, and more entries.
-            assert 0 == go.ctl("pin", "add", "--no-status", "bafkqaaa").returncode
+        first.service("state", "cleanup", "--force")
+        first.set_language(founder)
+        command = partial(run, first) if first.is_python else first.service
+        command("state", "import", "--force", str(export))
+        first.daemon.start()
+        cluster.wait_until_ready(first)
+        for _ in range(8):
+            assert 0 == first.ctl("pin", "add", "--no-status", "bafkqaaa").returncode
+        first.daemon.stop()  # It takes a snapshot, which replaces the pinset of a peer that lags.
+        first.daemon.start()
         pod.daemon.start()
 
-        pod.daemon.wait_for("has probably begun anew")
-        assert [go.peer_id] == [peer["id"] for peer in go.get("/peers")]
-        assert pod.holds(kept)
-        assert "asks to be added" in pod.get("/raft/overview")[0]["problems"][0]
+        cluster.wait_until(lambda: pod.pins() == {imported, "bafkqaaa"}, "the pod has returned")
+        Files(cluster).collect_garbage([pod])
+        assert pod.holds(imported, forgotten)
+        assert forgotten in run(pod, "pin", "leftovers")
+        assert 1 == len(list(pod.daemon.folder.glob("raft.left-*")))

@@ -21,6 +21,7 @@ from node.rpc.wire import PROTOCOL_ID
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from raft_over_libp2p.host.errors import DialFailed
+from raft_over_libp2p.storage.cluster_store import MemberFile
 from raft_over_libp2p.transport.memory import MemoryNetwork
 from raft_over_libp2p.types import ServerID
 from tests.node.memory_streams import MemorySwarm
@@ -69,6 +70,7 @@ class World:
         peer: PeerID,
         first: Sequence[PeerID] | None = PEERS,
         database: Path | None = None,
+        member_file: MemberFile | None = None,
         **knobs: object,
     ) -> AsyncIterator[Consensus]:
         """Run ``peer``; ``first`` are the first voters if its disk is empty, None to wait."""
@@ -82,6 +84,7 @@ class World:
             fs=self.disks[peer],
             sync_inline=True,
             database=database,
+            member_file=member_file,
         ) as consensus:
             host = self.swarm.host(peer)
             consensus.set_client(RpcClient(host))

@@ -73,6 +73,14 @@ def test_a_dry_run_says_the_same_and_keeps_the_members(peer: Peer) -> None:
     assert before == peer.members()
 
 
+def test_a_peer_that_had_left_is_an_ordinary_member_afterwards(peer: Peer) -> None:
+    note = peer.data / "ABSENT"
+    note.write_text('{"is_non_voter": false, "has_left": true}')
+
+    assert (0, True) == (peer.recover("--dry-run").code, note.exists())
+    assert (0, False) == (peer.recover().code, note.exists())
+
+
 def test_programs_get_json(peer: Peer) -> None:
     told = json.loads(peer.recover("--json").out)
     assert (peer.id, 3, 1, 3, False) == (

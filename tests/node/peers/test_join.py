@@ -212,9 +212,9 @@ async def test_only_voters_confirm_the_removal_of_a_peer(autojump_clock) -> None
         members = PeerDescription(id=str(A), cluster_peers=(str(A), str(B)))
 
         world.swarm.down = {world.leader.peer_id}
-        assert not await joiner._is_removed(members)
+        assert not await joiner.is_removed(members)
         world.swarm.down = {non_voter}
-        assert await joiner._is_removed(members)
+        assert await joiner.is_removed(members)
 
 
 async def test_joining_peer_skips_a_member_that_is_down(autojump_clock) -> None:

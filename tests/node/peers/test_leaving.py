@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
-from functools import partial
+from contextlib import suppress
 from pathlib import PurePosixPath
 from random import Random
 
@@ -14,94 +12,16 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus.component import SHUTDOWN_STEP_S
-from node.embedding.same_history import HistoryCheck
-from node.monitoring.unconnected import link_report
 from node.peers.absence_note import Absence, AbsenceNote
-from node.peers.join import Joiner
-from node.peers.leaving import LEAVE_S, Departure, Outcome, leave, until_member
-from node.rpc.client import RpcClient
-from node.rpc.peer_report import PeerReport, encode_report
-from raft_over_libp2p.errors import DiskFull, RaftError
-from raft_over_libp2p.raft.single_error import single_error
-from tests.node.peers.test_join import FakeSwarm, line, serve
-from tests.node.world import PEERS, World, a_world, pin
+from node.peers.leaving import LEAVE_S, Departure, Outcome
+from raft_over_libp2p.errors import DiskFull, RaftError, StorageError
+from raft_over_libp2p.storage.filesystem import replace_file
+from tests.node.peers.pods import running
+from tests.node.peers.test_join import line
+from tests.node.world import PEERS, pin
 from tests.storage.fake_filesystem import FakeFileSystem
 
 A, B, C = PEERS
-
-
-class Pods:
-    """Starts, stops and crashes the peers of a world."""
-
-    def __init__(self, world: World, nursery: trio.Nursery) -> None:
-        self.world = world
-        self.told: list[str] = []
-        self._nursery = nursery
-
-    def note(self, peer: PeerID) -> AbsenceNote:
-        return AbsenceNote(self.world.disks[peer], PurePosixPath("/peer/raft"))
-
-    async def start(self, peer: PeerID, first: list[PeerID] | None = None) -> None:
-        async def report(_caller: PeerID, _argument: bytes) -> bytes:
-            links = link_report(self.world.peers[peer].status())
-            return encode_report(
-                PeerReport(has_ipfs=True, is_disk_full=False, leader=None, links=links)
-            )
-
-        async def run(task_status: trio.TaskStatus[None]) -> None:
-            async with self.world.peer(peer, first) as consensus:
-                serve(self.world, peer, {"Cluster.Report": report})
-                task_status.started()
-                await consensus._stopped.wait()
-
-        self.world.swarm.down.discard(peer)
-        await self._nursery.start(run)
-
-    async def stop(self, peer: PeerID) -> None:
-        await self.world.peers[peer].shutdown()
-        self.world.swarm.down.add(peer)
-
-    async def crash(self, peer: PeerID, rng: Random) -> None:
-        image = self.world.disks[peer].crash(rng)
-        self.world.peers[peer]._is_stopping = True  # No transfer of leadership, and no snapshot.
-        await self.stop(peer)
-        self.world.disks[peer] = image
-
-    async def leave(self, peer: PeerID) -> Departure:
-        client = RpcClient(self.world.swarm.host(peer))
-        return await leave(self.world.peers[peer], client, self.note(peer))
-
-    async def rejoin(self, peer: PeerID) -> None:
-        consensus, note = self.world.peers[peer], self.note(peer)
-        if not note.exists:
-            return
-        host = self.world.swarm.host(peer)
-        check = HistoryCheck(consensus, host, RpcClient(host), note)
-        joiner = Joiner(
-            FakeSwarm(self.world, peer),
-            RpcClient(host),
-            [line(other) for other in PEERS if other != peer],
-            [line(peer).partition("/p2p/")[0]],
-            consensus.status,
-            self.told.append,
-            is_non_voter=note.read().is_non_voter,
-        )
-        await joiner.rejoin(partial(until_member, consensus), check.objection)
-        note.delete()
-
-
-@asynccontextmanager
-async def running(*members: PeerID) -> AsyncIterator[Pods]:
-    with single_error():
-        async with a_world() as world, trio.open_nursery() as nursery:
-            pods = Pods(world, nursery)
-            for peer in members:
-                world.disks[peer].sync_directory("/")
-                await pods.start(peer, list(members))
-            for peer in members:
-                await world.peers[peer].ready(timeout_s=30)
-            yield pods
-            nursery.cancel_scope.cancel()
 
 
 def test_leaving_fits_into_the_time_for_a_shutdown() -> None:
@@ -119,6 +39,14 @@ def test_a_change_of_the_note_survives_every_crash() -> None:
     deleted = {AbsenceNote(image, folder).exists for image in disk.crash_images(100)}
 
     assert ({True}, {False}) == (written, deleted)
+
+
+def test_a_damaged_note_is_named() -> None:
+    disk = FakeFileSystem()
+    replace_file(disk, "/ABSENT", b"{")
+
+    with pytest.raises(StorageError, match="/ABSENT is damaged"):
+        AbsenceNote(disk, PurePosixPath("/")).read()
 
 
 @pytest.mark.parametrize("role", ["leader", "follower", "non-voter"])
@@ -236,7 +164,6 @@ async def test_a_peer_returns_after_all_other_members_were_replaced(
     autojump_clock: trio.abc.Clock,
 ) -> None:
     async with running(A, B) as pods:
-        await trio.sleep(5)
         await pods.leave(A)
         await pods.stop(A)
         await pods.start(C)
@@ -266,21 +193,6 @@ async def test_a_leader_that_does_not_answer_leaves_the_outcome_unknown(
         assert pods.note(peer).exists
 
 
-async def test_a_peer_that_left_does_not_take_its_log_to_another_cluster(
-    autojump_clock: trio.abc.Clock,
-) -> None:
-    async with running(A, B) as pods:
-        await pods.leave(A)
-        await pods.stop(B)
-        await pods.start(C, [C])
-
-        with trio.move_on_after(10):
-            await pods.rejoin(A)
-
-        assert "has none of the members in this peer's log" in pods.told[-1]
-        assert not any("asking" in text for text in pods.told)
-
-
 @pytest.mark.parametrize("seed", range(8))
 async def test_peers_that_leave_and_crash_at_any_time_all_return(
     autojump_clock: trio.abc.Clock, seed: int
@@ -296,6 +208,8 @@ async def test_peers_that_leave_and_crash_at_any_time_all_return(
         with trio.move_on_after(moment_s()):
             outcomes[peer] = (await pods.leave(peer)).outcome
         await (pods.stop(peer) if rng.random() < 0.5 else pods.crash(peer, rng))
+        if seed % 2 and outcomes.get(peer) is Outcome.DONE:
+            pods.drop_cluster_id(peer)  # It then returns with an empty log.
 
     async def come_back(peer: PeerID) -> None:
         with trio.move_on_after(moment_s()):
@@ -319,8 +233,8 @@ async def test_peers_that_leave_and_crash_at_any_time_all_return(
             await pods.start(peer)
         await trio.sleep(15)
         members = pods.world.leader.peers()
-        for peer, outcome in outcomes.items():
-            assert outcome is not (Outcome.DONE if peer in members else Outcome.NOT_DONE)
+        untrue = {peer: Outcome.DONE if peer in members else Outcome.NOT_DONE for peer in PEERS}
+        assert not outcomes.items() & untrue.items()
 
         with trio.fail_after(300):
             async with trio.open_nursery() as nursery:

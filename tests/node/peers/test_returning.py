@@ -1,0 +1,104 @@
+"""A peer that has left takes its log only to a cluster that proves the same history."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from keys.peer_id import PeerID
+from node.peers.leaving import Departure, Outcome
+from tests.node.peers.pods import Pods, running
+from tests.node.world import PEERS, pin
+
+A, B, C = PEERS
+
+
+async def leave_and_begin_anew(pods: Pods, founders: list[PeerID], *, has_id: bool) -> None:
+    """Let A leave the cluster of A and B. Then let B found another one, with a longer log."""
+    world = pods.world
+    await world.leader.log_pin(pin("old"))
+    assert Departure(Outcome.DONE) == await pods.leave(A)
+    for peer in (A, B):
+        await pods.stop(peer)
+    if not has_id:
+        pods.drop_cluster_id(A)
+    world.wipe(B)
+    for peer in set(founders) - {A}:
+        await pods.start(peer, founders)
+    await trio.sleep(10)
+    for _ in range(10):
+        await world.leader.log_pin(pin("new"))
+    await pods.start(A)
+
+
+async def test_without_proof_a_peer_returns_with_an_empty_log(
+    autojump_clock: trio.abc.Clock,
+) -> None:
+    async with running(A, B) as pods:
+        before = pods.world.peers[A].history()
+        await leave_and_begin_anew(pods, [B], has_id=False)
+
+        with trio.fail_after(30):
+            await pods.rejoin(A)
+
+        back = pods.world.peers[A]
+        await back.wait_for_sync(timeout_s=5)
+        assert [pin("new").cid] == [each.cid for each in back.state().list()]
+        assert before.log_id != back.history().log_id
+
+
+@pytest.mark.parametrize(
+    ("founders", "has_id", "reason"),
+    [
+        ([C], True, "has another ID"),
+        ([C], False, "has none of the members in this peer's log"),
+        ([A, B, C], False, "lists this peer, but cannot prove"),
+    ],
+)
+async def test_a_peer_keeps_its_log_away_from_another_cluster(
+    autojump_clock: trio.abc.Clock, founders: list[PeerID], has_id: bool, reason: str
+) -> None:
+    async with running(A, B) as pods:
+        await leave_and_begin_anew(pods, founders, has_id=has_id)
+        left = pods.world.peers[A]
+        last_index = left.raft.last_index
+
+        with trio.move_on_after(30):
+            await pods.rejoin(A)
+
+        assert reason in pods.told[-1]
+        assert (None, last_index) == (left.raft.leader(), left.raft.last_index)
+        assert Departure(Outcome.DONE) == await pods.leave(A)
+
+
+@pytest.mark.parametrize(
+    ("has_id", "reason"), [(True, "has shown yet that"), (False, "no majority of the cluster")]
+)
+async def test_a_peer_keeps_its_log_while_the_cluster_has_no_majority(
+    autojump_clock: trio.abc.Clock, has_id: bool, reason: str
+) -> None:
+    async with running(A, B, C) as pods:
+        await pods.leave(A)
+        for peer in (A, B):
+            await pods.stop(peer)
+        if not has_id:
+            pods.drop_cluster_id(A)
+        await trio.sleep(10)
+        await pods.start(A)
+
+        with trio.move_on_after(30):
+            await pods.rejoin(A)
+
+        assert reason in pods.told[-1]
+        assert pods.note(A).has_left()
+
+
+async def test_an_operator_can_add_a_peer_that_has_left(autojump_clock: trio.abc.Clock) -> None:
+    async with running(A, B) as pods:
+        await pods.leave(A)
+        await pods.stop(A)
+        await pods.start(A)
+
+        await pods.world.leader.add_peer(A)
+
+        assert pods.world.leader.raft.configuration().is_voter(str(A))
