@@ -112,11 +112,9 @@ class OwnMembership:
 
     async def _return(self) -> None:
         joiner = self._joiner(asks_all=True, is_non_voter=self.note.read().is_non_voter)
-        if self._consensus.peers():
-            await Return(self._consensus, self._client, self.note, joiner).run()
-        else:
-            await joiner.join()
-            self.note.delete()
+        if not self._consensus.peers():
+            await joiner.join()  # It may end early, because old entries list this peer as a voter.
+        await Return(self._consensus, self._client, self.note, joiner).run()
 
     def _joiner(self, *, asks_all: bool, is_non_voter: bool) -> Joiner:
         members = list(self._config.join_multiaddrs)

@@ -27,7 +27,7 @@ from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcCli
 from node.rpc.methods import NON_VOTERS
 from node.rpc.peer_description import ask_description, ask_peers, describe_all
 from node.rpc.wire import EMPTY_STRUCT
-from raft_over_libp2p.errors import RaftError, RemoteProtocolError
+from raft_over_libp2p.errors import OutcomeUnknown, RaftError, RemoteProtocolError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -145,5 +145,7 @@ class LeaderPlacement:
         self._report(f"this peer cannot reach {stranded}, but {voter} can; asking {voter} to lead")
         try:
             await self._consensus.transfer_leadership(offer.voter)
+        except OutcomeUnknown as error:
+            self._report(f"it is unknown whether {voter} leads now: {error}")
         except RaftError as error:
             self._report(f"the transfer of leadership to {voter} failed: {error}")

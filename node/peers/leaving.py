@@ -11,7 +11,7 @@ Invariants
    was down still finds itself in its log, but has no leader. So it writes the note only while it has a
    leader. It therefore never undoes a ``peers rm``.
 5. The leader never removes the last voter. The peer does not ask unless a majority of the other
-   voters responds, and one of them is connected to the rest of that majority. Otherwise nothing could be
+   voters works, and one of them is connected to the rest of that majority. Otherwise nothing could be
    committed any more, even after its return.
 
 A request for the removal that arrives only after the peer has restarted and deleted its note acts
@@ -20,7 +20,7 @@ like ``peers rm``.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from enum import Enum
 from functools import partial
@@ -33,6 +33,7 @@ from keys.peer_id import PeerID
 from node.peers.absence_note import Absence, AbsenceNote
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import PEER_REPORT
+from node.rpc.peer_description import ask_description
 from node.rpc.peer_report import decode_report
 from node.rpc.wire import EMPTY_STRUCT
 from raft_over_libp2p.errors import (
@@ -56,7 +57,7 @@ LEAVE_S: Final = 5.0
 ``SHUTDOWN_S`` must cover this, running requests and the last snapshot.
 """
 _JOINING_S: Final = 2.0
-_PROBE_S: Final = 1.0
+_PROBE_S: Final = 2.0
 _TRANSFER_S: Final = 1.5
 _RETRY_S: Final = 0.1
 _SYNC_S: Final = 5.0
@@ -92,7 +93,9 @@ async def leave(consensus: Consensus, client: RpcClient, note: AbsenceNote) -> D
             return Departure(Outcome.UNKNOWN, "it had not finished joining")
     if not raft.configuration().has(raft.server_id):
         return Departure(Outcome.NOT_DONE, "it is no member")
-    absence = Absence(is_non_voter=not raft.configuration().is_voter(raft.server_id))
+    absence = Absence(
+        is_non_voter=raft.configuration().suffrage(raft.server_id) is Suffrage.NONVOTER
+    )
     try:
         departure = await _remove_self(consensus, client, partial(note.write, absence), deadline)
     except StorageError as error:
@@ -155,15 +158,17 @@ async def _obstacle(consensus: Consensus, client: RpcClient) -> str:
     if not others:
         return "it is the last voter"
     connected: dict[str, set[str]] = {}
-    """Maps each responding voter to a set of itself and the voters that it is connected to."""
+    """Maps each working voter to a set of itself and the voters that it is connected to."""
 
     def has_majority() -> bool:
         return any(len(each & connected.keys()) > len(others) / 2 for each in connected.values())
 
     async def probe(voter: str) -> None:
         with suppress(CallNotSent, CallOutcomeUnknown, RemoteProtocolError):
-            links = await _links_of(client, PeerID.parse(voter))
-            connected[voter] = {voter, *(others if links is None else filter(links.get, others))}
+            reached = await _reached_by(client, PeerID.parse(voter), raft.server_id, others)
+            if reached is None:
+                return
+            connected[voter] = {voter, *reached}
             if has_majority():
                 nursery.cancel_scope.cancel()
 
@@ -172,18 +177,30 @@ async def _obstacle(consensus: Consensus, client: RpcClient) -> str:
             nursery.start_soon(probe, voter)
     if has_majority():
         return ""
-    silent = ", ".join(sorted(set(others) - connected.keys()))
-    cause = f"no response from {silent}" if silent else "they cannot connect to each other"
+    cause = "they cannot connect to each other"
+    if unusable := ", ".join(sorted(set(others) - connected.keys())):
+        cause = f"these are down, have a full disk, or do not list this peer: {unusable}"
     return f"the other voters would have no majority; {cause}"
 
 
-async def _links_of(client: RpcClient, voter: PeerID) -> Mapping[str, bool] | None:
-    """Return whether ``voter`` is connected to each member. Return None if it cannot say (a Go peer)."""
+async def _reached_by(
+    client: RpcClient, voter: PeerID, own: str, others: Sequence[str]
+) -> Sequence[str] | None:
+    """Return the ``others`` that ``voter`` is connected to, or None if it can commit nothing.
+
+    A voter that has lost its log still responds, but does not list this peer. A Go peer reports no
+    connections, so it counts as connected to all.
+    """
+    if own not in (await ask_description(client, voter, timeout_s=_PROBE_S)).cluster_peers:
+        return None
     try:
         reply = await client.call(voter, PEER_REPORT, EMPTY_STRUCT, timeout_s=_PROBE_S)
     except RemoteError:
+        return others
+    report = decode_report(reply)
+    if report.is_disk_full:
         return None
-    return decode_report(reply).links
+    return others if report.links is None else [*filter(report.links.get, others)]
 
 
 def is_confirmed_member(consensus: Consensus) -> bool:

@@ -134,7 +134,8 @@ class Return:
             except AttemptFailed as error:
                 failures.append(str(error))
         for cluster in () if has_proof else unproven:
-            if await self._joiner.is_removed(cluster):
+            # If this peer has a leader, the members may not know yet that it was added.
+            if await self._joiner.is_removed(cluster) and self._consensus.raft.leader() is None:
                 raise HistoryUnproven(self._consensus.peer_id, cluster.id)
             failures.append(
                 f"the cluster of {cluster.id} lists this peer, but cannot prove that it continues this "
@@ -158,7 +159,9 @@ class Return:
         if _Answer.PROOF in answers.values():
             return True
         if _Answer.SAME_ID in answers.values() or answers.get(cluster.id) is _Answer.SILENT:
-            raise AttemptFailed(f"no member has shown yet that {cluster.id} has a leader")
+            raise AttemptFailed(
+                f"no member of the cluster of {cluster.id} shows yet that it is in sync"
+            )
         if _Answer.OTHER_ID in answers.values():
             raise AttemptFailed(f"the cluster of {cluster.id} has another ID. {_START_OVER}")
         if set(cluster.cluster_peers).isdisjoint(map(str, self._consensus.peers())):

@@ -29,6 +29,8 @@ class Pods:
     def __init__(self, world: World, nursery: trio.Nursery) -> None:
         self.world = world
         self.told: list[str] = []
+        self.full_disks: set[PeerID] = set()
+        """The peers that report a full disk."""
         self._nursery = nursery
 
     def note(self, peer: PeerID) -> AbsenceNote:
@@ -45,7 +47,9 @@ class Pods:
         async def report(_caller: PeerID, _argument: bytes) -> bytes:
             links = link_report(self.world.peers[peer].status())
             return encode_report(
-                PeerReport(has_ipfs=True, is_disk_full=False, leader=None, links=links)
+                PeerReport(
+                    has_ipfs=True, is_disk_full=peer in self.full_disks, leader=None, links=links
+                )
             )
 
         async def run(task_status: trio.TaskStatus[None]) -> None:
@@ -89,8 +93,6 @@ class Pods:
         )
         if not consensus.peers():
             await joiner.join()
-            note.delete()
-            return
         try:
             with single_error():
                 await Return(consensus, client, note, joiner).run()

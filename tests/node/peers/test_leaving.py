@@ -17,7 +17,7 @@ from node.peers.leaving import LEAVE_S, Departure, Outcome
 from raft_over_libp2p.errors import DiskFull, RaftError, StorageError
 from raft_over_libp2p.storage.filesystem import replace_file
 from tests.node.peers.pods import running
-from tests.node.peers.test_join import line
+from tests.node.peers.test_join import line, serve
 from tests.node.world import PEERS, pin
 from tests.storage.fake_filesystem import FakeFileSystem
 
@@ -104,8 +104,38 @@ async def test_a_peer_stays_if_the_others_would_have_no_majority(
         departure = await pods.leave(leaving)
 
         assert Outcome.NOT_DONE is departure.outcome
-        assert f"no response from {down}" in departure.reason
+        assert f"do not list this peer: {down}" in departure.reason
         await pods.world.leader.log_pin(pin("still works"), timeout_s=1)
+
+
+@pytest.mark.parametrize("is_go", [False, True])
+async def test_a_voter_that_has_lost_its_log_does_not_count_for_the_majority(
+    autojump_clock: trio.abc.Clock, is_go: bool
+) -> None:
+    async with running(A, B, C) as pods:
+        lost, leaving = (each.peer_id for each in pods.world.followers)
+        await pods.stop(lost)
+        pods.world.wipe(lost)
+        pods.world.network.isolate(str(lost))  # It does not get the log again.
+        await pods.start(lost)
+        if is_go:
+            serve(pods.world, lost, lacks="Cluster.Report")
+
+        departure = await pods.leave(leaving)
+
+        assert Outcome.NOT_DONE is departure.outcome
+        assert str(lost) in departure.reason
+        await pods.world.leader.log_pin(pin("still works"), timeout_s=1)
+
+
+async def test_a_voter_with_a_full_disk_does_not_count_for_the_majority(
+    autojump_clock: trio.abc.Clock,
+) -> None:
+    async with running(A, B, C) as pods:
+        full, leaving = (each.peer_id for each in pods.world.followers)
+        pods.full_disks.add(full)
+
+        assert Outcome.NOT_DONE is (await pods.leave(leaving)).outcome
 
 
 async def test_the_only_voter_that_reaches_the_others_stays(autojump_clock: trio.abc.Clock) -> None:
@@ -144,7 +174,7 @@ async def test_a_removal_by_the_operator_lasts(autojump_clock: trio.abc.Clock) -
         assert not pods.note(removed).exists
 
 
-async def test_a_removal_that_a_peer_missed_lasts_if_the_peer_is_killed_while_it_leaves(
+async def test_a_removal_that_a_peer_missed_lasts(
     autojump_clock: trio.abc.Clock,
 ) -> None:
     async with running(A, B, C) as pods:
@@ -154,10 +184,22 @@ async def test_a_removal_that_a_peer_missed_lasts_if_the_peer_is_killed_while_it
         await trio.sleep(30)
         await pods.start(removed)
 
-        with trio.move_on_after(LEAVE_S / 2) as killed:
-            await pods.leave(removed)
+        assert "do not list this peer" in (await pods.leave(removed)).reason
+        assert not pods.note(removed).exists
 
-        assert (True, False) == (killed.cancelled_caught, pods.note(removed).exists)
+
+async def test_a_peer_without_a_leader_has_no_note_if_it_is_killed_while_it_leaves(
+    autojump_clock: trio.abc.Clock,
+) -> None:
+    async with running(A, B, C) as pods:
+        peer = pods.world.followers[0].peer_id
+        pods.world.network.isolate(str(peer))
+        await trio.sleep(30)
+
+        with trio.move_on_after(LEAVE_S / 2) as killed:
+            await pods.leave(peer)
+
+        assert (True, False) == (killed.cancelled_caught, pods.note(peer).exists)
 
 
 async def test_a_peer_returns_after_all_other_members_were_replaced(

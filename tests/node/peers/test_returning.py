@@ -72,7 +72,8 @@ async def test_a_peer_keeps_its_log_away_from_another_cluster(
 
 
 @pytest.mark.parametrize(
-    ("has_id", "reason"), [(True, "has shown yet that"), (False, "no majority of the cluster")]
+    ("has_id", "reason"),
+    [(True, "shows yet that it is in sync"), (False, "no majority of the cluster")],
 )
 async def test_a_peer_keeps_its_log_while_the_cluster_has_no_majority(
     autojump_clock: trio.abc.Clock, has_id: bool, reason: str
