@@ -62,6 +62,14 @@ def unconnected_pairs(
     ]
 
 
+def can_elect(voters: Collection[str], pairs: Sequence[Sequence[str]]) -> bool:
+    """Tell whether one of ``voters`` can connect to a majority of them, if the ``pairs`` cannot connect."""
+    apart = set(map(frozenset, pairs))
+    return any(
+        sum({one, other} not in apart for other in voters) > len(voters) / 2 for one in voters
+    )
+
+
 def unconnected_problems(pairs: Sequence[Sequence[str]], names: Mapping[str, str]) -> list[str]:
     """Return a sentence for each of the first pairs, and one that counts the others."""
     problems = [

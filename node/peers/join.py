@@ -67,6 +67,10 @@ _DIAL_S: Final = 5.0
 FIRST_PAUSE_S: Final = 1.0
 LONGEST_PAUSE_S: Final = 15.0
 _REPORT_EVERY_S: Final = 2.0
+_BOTH_BEHIND_NAT: Final = (
+    "If the leader is behind NAT too, run `raft-node leader transfer NAME` with a voter that this peer "
+    "can dial"
+)
 
 
 class AttemptFailed(Exception):
@@ -213,7 +217,12 @@ class Joiner:
             else:
                 return
         await self._connect_to_all(description)
-        await self._ask_to_add(peer, description, "")
+        try:
+            await self._ask_to_add(peer, description, "")
+        except _NotAdded as error:
+            if "cannot connect" not in str(error):
+                raise
+            raise AttemptFailed(f"{error}. {_BOTH_BEHIND_NAT}") from error
 
     async def _ask_to_add(self, peer: PeerID, description: PeerDescription, own: str) -> None:
         """Ask ``peer`` to add this peer at the address ``own``, or over an open connection if it is ""."""

@@ -23,8 +23,11 @@ from node.http.body import read_body
 from node.http.errors import APIError, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, json_response, parse_object
 from node.http.pin_options import timeout_of
+from node.monitoring.unconnected import can_elect
 from node.rpc.peer_description import PeerDescription
+from raft_over_libp2p.errors import ChangeConflict
 
+_RECONNECT_S: Final = 1.0
 _EXPECTED_BODY: Final = (
     'the body must be {"peer_multiaddress": "/ip4/.../tcp/.../p2p/12D3Koo..."} or'
     ' {"peer_id": "12D3Koo..."}'
@@ -39,6 +42,7 @@ class PeerHandlers:
         self._directory = backend.directory
         self._leadership = backend.leadership
         self._duties = backend.duties
+        self._overview = backend.overview
         self._timeout_s = backend.config.operation_timeout_s
 
     def routes(self) -> list[Route]:
@@ -93,11 +97,28 @@ class PeerHandlers:
     async def remove(self, peer: PeerID, *, timeout_s: float) -> None:
         """Remove ``peer`` from the cluster."""
         deadline = trio.current_time() + timeout_s
+        with trio.move_on_after(timeout_s / 4):
+            await self._refuse_to_strand(peer)
         # Move its pins while it can still provide the content, as IPFS Cluster does. The members move
         # the rest after the removal.
         with trio.move_on_after(timeout_s / 2):
             await self._duties.vacate(peer)
         await self._consensus.log_rm_peer(peer, timeout_s=deadline - trio.current_time())
+
+    async def _refuse_to_strand(self, peer: PeerID) -> None:
+        """Raise ``ChangeConflict`` if the other voters could elect no leader without ``peer``."""
+        others = set(self._consensus.status().core.configuration.voters) - {str(peer)}
+        # Members that have just started may still connect.
+        for pause_s in (0, _RECONNECT_S):
+            await trio.sleep(pause_s)
+            if len(others) <= 1 or can_elect(
+                others, (await self._overview.gather())["unconnected"]
+            ):
+                return
+        raise ChangeConflict(
+            f"{peer} was not removed: the other voters cannot connect to each other, so writes would "
+            "stop. First add a voter that all of them can dial, or remove or demote those behind NAT"
+        )
 
     async def _set_vote(self, request: Request) -> Response:
         peer = parse_peer_id(request.path_params["peer"])

@@ -180,6 +180,22 @@ async def test_peer_that_nobody_can_dial_joins_over_its_own_connections(
         assert "no route to host; trying over the connections that this peer opens" in told[1]
 
 
+async def test_peer_behind_nat_names_the_remedy_if_it_cannot_dial_the_leader(
+    autojump_clock,
+) -> None:
+    told: list[str] = []
+    async with a_cluster_and_a_newcomer(told) as (world, joiner):
+
+        async def reach(peer, multiaddr, *, timeout_s):
+            raise DialFailed("no route to host")
+
+        world.addresses[world.leader.peer_id].reach = reach
+        with trio.move_on_after(3):
+            await joiner.join()
+
+        assert "run `raft-node leader transfer NAME`" in told[-1]
+
+
 async def test_non_voter_joins_through_the_member_that_knows_non_voters(autojump_clock) -> None:
     told: list[str] = []
     async with a_cluster_and_a_newcomer(told, is_non_voter=True) as (world, joiner):
