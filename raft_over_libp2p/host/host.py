@@ -24,7 +24,6 @@ from libp2p.security.noise.transport import PROTOCOL_ID as NOISE_PROTOCOL
 from libp2p.security.tls.transport import PROTOCOL_ID as TLS_PROTOCOL
 from multiaddr import Multiaddr
 
-import pinstate.host_names  # noqa: F401 - lets ``Multiaddr`` accept the names of containers
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from keys.peer_id import PeerID

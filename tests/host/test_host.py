@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import logging
 import socket
-import subprocess
-import sys
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
@@ -114,14 +112,6 @@ async def test_a_malformed_protocol_name_does_not_end_the_host() -> None:
             await _read_to_the_end(muxed)
 
         assert await echoed(one, two) == b"echo"
-
-
-def test_program_with_only_a_host_may_use_the_name_of_a_container() -> None:
-    # In this process, another test may have changed the package multiaddr already.
-    program = "from raft_over_libp2p.host.host import Multiaddr; str(Multiaddr('/dns4/a_1/tcp/1'))"
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=False)
-
-    assert 0 == done.returncode, done.stderr
 
 
 async def test_a_busy_port_is_an_error_that_names_the_address() -> None:
