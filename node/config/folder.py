@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -15,6 +16,8 @@ from node.config.identity_variables import identity_of_environment
 from node.config.service_json import ServiceJSON
 from node.errors import ConfigError, FolderError
 from raft_over_libp2p.deprecation import warn_deprecated
+
+logger = logging.getLogger(__name__)
 
 DEFAULT_FOLDER: Final = "~/.raft-node"
 _GO_FOLDER: Final = "~/.ipfs-cluster"
@@ -140,28 +143,34 @@ class Folder:
                 "Convert the folder with `raft-node migrate from-go`, or use an empty one."
             )
 
-    def check_no_go_log_elsewhere(self, named: str) -> None:
-        """Raise FolderError if Go may have a log elsewhere for the ``data_folder`` setting ``named``.
+    def check_no_go_log_elsewhere(self, named: str, peerstore: Path) -> None:
+        """Raise FolderError if Go seems to have a log elsewhere for the ``data_folder`` setting ``named``.
 
         Go resolves a relative path against its working directory, and records that directory nowhere.
-        So a missing log proves that the peer is new only if the folder was made for this program.
+        A Go peer with other members leaves their addresses in ``peerstore``. A cluster's only member
+        leaves no trace, so its folder looks like a new one, and gets only a warning.
         """
         data = self.path / named
         has_log = any(os.path.exists(data / name) for name in ("FORMAT", "raft.db"))  # noqa: PTH110
         if not named or Path(named).is_absolute() or has_log:
             return
-        if os.path.isfile(Path(named, "raft.db")):  # noqa: PTH113 - raises no error
-            cause = f"{Path(named).absolute()} has the Raft log of a Go peer"
-        elif self._is_made_for_this_program():
+        is_found = os.path.isfile(Path(named, "raft.db"))  # noqa: PTH113 - raises no error
+        if not is_found and self._is_made_for_this_program():
             return
-        else:
-            cause = f"{data} has no Raft log, but a Go peer may have one elsewhere"
-        raise FolderError(
-            f"{cause}: Go resolves the relative consensus.raft.data_folder {named!r} against its "
-            f"working directory. Nothing was changed. Write the whole path into {self.service_json}, "
-            "or into CLUSTER_RAFT_DATAFOLDER if that is set. If Go has run with this folder, then "
-            "run `raft-node migrate from-go`."
+        cause = (
+            f"{Path(named).absolute()} has the Raft log of a Go peer"
+            if is_found
+            else f"{data} has no Raft log, but a Go peer may have one elsewhere"
         )
+        problem = (
+            f"{cause}: Go resolves the relative consensus.raft.data_folder {named!r} against its "
+            f"working directory. Write the whole path into {self.service_json}, or into "
+            "CLUSTER_RAFT_DATAFOLDER if that is set. If Go has run with this folder, then run "
+            "`raft-node migrate from-go`."
+        )
+        if is_found or (peerstore.is_file() and peerstore.stat().st_size):
+            raise FolderError(f"{problem} Nothing was changed.")
+        logger.warning("%s", problem)
 
     def _is_made_for_this_program(self) -> bool:
         # Every `raft-node init` writes this key, and Go's init does not.

@@ -194,8 +194,9 @@ class NodeConfig(DeprecatedSettings):
         return tuple(name for name in self.values if self.values[name] != later.values[name])
 
     def check_no_go_log_elsewhere(self) -> None:
-        """Raise FolderError if a Go peer may have written this peer's log outside ``data_folder``."""
-        self.folder.check_no_go_log_elsewhere(str(self.values["consensus.raft.data_folder"]))
+        """Raise FolderError if a Go peer seems to have written this peer's log outside ``data_folder``."""
+        named = str(self.values["consensus.raft.data_folder"])
+        self.folder.check_no_go_log_elsewhere(named, self.cluster.peerstore)
 
     def password_warning(self) -> str:
         """Return a warning if one API has a password and another listens without one, else ""."""

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
 
+from keys.identity import Identity
 from node.config import Folder, ServiceJSON, load_config
 from node.embedding.stored_peer import StoredPeer
 from node.errors import FolderError
@@ -23,6 +25,7 @@ def _peer(tmp_path: Path, data_folder: str, *, is_of_go: bool = True) -> Folder:
         # An operator who prepares a migration adds such a key to Go's file.
         service.set(("consensus",), "raft_node", {"api_without_password": True})
         service.write()
+    folder.peerstore.write_text(f"/ip4/127.0.0.1/tcp/1/p2p/{Identity(bytes(32)).peer_id}\n")
     return folder
 
 
@@ -46,6 +49,16 @@ def test_go_folder_whose_log_is_not_found_is_neither_started_nor_read_nor_rewrit
         create_folder(folder, NewPeer(is_rewritten=True))
 
     assert before == (sorted(tmp_path.rglob("*")), folder.service_json.read_bytes())
+
+
+def test_go_folder_that_knows_no_peers_may_be_new_and_starts_with_a_warning(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    folder = _peer(tmp_path, "log")
+    folder.peerstore.write_text("")
+
+    assert folder.path / "log" == _start(folder)
+    assert re.search(_CAUSE, caplog.text)
 
 
 def test_relative_variable_is_refused_and_whole_path_is_accepted(tmp_path: Path) -> None:
