@@ -104,7 +104,8 @@ def _pins_after_a_restart(daemon: Daemon) -> set[int]:
     daemon.start()
     daemon.wait_until(lambda status: status["role"] == "Leader")
     with daemon.http() as http:
-        answer = http.get("/allocations").text
+        # A new leader applies its log only after it has committed an entry of its own.
+        answer = http.get("/allocations?consistency=linearizable").raise_for_status().text
     assert daemon.stop() == 0, daemon.said()
     return {number for number in range(2 * _PINS) if _cid(number) in answer}
 
