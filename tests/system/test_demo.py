@@ -112,8 +112,9 @@ def test_interrupted_demo_stops_its_daemons(tmp_path: Path, environment: dict[st
         deadline = time.monotonic() + 60
         while len(pids) < 3 and time.monotonic() < deadline:
             time.sleep(0.1)
-            out.seek(0)
-            pids = re.findall(r"pid (\d+)$", out.read().decode(), re.MULTILINE)
+            # The demo shares the file's position, and would overwrite its output after a seek.
+            so_far = os.pread(out.fileno(), os.fstat(out.fileno()).st_size, 0)
+            pids = re.findall(r"pid (\d+)$", so_far.decode(), re.MULTILINE)
         demo.send_signal(signal.SIGINT)
         code = demo.wait(60)
         out.seek(0)

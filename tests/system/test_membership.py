@@ -84,13 +84,13 @@ def test_a_removed_peer_says_so_and_comes_back_with_an_empty_folder(tmp_path: Pa
         first.wait_until(lambda status: status["first_index"] > 1)
         back = second.command("peers", "add", third.multiaddr)
         third.wait_until(lambda _: len((third.folder / "peerstore").read_text().split()) == 3)
-        caught_up = third.wait_until(lambda status: status["pins"] == 2)
+        # The other two can commit its promotion before it has that entry.
+        caught_up = third.wait_until(lambda now: (now["pins"], now["standing"]) == (2, "voter"))
 
     assert [200, 200] == pinned
     assert third.peer_id not in without
     assert 0 == back.returncode, back.stderr
     assert caught_up["snapshot_index"] > 0
-    assert "voter" == caught_up["standing"]
 
 
 def test_a_peer_joins_by_itself_and_leadership_is_handed_to_it(tmp_path: Path) -> None:
