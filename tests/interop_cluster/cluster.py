@@ -127,18 +127,23 @@ class Cluster:
                 raise AssertionError(f"not within {PATIENCE_S} s: {expected}")
             time.sleep(0.1)
 
-    def wait_until_ready(self, *members: Member) -> None:
-        """Wait until each of ``members`` would allocate pins to all of them. Default: everybody."""
+    def wait_until_ready(self, *members: Member, metrics: Sequence[str] = _NEEDED_METRICS) -> None:
+        """Wait until each of ``members`` would allocate pins to all of them. Default: everybody.
+
+        A metric from before a member's restart does not count. It may expire before the next arrives.
+        """
         members = members or tuple(self.members)
         names = {member.peer_id: member.name for member in members}
 
+        def has_from_all(member: Member, name: str) -> bool:
+            received_ns = {
+                m["peer"]: m["received_at"] for m in member.get(f"/monitor/metrics/{name}")
+            }
+            return all(received_ns.get(m.peer_id, 0) > m.daemon.started_ns for m in members)
+
         def knows_all(member: Member) -> bool:
             described = {peer["id"]: peer["peername"] for peer in member.get("/peers")}
-            return described == names and all(
-                names.keys()
-                <= {metric["peer"] for metric in member.get(f"/monitor/metrics/{name}")}
-                for name in _NEEDED_METRICS
-            )
+            return described == names and all(has_from_all(member, name) for name in metrics)
 
         self.wait_until(lambda: all(map(knows_all, members)), "all members know all others")
 

@@ -46,10 +46,7 @@ def test_follower_without_tags_refuses_writes_and_stores_content(
             if language == "python":
                 replace(follower, language)
             cid = writer.kubo.add(language)
-            cluster.wait_until(
-                lambda: all(2 == len(m.get("/monitor/metrics/freespace")) for m in cluster.members),
-                "both members publish their free space",
-            )
+            cluster.wait_until_ready(metrics=["freespace"])
             refusals.append(_refusal(follower, cid))
             added = writer.daemon.command("pin", "add", "--replication", "2", "--wait", cid)
             assert (0, True) == (added.returncode, follower.holds(cid)), added.stderr

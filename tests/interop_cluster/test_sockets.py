@@ -32,10 +32,12 @@ def test_peer_goes_on_with_the_sockets_of_a_go_peer(tmp_path: Path, short_folder
         command = [str(build_cluster_ctl()), "--host", f"/unix{api_socket}", *arguments]
         return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S)
 
+    def publishes(metric: str) -> bool:
+        return member.peer_id in ctl("health", "metrics", metric).stdout
+
     def stores(text: str) -> None:
-        cluster.wait_until(
-            lambda: member.peer_id in ctl("health", "metrics", "freespace").stdout, "it takes pins"
-        )
+        # Go sends the blocks of an upload for all members to those whose ping it has.
+        cluster.wait_until(lambda: publishes("freespace") and publishes("ping"), "it takes pins")
         (tmp_path / "file").write_text(text * 100_000)
         added = ctl("add", "--quieter", str(tmp_path / "file"))
         assert 0 == added.returncode, added.stdout + added.stderr
@@ -107,7 +109,10 @@ def test_metrics_have_the_names_types_and_values_of_go(tmp_path: Path) -> None:
             added = member.ctl("add", "--quieter", "--wait", str(tmp_path / "file"))
             assert 0 == added.returncode, added.stdout + added.stderr
         assert 0 == go.ctl("pin", "add", "--wait", go.kubo.add("fetched", pin="false")).returncode
-        assert 0 == go.ctl("pin", "rm", "--wait", added.stdout.strip()).returncode
+        removed = added.stdout.strip()
+        assert 0 == go.ctl("pin", "rm", "--wait", removed).returncode
+        # A Go daemon calls a removed CID unpinned without asking the members.
+        cluster.wait_until(lambda: not (go.holds(removed) or python.holds(removed)), "both unpin")
         wait_for("pins_ipfs_pins", 3)  # Kubo has pinned an empty folder, too.
         wait_for("pins", 2)
 

@@ -48,6 +48,8 @@ class Daemon:
     """Where the pinning service API listens on 127.0.0.1."""
     environment: dict[str, str] = field(default_factory=dict)
     process: subprocess.Popen[bytes] | None = field(default=None, repr=False)
+    started_ns: int = 0
+    """When :meth:`start` was last called, since 1970."""
 
     @property
     def log(self) -> Path:
@@ -73,6 +75,7 @@ class Daemon:
             "CLUSTER_MDNSINTERVAL": "0s",
             "CLUSTER_PINSVCAPI_HTTPLISTENMULTIADDRESS": pinning_service,
         }
+        self.started_ns = time.time_ns()
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
                 [*self.program, "-c", str(self.folder), "daemon", *self.arguments],
