@@ -27,17 +27,22 @@ class Activity:
 
     @contextmanager
     def pinning(self, mode: PinMode) -> Iterator[None]:
-        """Count an attempt to pin one CID. A cancelled attempt is no error."""
-        self.pin_adds += 1
+        """Count an attempt to pin one CID when it ends.
+
+        A cancelled call does not count. The tracker cancels a pin that waits for its first block and
+        continues it later, which is one attempt in IPFS Cluster.
+        """
         try:
             yield
         except IPFSError:
-            self.pin_add_errors += 1
+            self.pin_failed()
             raise
+        self.pin_adds += 1
         self.pins[mode] += 1
 
-    def pin_timed_out(self) -> None:
-        """Count a pin attempt as failed because it timed out waiting for a block."""
+    def pin_failed(self) -> None:
+        """Count an attempt to pin one CID that has failed or timed out."""
+        self.pin_adds += 1
         self.pin_add_errors += 1
 
     def pinned_at_once(self, count: int) -> None:

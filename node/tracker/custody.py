@@ -117,7 +117,7 @@ class Custody:
                     await trio.sleep(limits.OPERATOR_PIN_S)
                     progress(0)
         if waiting.cancelled_caught:
-            self._ipfs.activity.pin_timed_out()
+            self._ipfs.activity.pin_failed()
             raise NoProviderError("no connected IPFS peer provides it")
 
     async def _pin(self, pin: Pin, progress: Callable[[int], None]) -> None:

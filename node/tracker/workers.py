@@ -284,7 +284,7 @@ class Workers:
             ):
                 if not operation.error:
                     operation.error = reason
-                    self._ipfs.activity.pin_timed_out()
+                    self._ipfs.activity.pin_failed()
                 self._operations.save(operation)
 
 

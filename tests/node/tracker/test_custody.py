@@ -485,6 +485,20 @@ async def test_failed_upload_does_not_remove_a_leftover(tmp_path, autojump_clock
 # -- content that nobody provides
 
 
+async def test_pin_whose_first_block_is_late_counts_as_one_attempt(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        peer.ipfs.missing = {A}
+        await trio.sleep(5)
+        assert {} == peer.ipfs.pinned
+        peer.ipfs.missing = set()
+        await peer.until_idle()
+
+        activity = peer.tracker._ipfs.activity
+        assert ({A}, 1, 0) == (peer.ipfs.pinned.keys(), activity.pin_adds, activity.pin_add_errors)
+
+
 async def test_all_pins_without_a_provider_fail_although_most_wait_for_a_worker(
     tmp_path, autojump_clock
 ) -> None:
