@@ -14,7 +14,7 @@ from node import ClusterPeer
 from node.errors import NodeError
 from node.http import metrics_port
 from tests.node.embedding.peers import ANY_PORT, SetStore, cid, local
-from tests.system.daemons import free_ports
+from tests.system.daemons import PATIENCE_S, free_ports
 
 pytestmark = pytest.mark.slow
 
@@ -40,7 +40,12 @@ async def peer_with_port(
 async def test_port_serves_only_metrics_and_needs_no_password(tmp_path: Path) -> None:
     async with peer_with_port(tmp_path) as (peer, http):
         await peer.pin(cid(1), name="name-of-a-pin", wait=True)
-        text = (await http.get("/metrics")).text
+        # A list of the store that overlaps the pin may miscount it. The next list corrects that.
+        with trio.fail_after(PATIENCE_S):
+            text = ""
+            while "ipfscluster_pins_ipfs_pins 1" not in text.splitlines():
+                await trio.sleep(0.1)
+                text = (await http.get("/metrics")).text
         statuses = [
             (await http.request(*request.split())).status_code
             for request in ("GET /id", "GET /debug/vars", f"POST /pins/{cid(2)}", "POST /metrics")
@@ -49,8 +54,7 @@ async def test_port_serves_only_metrics_and_needs_no_password(tmp_path: Path) ->
         oversized = await http.get("/metrics", headers={"x": "x" * 9000})
 
     lines = set(text.splitlines())
-    assert {"ipfscluster_pins_ipfs_pins 1", "ipfscluster_pins_pin_add 1"} <= lines
-    assert {"ipfscluster_pins 1.0", "raft_is_leader 1.0"} <= lines
+    assert {"ipfscluster_pins_pin_add 1", "ipfscluster_pins 1.0", "raft_is_leader 1.0"} <= lines
     private = (cid(1), "name-of", "hunter2", peer.secret.reveal_hex(), str(tmp_path))
     assert [] == [word for word in private if word in text]
     assert [404, 404, 404, 405] == statuses
