@@ -18,9 +18,11 @@ Invariants
 
 from __future__ import annotations
 
+import logging
 import shutil
 from contextlib import suppress
 from enum import Enum, auto
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -28,7 +30,7 @@ from msgspec.structs import replace
 
 from keys.peer_id import PeerID
 from node.config import NodeConfig
-from node.errors import NodeError
+from node.errors import FolderError, NodeError
 from node.maintenance import raft_folder
 from node.peers.absence_note import Absence, AbsenceNote
 from node.peers.join import FIRST_PAUSE_S, LONGEST_PAUSE_S, AttemptFailed, Joiner
@@ -37,15 +39,15 @@ from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcCli
 from node.rpc.methods import NON_VOTERS
 from node.rpc.peer_description import PeerDescription, ask_description
 from node.rpc.wire import EMPTY_STRUCT, decode_object, read_map, read_text
-from raft_over_libp2p.errors import RemoteProtocolError
+from raft_over_libp2p.errors import RemoteProtocolError, StorageError
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.types import ServerID
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
 
-KEPT_LOGS: Final = 6
-"""The number of replaced logs that a peer keeps. It is the default of Go's ``backups_rotate``."""
+logger = logging.getLogger(__name__)
+
 _CALL_S: Final = 5.0
 _START_OVER: Final = (
     "To join it with an empty log, stop this peer, run `raft-node state cleanup`, and start it with "
@@ -162,7 +164,8 @@ class Return:
             raise AttemptFailed(
                 f"no member of the cluster of {cluster.id} shows yet that it is in sync"
             )
-        if _Answer.OTHER_ID in answers.values():
+        # Go members keep a log but no ID. So their cluster gets a new ID after all Python members have left.
+        if _Answer.OTHER_ID in answers.values() and _Answer.NO_ID not in answers.values():
             raise AttemptFailed(f"the cluster of {cluster.id} has another ID. {_START_OVER}")
         if set(cluster.cluster_peers).isdisjoint(map(str, self._consensus.peers())):
             raise AttemptFailed(
@@ -203,7 +206,7 @@ class Return:
 def replace_log(config: NodeConfig, own: PeerID) -> None:
     """Give the stopped peer ``own`` an empty log, and keep the old folder as ``<name>.left-<time>``.
 
-    After a crash between the two renames, the member file shows that the peer has lost its state.
+    No backup is ever deleted: any of them may have the only copy of a pinset that the cluster has lost.
 
     Raises:
         FolderError, StorageError: the folder cannot be renamed, or the disk is full or failed.
@@ -215,11 +218,36 @@ def replace_log(config: NodeConfig, own: PeerID) -> None:
         new = raft_folder.build(workspace, ServerID(str(own)), None)
         is_non_voter = AbsenceNote(fs, data).read().is_non_voter
         AbsenceNote(fs, new).write(Absence(is_non_voter=is_non_voter, is_emptied=True))
+        raft_folder.rename(new, _successor_of(data))
         backup = raft_folder.set_aside(data, label="left")
-        raft_folder.rename(new, data)
+        raft_folder.rename(_successor_of(data), data)
         with suppress(OSError):  # With the file, the peer reports a lost folder, and still joins.
             config.folder.member_file.unlink()
-        prefix = f"{data.name}.left-"
-        older = (p for p in data.parent.iterdir() if p.name.startswith(prefix) and p != backup)
-        for path in sorted(older, reverse=True)[KEPT_LOGS - 1 :]:
-            shutil.rmtree(path, ignore_errors=True)
+    logger.warning("the old log is in %s. Delete that folder when you do not need its pins", backup)
+
+
+def settle_replacement(config: NodeConfig) -> None:
+    """Finish an interrupted :func:`replace_log` if it has set the log aside, and otherwise undo it.
+
+    Without this, a founder would take its missing folder for a lost one, and refuse to start.
+
+    Raises:
+        FolderError: the peer is running, or the disk failed.
+
+    """
+    data = config.data_folder.absolute()
+    if not _successor_of(data).is_dir():
+        return
+    try:
+        with raft_folder.locked(config):
+            if raft_folder.has_files(data):
+                shutil.rmtree(_successor_of(data))
+            else:
+                raft_folder.rename(_successor_of(data), data)
+    except (StorageError, OSError) as error:
+        raise FolderError(str(error)) from error
+
+
+def _successor_of(data: Path) -> Path:
+    """Return where the folder with the empty log waits until it replaces ``data``."""
+    return data.with_name(f"{data.name}.emptied.tmp")

@@ -73,6 +73,9 @@ def test_a_pod_keeps_its_content_when_its_cluster_has_begun_anew(
             assert 0 == first.ctl("pin", "add", "--no-status", cid).returncode
         cluster.wait_until(lambda: pod.holds(imported, forgotten), "the pod stores both pins")
         assert 0 == pod.daemon.stop()
+        # On a slow machine the pod may have led, and given the cluster an ID.
+        for name in ("raft/CLUSTER", "raft.member"):
+            (pod.daemon.folder / name).unlink()
         export = tmp_path / "pins.json"
         export.write_text(json.dumps(stored_pin(first, imported)))
         first.daemon.stop()

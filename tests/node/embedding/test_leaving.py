@@ -2,26 +2,37 @@
 
 from __future__ import annotations
 
+import json
+import shutil
 from pathlib import Path
 
 import pytest
-import trio
 
 from node import ClusterPeer
-from node.peers.returning import KEPT_LOGS
+from node.config import Folder, load_config
+from node.maintenance import raft_folder
+from node.peers.returning import replace_log
 from tests.node.embedding.peers import SetStore, cid, local
 
 pytestmark = pytest.mark.slow
+
+LEAVING = {"cluster.leave_on_shutdown": True}
+
+
+@pytest.fixture(autouse=True)
+def _patience(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give a peer on a slow machine enough time to leave."""
+    for limit in ("LEAVE_S", "_JOINING_S", "_PROBE_S"):
+        monkeypatch.setattr(f"node.peers.leaving.{limit}", 40.0)
 
 
 async def test_a_peer_leaves_only_at_an_orderly_end_and_returns_with_its_content(
     tmp_path: Path,
 ) -> None:
     folder, store = tmp_path / "leaving", SetStore()
-    settings = {"cluster.leave_on_shutdown": True}
     async with ClusterPeer.open(tmp_path / "staying", **local()) as staying:
         joining = {"join": staying.addresses, "secret": staying.secret, "non_voter": True}
-        async with ClusterPeer.open(folder, **local(store, settings=settings, **joining)) as peer:
+        async with ClusterPeer.open(folder, **local(store, settings=LEAVING, **joining)) as peer:
             await peer.pin(cid(1), replication=2, wait=True)
         assert 1 == len(staying.consensus.peers())
         await staying.pin(cid(2), replication=1)
@@ -29,7 +40,7 @@ async def test_a_peer_leaves_only_at_an_orderly_end_and_returns_with_its_content
         seen = []
 
         async def fail() -> None:
-            async with ClusterPeer.open(folder, **local(store, settings=settings)) as peer:
+            async with ClusterPeer.open(folder, **local(store, settings=LEAVING)) as peer:
                 seen.append(len(peer.consensus.state()))
                 raise KeyError
 
@@ -39,31 +50,45 @@ async def test_a_peer_leaves_only_at_an_orderly_end_and_returns_with_its_content
         assert 2 == len(staying.consensus.peers())
 
 
+@pytest.mark.parametrize("killed_before", [None, "raft.left-*", "raft"])
 async def test_a_founder_without_proof_returns_with_an_empty_log_and_founds_no_cluster(
-    tmp_path: Path,
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, killed_before: str | None
 ) -> None:
-    folder = tmp_path / "founder"
-    settings = {"cluster.leave_on_shutdown": True}
+    """With ``killed_before``, it starts on the files that it had before a folder got that name."""
+    folder, image = tmp_path / "leaving", tmp_path / "killed"
+    rename = raft_folder.rename
 
-    async def stay(founder: ClusterPeer, task_status: trio.TaskStatus[None]) -> None:
-        joining = local(join=founder.addresses, secret=founder.secret)
-        async with ClusterPeer.open(tmp_path / "staying", **joining):
-            task_status.started()
-            await trio.sleep_forever()
+    def copy_and_rename(old: Path, new: Path) -> None:
+        if new.match(killed_before):
+            shutil.copytree(folder, image)
+        rename(old, new)
 
-    async with trio.open_nursery() as nursery:
-        async with ClusterPeer.open(folder, **local(settings=settings)) as founder:
-            await nursery.start(stay, founder)
+    # The peer has no vote, so that a slow machine causes no election.
+    async with ClusterPeer.open(tmp_path / "staying", **local()) as staying:
+        joining = {"join": staying.addresses, "secret": staying.secret, "non_voter": True}
+        async with ClusterPeer.open(folder, **local(settings=LEAVING, **joining)):
+            pass
+        service = json.loads((folder / "service.json").read_text())
+        service["consensus"]["raft_node"] = {"bootstrap": True}
+        (folder / "service.json").write_text(json.dumps(service))
         for name in ("raft/CLUSTER", "raft.member"):  # A log that only Go peers have led has no ID.
             (folder / name).unlink()
-        older = [folder / f"raft.left-2020010{day}T000000Z" for day in range(1, KEPT_LOGS + 1)]
-        for path in (*older, folder / "raft.old-20190101T000000Z"):
+        older = [folder / f"raft.left-202001{day}T000000Z" for day in range(10, 20)]
+        for path in older:
             path.mkdir()
 
-        async with ClusterPeer.open(folder, **local()) as founder:
-            assert 2 == len(founder.consensus.peers())
-        nursery.cancel_scope.cancel()
+        if killed_before:
+            monkeypatch.setattr(raft_folder, "rename", copy_and_rename)
+            own = Folder(folder).load_identity({}).peer_id
+            (folder / "raft.member").touch()
+            replace_log(load_config(Folder(folder), {}), own)
+            folder = image
+            monkeypatch.setattr(raft_folder, "rename", rename)
+        async with ClusterPeer.open(folder, **local()) as back:
+            members = back.consensus.raft.configuration()
+            assert (2, (staying.peer_id,)) == (len(members.ids), members.voters)
 
     *kept, newest = sorted(folder.glob("raft.left-*"))
-    assert (older[1:], True) == (kept, (newest / "log").is_dir())
-    assert (folder / "raft.old-20190101T000000Z").exists()
+    assert [path.name for path in older] == [path.name for path in kept]
+    assert (newest / "log").is_dir()
+    assert not (folder / "raft.emptied.tmp").exists()

@@ -2,20 +2,29 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 import trio
 
 from keys.peer_id import PeerID
 from node.peers.leaving import Departure, Outcome
 from tests.node.peers.pods import Pods, running
+from tests.node.peers.test_join import line, serve
 from tests.node.world import PEERS, pin
 
 A, B, C = PEERS
 
 
 async def leave_and_begin_anew(pods: Pods, founders: list[PeerID], *, has_id: bool) -> None:
-    """Let A leave the cluster of A and B. Then let B found another one, with a longer log."""
+    """Let A add B and leave. Then let B found another cluster, with a longer log.
+
+    A creates the cluster's ID. If B had created it, B would take its folder for lost, and stop.
+    """
     world = pods.world
+    await pods.start(B)
+    await world.leader.log_add_peer(line(B))
+    await trio.sleep(5)
     await world.leader.log_pin(pin("old"))
     assert Departure(Outcome.DONE) == await pods.leave(A)
     for peer in (A, B):
@@ -34,7 +43,7 @@ async def leave_and_begin_anew(pods: Pods, founders: list[PeerID], *, has_id: bo
 async def test_without_proof_a_peer_returns_with_an_empty_log(
     autojump_clock: trio.abc.Clock,
 ) -> None:
-    async with running(A, B) as pods:
+    async with running(A) as pods:
         before = pods.world.peers[A].history()
         await leave_and_begin_anew(pods, [B], has_id=False)
 
@@ -47,10 +56,63 @@ async def test_without_proof_a_peer_returns_with_an_empty_log(
         assert before.log_id != back.history().log_id
 
 
+async def test_a_peer_returns_to_its_go_member_although_the_cluster_has_a_new_id(
+    autojump_clock: trio.abc.Clock,
+) -> None:
+    """A cluster forgets its ID when all Python members leave, and the next Python leader creates one."""
+    async with running(A) as pods:
+        await leave_and_begin_anew(pods, [B, C], has_id=True)
+        serve(pods.world, B, lacks="Consensus.NonVoters")
+
+        with trio.fail_after(30):
+            await pods.rejoin(A)
+
+        assert [pin("new").cid] == [each.cid for each in pods.world.peers[A].state().list()]
+
+
+@pytest.mark.parametrize("seed", range(12))
+async def test_a_peer_that_crashes_while_it_returns_mixes_no_histories(
+    autojump_clock: trio.abc.Clock, seed: int
+) -> None:
+    """The model: A ends with exactly the cluster's pins, and keeps its log only in the old history."""
+    rng, is_anew, has_id = Random(seed), seed % 3 == 0, seed % 3 == 1
+    async with running(A, B) as pods:
+        world, log_id = pods.world, pods.world.peers[A].history().log_id
+        expected = {pin("old").cid}
+        await world.leader.log_pin(pin("old"))
+        assert Departure(Outcome.DONE) == await pods.leave(A)
+        await pods.stop(A)
+        if not has_id:
+            pods.drop_cluster_id(A)
+        if is_anew:
+            await pods.stop(B)
+            world.wipe(B)
+            await pods.start(B, [B])
+            expected.clear()
+        for number in range(rng.randint(1, 6)):
+            await world.peers[B].log_pin(pin(str(number)), timeout_s=30)
+            expected.add(pin(str(number)).cid)
+        await pods.start(A)
+
+        for _ in range(rng.randint(1, 4)):
+            with trio.move_on_after(rng.choice((0.003, 0.02, 0.3)) * rng.random()):
+                await pods.rejoin(A)
+            await pods.crash(A, rng)
+            await pods.start(A)
+        with trio.fail_after(120):
+            await pods.rejoin(A)
+
+        back = world.peers[A]
+        await back.wait_for_sync(timeout_s=30)
+        assert expected == {each.cid for each in back.state().list()}
+        assert has_id == (log_id == back.history().log_id)
+        assert back.raft.configuration().is_voter(str(A))
+
+
 @pytest.mark.parametrize(
     ("founders", "has_id", "reason"),
     [
-        ([C], True, "has another ID"),
+        ([B, C], True, "has another ID"),
         ([C], False, "has none of the members in this peer's log"),
         ([A, B, C], False, "lists this peer, but cannot prove"),
     ],
@@ -58,7 +120,7 @@ async def test_without_proof_a_peer_returns_with_an_empty_log(
 async def test_a_peer_keeps_its_log_away_from_another_cluster(
     autojump_clock: trio.abc.Clock, founders: list[PeerID], has_id: bool, reason: str
 ) -> None:
-    async with running(A, B) as pods:
+    async with running(A) as pods:
         await leave_and_begin_anew(pods, founders, has_id=has_id)
         left = pods.world.peers[A]
         last_index = left.raft.last_index
