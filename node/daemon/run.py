@@ -115,18 +115,22 @@ def run_daemon(daemon: Daemon) -> None:
 
 
 async def _run(daemon: Daemon, peer: StoredPeer, connections: ConnectionLimits) -> None:
-    """Run the peer. Start it once more if it has to rebuild its database, or has set its log aside."""
+    """Run the peer. Start it again once to rebuild its database, and once after it set its log aside."""
+    next_steps: dict[type[Exception], str] = {
+        DatabaseDamaged: "The peer starts again, and rebuilds it",
+        HistoryUnproven: "It starts again now",
+    }
     async with receive_signals() as signals:
-        try:
-            await _run_once(daemon, peer, connections, signals)
-        except* DatabaseDamaged as errors:
-            logger.warning("%s. The peer starts again, and rebuilds it", _first_of(errors))
-        except* HistoryUnproven as errors:
-            logger.warning("%s. It starts again now", _first_of(errors))
-        if not signals.stop.is_set():
+        while True:
+            try:
+                await _run_once(daemon, peer, connections, signals)
+            except* tuple(next_steps) as errors:
+                error = _first_of(errors)
+                logger.warning("%s. %s", error, next_steps.pop(type(error)))
+            if signals.stop.is_set():
+                return
             config, _ = check_start(daemon.folder, daemon.environ, daemon.read_config)
             peer = StoredPeer.read(config, daemon.environ)
-            await _run_once(daemon, peer, connections, signals)
 
 
 def _first_of(errors: Exception) -> Exception:

@@ -16,6 +16,8 @@ import trio
 from node.cli.main import main
 from node.config import Folder
 from node.maintenance.folder_setup import NewPeer, create_folder
+from node.peers.returning import HistoryUnproven
+from node.pinset.database import DatabaseDamaged
 from raft_over_libp2p.errors import DurabilityLost, StorageError, TooManyOpenFiles
 from raft_over_libp2p.raft.single_error import single_error
 from tests.node.fakes import FakeConsensus
@@ -171,6 +173,24 @@ def test_the_exit_code_tells_a_supervisor_whether_to_start_the_daemon_again(
 
     assert ended.value.code == code
     assert capsys.readouterr().err.splitlines()[-1] == told
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_the_daemon_starts_again_once_for_each_cause(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, step: int
+) -> None:
+    own = Folder(folder).load_identity({}).peer_id
+    errors = [DatabaseDamaged("damaged"), HistoryUnproven(own, "a member")][::step] * 2
+
+    async def fail(*_arguments: object) -> None:
+        raise errors.pop(0)
+
+    monkeypatch.setattr("node.daemon.run._run_once", fail)
+
+    with pytest.raises(SystemExit, match="1"):
+        main(["-c", str(folder), "daemon"])
+
+    assert 1 == len(errors)
 
 
 def test_sigterm_ends_a_start_that_builds_the_database(
