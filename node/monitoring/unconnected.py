@@ -19,7 +19,7 @@ _SHOWN_PAIRS: Final = 6
 
 
 def link_report(status: RaftStatus) -> dict[str, bool]:
-    """Map each connected member to True, and each member that this peer failed to dial to False."""
+    """Map each connected member to True, and each member that this peer has not reached to False."""
     return {
         link.peer: link.is_connected
         for link in status.links.values()
@@ -50,8 +50,8 @@ def unconnected_pairs(
 
     ``reports`` has the ``link_report`` of the members that gave one. A member is running if it gave a
     report, if a report shows a connection to it, or if a Go member reaches it. A pair is returned only if
-    every report from its two members shows a failed dial. So a member that reports before it has dialled
-    is in no pair.
+    every report from its two members shows no connection. So a member that has just started is in pairs
+    until it has dialled the others.
     """
     running = {peer for links in reports.values() for peer in links if links[peer]} | set(reports)
     running.update(reached_by_go)
@@ -62,12 +62,18 @@ def unconnected_pairs(
     ]
 
 
-def can_elect(voters: Collection[str], pairs: Sequence[Sequence[str]]) -> bool:
-    """Tell whether one of ``voters`` can connect to a majority of them, if the ``pairs`` cannot connect."""
+def is_only_link(
+    peer: str, voters: Collection[str], reachable: Collection[str], pairs: Sequence[Sequence[str]]
+) -> bool:
+    """Tell whether ``peer`` runs, and the other ``voters`` have no majority because ``pairs`` cannot connect.
+
+    A member runs if it is ``reachable`` or in a pair.
+    """
     apart = set(map(frozenset, pairs))
-    return any(
-        sum({one, other} not in apart for other in voters) > len(voters) / 2 for one in voters
-    )
+    running = set(reachable).union(*apart)
+    working, half = running.intersection(voters), len(voters) / 2
+    can_elect = any(sum({one, other} not in apart for other in working) > half for one in working)
+    return peer in running and len(working) > half and not can_elect
 
 
 def unconnected_problems(pairs: Sequence[Sequence[str]], names: Mapping[str, str]) -> list[str]:

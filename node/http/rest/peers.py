@@ -23,7 +23,7 @@ from node.http.body import read_body
 from node.http.errors import APIError, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, json_response, parse_object
 from node.http.pin_options import timeout_of
-from node.monitoring.unconnected import can_elect
+from node.monitoring.unconnected import is_only_link
 from node.rpc.peer_description import PeerDescription
 from raft_over_libp2p.errors import ChangeConflict
 
@@ -107,17 +107,21 @@ class PeerHandlers:
 
     async def _refuse_to_strand(self, peer: PeerID) -> None:
         """Raise ``ChangeConflict`` if the other voters could elect no leader without ``peer``."""
-        others = set(self._consensus.status().core.configuration.voters) - {str(peer)}
+        voters = self._consensus.status().core.configuration.voters
+        others = set(voters) - {str(peer)}
+        if str(peer) not in voters or len(others) <= 1:
+            return
         # Members that have just started may still connect.
         for pause_s in (0, _RECONNECT_S):
             await trio.sleep(pause_s)
-            if len(others) <= 1 or can_elect(
-                others, (await self._overview.gather())["unconnected"]
-            ):
+            overview = await self._overview.gather()
+            reachable = [each["id"] for each in overview["members"] if each["is_reachable"]]
+            if not is_only_link(str(peer), others, reachable, overview["unconnected"]):
                 return
         raise ChangeConflict(
             f"{peer} was not removed: the other voters cannot connect to each other, so writes would "
-            "stop. First add a voter that all of them can dial, or remove or demote those behind NAT"
+            "stop. If one of them has just started, try again. Otherwise, first add a voter that all of "
+            "them can dial, or remove or demote those behind NAT"
         )
 
     async def _set_vote(self, request: Request) -> Response:
