@@ -16,7 +16,7 @@ from node.rpc.peer_description import PeerDescription, ask_description, encode_d
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID
 from raft_over_libp2p.config import RaftConfig
-from raft_over_libp2p.errors import ProposalRefused
+from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused
 from tests.node.world import Addresses, a_world, pin
 
 MEMBERS = [Identity(bytes([n]) * 32).peer_id for n in range(1, 6)]
@@ -136,19 +136,26 @@ async def test_a_frozen_member_that_keeps_its_connections_moves_nothing(autojump
         assert cluster.reports == []
 
 
-async def test_a_failed_transfer_is_reported_and_tried_again(autojump_clock, monkeypatch):
+@pytest.mark.parametrize(
+    ("error", "report"),
+    [
+        (ProposalRefused, "the transfer of leadership to peer2 failed: why"),
+        (OutcomeUnknown, "it is unknown whether peer2 leads now: why"),
+    ],
+)
+async def test_an_unfinished_transfer_is_reported_and_tried_again(
+    autojump_clock, monkeypatch, error, report
+):
     async def refuse(_target):
         monkeypatch.undo()
-        raise ProposalRefused("a change of the members is in progress")
+        raise error("why")
 
     async with a_cluster(3) as cluster:
         monkeypatch.setattr(cluster.world.leader, "transfer_leadership", refuse)
         cluster.set_cuts([MEMBERS[:2]])
         await trio.sleep(40)
 
-        assert cluster.reports[1].endswith(
-            "to peer2 failed: a change of the members is in progress"
-        )
+        assert cluster.reports[1] == report
         assert cluster.leader == MEMBERS[2]
 
 

@@ -14,8 +14,10 @@ from node import limits
 from node.consensus.component import SHUTDOWN_STEP_S
 from node.peers.absence_note import Absence, AbsenceNote
 from node.peers.leaving import LEAVE_S, Departure, Outcome
-from raft_over_libp2p.errors import DiskFull, RaftError, StorageError
+from raft_over_libp2p.core.leader import Leader
+from raft_over_libp2p.errors import DiskFull, OutcomeUnknown, RaftError, StorageError
 from raft_over_libp2p.storage.filesystem import replace_file
+from raft_over_libp2p.types import Suffrage
 from tests.node.peers.pods import running
 from tests.node.peers.test_join import line, serve
 from tests.node.world import PEERS, pin
@@ -86,6 +88,27 @@ async def test_a_peer_that_stops_while_it_is_added_still_leaves(
 
         nursery.start_soon(pods.world.leader.log_add_peer, line(C))
         assert Departure(Outcome.DONE) == await pods.leave(C)
+
+
+async def test_a_learner_that_leaves_returns_as_a_voter(
+    autojump_clock: trio.abc.Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running(A, B) as pods:
+        await pods.start(C)
+        leader = pods.world.leader
+        monkeypatch.setattr(Leader, "_has_caught_up", lambda *_: False)
+        with pytest.raises(OutcomeUnknown):
+            await leader.raft.join(str(C), timeout_s=3)
+        assert Suffrage.STAGING is pods.world.peers[C].raft.configuration().suffrage(str(C))
+
+        assert Departure(Outcome.DONE) == await pods.leave(C)
+        monkeypatch.undo()
+        await pods.stop(C)
+        await pods.start(C)
+        with trio.fail_after(30):
+            await pods.rejoin(C)
+
+        assert leader.raft.configuration().is_voter(str(C))
 
 
 async def test_the_last_voter_stays(autojump_clock: trio.abc.Clock) -> None:
