@@ -45,15 +45,6 @@ _TIMERS: Final = {
 }
 
 
-def go_program() -> tuple[str, ...]:
-    """Return the command of IPFS Cluster's daemon.
-
-    By default it stops after 20 s without a leader. On a busy machine, Python voters may start later.
-    """
-    patience = f"CLUSTER_RAFT_WAITFORLEADERTIMEOUT={PATIENCE_S}s"
-    return (*_LAUNCHER, "env", patience, str(build_cluster_daemon()))
-
-
 @dataclass(frozen=True, slots=True)
 class Member:
     """One peer and its IPFS daemon."""
@@ -76,7 +67,9 @@ class Member:
 
     def set_language(self, language: str) -> None:
         """Choose the program that :meth:`Daemon.start` runs: "go" or "python"."""
-        self.daemon.program = _PYTHON if language == "python" else go_program()
+        self.daemon.program = (
+            _PYTHON if language == "python" else (*_LAUNCHER, str(build_cluster_daemon()))
+        )
 
     def ctl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run ``ipfs-cluster-ctl`` against this peer."""

@@ -12,7 +12,8 @@ import httpx
 import pytest
 
 from pinstate.cid import cid_text, raw_sha256_cid
-from tests.interop_cluster.cluster import ADDRESS, PATIENCE_S, go_program
+from tests.interop.go_build import build_cluster_daemon
+from tests.interop_cluster.cluster import ADDRESS, PATIENCE_S
 from tests.system.daemons import Daemon, free_ports, made_peers
 
 pytestmark = pytest.mark.ipfs_cluster
@@ -53,7 +54,7 @@ def wait_until_all_have_a_new_pin(daemons: Sequence[Daemon], name: str) -> None:
 def test_members_find_each_other_after_all_of_them_moved(network: None, tmp_path: Path) -> None:
     """Nobody knows a valid address of another member, so only multicast DNS can help."""
     with made_peers(tmp_path, 3, address=ADDRESS, ipfs=3 * (_NO_IPFS,)) as daemons:
-        daemons[-1].program = go_program()
+        daemons[-1].program = (str(build_cluster_daemon()),)
         for daemon in daemons:
             daemon.environment = {"CLUSTER_MDNSINTERVAL": "10s"}
             daemon.start()

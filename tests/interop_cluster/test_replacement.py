@@ -21,7 +21,6 @@ def make_leader(member: Member) -> None:
         assert 0 == transferred.returncode, transferred.stderr
 
 
-@pytest.mark.timeout(300, func_only=True)
 def test_three_go_daemons_are_replaced_and_back_and_nothing_is_lost(
     network: None, tmp_path: Path
 ) -> None:

@@ -19,13 +19,6 @@ pytestmark = pytest.mark.slow
 LEAVING = {"cluster.leave_on_shutdown": True}
 
 
-@pytest.fixture(autouse=True)
-def _patience(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Give a peer on a slow machine enough time to leave."""
-    for limit in ("LEAVE_S", "_JOINING_S", "_PROBE_S"):
-        monkeypatch.setattr(f"node.peers.leaving.{limit}", 40.0)
-
-
 async def test_a_peer_leaves_only_at_an_orderly_end_and_returns_with_its_content(
     tmp_path: Path,
 ) -> None:
