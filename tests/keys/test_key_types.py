@@ -75,3 +75,10 @@ def test_rsa_key_with_any_damaged_number_is_refused() -> None:
 
         with pytest.raises(InvalidIdentity, match="a malformed RSA key"):
             Identity.from_json(text)
+
+
+def test_public_key_of_another_kind_is_not_read_as_an_ecdsa_key() -> None:
+    rsa_data = key_pair_of(go_identity("RSA-8192")).public_key.to_bytes()
+
+    with pytest.raises(ValueError, match="not an ECDSA key"):
+        deserialize_public_key(key_message(KeyType.ECDSA, rsa_data))

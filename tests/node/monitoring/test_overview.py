@@ -26,7 +26,7 @@ from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ErrorType, encode_bytes
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import MalformedMessage
 from tests.node.fakes import A, B, C, FakeConsensus, FakeDirectory, FakeTracker, fake_overview
-from tests.node.world import PEERS, World, three_peers
+from tests.node.world import PEERS, World, a_world, three_peers
 
 NAMES = dict(zip(PEERS, ("node-1", "node-2", "node-3"), strict=True))
 
@@ -90,6 +90,27 @@ async def test_follower_tells_who_leads_and_how_far_each_member_lags(autojump_cl
     assert [0, 0, 0] == [member["lag_entries"] for member in body["members"]]
     assert (3, 2, 1) == (body["voters"], body["quorum"], body["may_fail"])
     assert [] == body["problems"]
+
+
+@pytest.mark.parametrize("is_joining", [True, False])
+async def test_peer_outside_a_cluster_tells_whether_it_asks_to_be_added(
+    autojump_clock, is_joining
+) -> None:
+    async with a_world() as world, world.peer(PEERS[0], None) as consensus:
+        events = Events()
+        overview = Overview(
+            consensus,
+            Directory(),
+            FakeTracker(),
+            RpcClient(world.swarm.host(PEERS[0])),
+            raft_monitor=RaftMonitor(events, NAMES.__getitem__, heartbeat_timeout_s=1.0),
+            events=events,
+            has_ipfs=True,
+            is_joining=lambda: is_joining,
+        )
+        problems = (await overview.gather())["problems"]
+
+    assert is_joining == any("asks to be added" in problem for problem in problems)
 
 
 async def test_leader_after_a_transfer_names_the_former_leader(autojump_clock) -> None:

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from random import Random
 
 import pytest
 import trio
 
 from keys.peer_id import PeerID
+from node.config import Folder, load_config
+from node.errors import FolderError
+from node.maintenance.folder_setup import NewPeer, create_folder
 from node.peers.leaving import Departure, Outcome
+from node.peers.returning import replace_log, settle_replacement
 from tests.node.peers.pods import Pods, running
 from tests.node.peers.test_join import line, serve
 from tests.node.world import PEERS, pin
@@ -165,3 +170,33 @@ async def test_an_operator_can_add_a_peer_that_has_left(autojump_clock: trio.abc
         await pods.world.leader.add_peer(A)
 
         assert pods.world.leader.raft.configuration().is_voter(str(A))
+
+
+def test_a_log_behind_a_link_is_not_replaced(tmp_path: Path) -> None:
+    folder, log = Folder(tmp_path / "peer"), tmp_path / "log"
+    create_folder(folder, NewPeer())
+    log.mkdir()
+    folder.raft.symlink_to(log)
+    before = sorted(tmp_path.rglob("*"))
+
+    with pytest.raises(FolderError, match="is a link"):
+        replace_log(load_config(folder, {}), A)
+
+    assert before == sorted(tmp_path.rglob("*"))
+
+
+def test_a_replacement_that_cannot_be_finished_is_an_error_and_can_be_repeated(
+    tmp_path: Path,
+) -> None:
+    folder = Folder(tmp_path / "peer")
+    create_folder(folder, NewPeer())
+    config = load_config(folder, {})
+    (folder.path / "raft.emptied.tmp/log").mkdir(parents=True)
+    folder.raft.touch()  # A folder cannot be renamed to a file.
+
+    with pytest.raises(FolderError, match="Not a directory"):
+        settle_replacement(config)
+    folder.raft.unlink()
+    settle_replacement(config)
+
+    assert (folder.raft / "log").is_dir()
