@@ -193,7 +193,7 @@ def _identity_of_json(text: str) -> Identity | str:
         return "is not well-formed JSON"
     if not isinstance(fields, dict):
         return "is not a JSON object with id and private_key"
-    # Go matches JSON keys case-insensitively.
+    # IPFS Cluster also accepts "ID", because Go's encoding/json ignores the case of keys.
     fields = {name.casefold(): value for name, value in fields.items()}
     peer_id, private_key = fields.get("id"), fields.get("private_key")
     if not isinstance(peer_id, str) or not isinstance(private_key, str):

@@ -161,7 +161,8 @@ class _Pinset:
 def _pin_after(entry: Entry, stored: Pin | None) -> Pin:
     """Return the pin that a peer would store.
 
-    The replication factors of ``stored`` are used in place of the peer's defaults.
+    ``stored`` is the CID's present pin. This command does not know the peer's default replication factors.
+    So if ``entry`` gives none, those of ``stored`` are assumed.
     """
     fields, now_ns = entry.fields, time.time_ns()
     least, most = fields.get("replication_factor_min"), fields.get("replication_factor_max")

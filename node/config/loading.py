@@ -261,8 +261,8 @@ def _api_config(name: str, folder: Folder, service: ServiceJSON, tables: _Tables
 def _cors_methods(table: _Values) -> tuple[str, ...]:
     """Return the allowed CORS methods.
 
-    As in Go, an empty list means GET, HEAD and POST. Unlike in Go, this default omits POST if an allowed
-    origin contains a wildcard.
+    An empty ``cors_allowed_methods`` means GET, HEAD and POST, as in IPFS Cluster. If an allowed origin has a
+    wildcard, POST is left out, so that unknown web pages cannot change the pinset.
     """
     has_wildcard = any("*" in origin for origin in table["cors_allowed_origins"])
     methods: tuple[str, ...] = table["cors_allowed_methods"]

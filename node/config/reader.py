@@ -243,7 +243,7 @@ class SettingsReader:
 
 
 def _is_tracing_off(table: JSONValue) -> bool:
-    """Tell whether Go, too, sends no traces with this ``observations.tracing``, which its init writes."""
+    """Tell whether the section ``observations.tracing`` leaves tracing off, so that it needs no warning."""
     if not isinstance(table, dict) or any(protections_in("tracing", table)):
         return False
     return not any(value for key, value in table.items() if key.casefold() == "enable_tracing")

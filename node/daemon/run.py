@@ -115,7 +115,11 @@ def run_daemon(daemon: Daemon) -> None:
 
 
 async def _run(daemon: Daemon, peer: StoredPeer, connections: ConnectionLimits) -> None:
-    """Run the peer. Start it again once to rebuild its database, and once after it set its log aside."""
+    """Run the peer until a signal stops it.
+
+    Two errors restart the peer in this process, each at most once: its database of pins is damaged, or it
+    has replaced its Raft log with an empty one to rejoin its cluster.
+    """
     next_steps: dict[type[Exception], str] = {
         DatabaseDamaged: "The peer starts again, and rebuilds it",
         HistoryUnproven: "It starts again now",

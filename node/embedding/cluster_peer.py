@@ -178,7 +178,8 @@ async def _wait_until_joined(running: RunningPeer, timeout_s: float) -> None:
     consensus = running.backend.consensus
     suffrage = consensus.raft.configuration().suffrage(consensus.raft.server_id)
     is_joining = running.stored.config.join_multiaddrs or running.membership.note.exists
-    is_listed = suffrage in {Suffrage.VOTER, Suffrage.NONVOTER}  # The log may lack the removal.
+    # A peer that has left may still be listed in its own log, if that lacks the entry of its removal.
+    is_listed = suffrage in {Suffrage.VOTER, Suffrage.NONVOTER}
     if (is_listed and not running.membership.note.has_left()) or not is_joining:
         return
     try:

@@ -65,7 +65,7 @@ class OwnMembership:
 
         Raises:
             NodeError: no member added this new peer.
-            HistoryUnproven: this peer has left, and can return only with an empty log.
+            HistoryUnproven: this peer left its cluster, and must replace its Raft log to rejoin.
             StorageError: the absence note cannot be used.
 
         """
@@ -113,7 +113,7 @@ class OwnMembership:
     async def _return(self) -> None:
         joiner = self._joiner(asks_all=True, is_non_voter=self.note.read().is_non_voter)
         if not self._consensus.peers():
-            await joiner.join()  # It may end early, because old entries list this peer as a voter.
+            await joiner.join()  # This may return early, on an old entry that lists this peer.
         await Return(self._consensus, self._client, self.note, joiner).run()
 
     def _joiner(self, *, asks_all: bool, is_non_voter: bool) -> Joiner:

@@ -63,7 +63,7 @@ async def run_peer(
     Raises:
         ListenFailed, StorageError: the peer cannot start, or its disk has failed.
         NodeError: no member added the peer.
-        HistoryUnproven: the peer had left, and has set its log aside. Run it again, so that it joins.
+        HistoryUnproven: the peer had left its cluster, and now has an empty Raft log. Run it again to rejoin.
 
     """
     config, own, events = peer.config, peer.identity.peer_id, Events()
@@ -112,7 +112,7 @@ async def _replacing_unproven_log(peer: StoredPeer) -> AsyncIterator[None]:
         with single_error():
             yield
     except HistoryUnproven as error:
-        if error.peer_id == peer.identity.peer_id:  # The block may run other peers.
+        if error.peer_id == peer.identity.peer_id:  # The caller's block may run other peers.
             await trio.to_thread.run_sync(replace_log, peer.config, error.peer_id)
         raise
 

@@ -191,7 +191,7 @@ def with_given_options(
 
 
 def _accepted(pin: Pin, now_ns: int) -> Pin:
-    """Return ``pin`` in a form that all peers can store and list. Raise ``APIError`` for invalid options."""
+    """Return ``pin``, with an expiry no later than the year 9999. Raise ``APIError`` for invalid options."""
     problem = ReplicationFactors(pin.replication_factor_min, pin.replication_factor_max).problem()
     if problem or pin.replication_factor_max > _MAX_INT32:
         raise APIError(400, problem or f"replication factors are at most {_MAX_INT32}")

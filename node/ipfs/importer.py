@@ -55,7 +55,7 @@ class Imported:
     is_root: bool
     """Whether no folder of the upload contains it. A root comes right after its contents."""
     car_bytes: int = 0
-    """The total size of the blocks' data, if the upload was a CAR."""
+    """The total size of the blocks in an uploaded CAR file, without their CIDs. 0 for other uploads."""
 
 
 async def import_files(

@@ -65,9 +65,10 @@ def unconnected_pairs(
 def is_only_link(
     peer: str, voters: Collection[str], reachable: Collection[str], pairs: Sequence[Sequence[str]]
 ) -> bool:
-    """Tell whether ``peer`` runs, and the other ``voters`` have no majority because ``pairs`` cannot connect.
+    """Tell whether the other ``voters`` need the running member ``peer`` to elect a leader.
 
-    A member runs if it is ``reachable`` or in a pair.
+    ``pairs`` are the members that cannot connect to each other. A member counts as running if it is
+    ``reachable`` or in a pair. The answer is False if the other voters lack a majority because some are down.
     """
     apart = set(map(frozenset, pairs))
     running = set(reachable).union(*apart)

@@ -26,7 +26,7 @@ class Absence(msgspec.Struct, frozen=True, kw_only=True):
     has_left: bool = False
     """Whether the peer's removal is committed, and it has not asked to be added since."""
     is_emptied: bool = False
-    """Whether the peer has set its log aside in order to return. It must not found a cluster."""
+    """Whether the peer has replaced its Raft log with an empty one to rejoin. It must not found a cluster."""
 
 
 class AbsenceNote:
@@ -43,11 +43,11 @@ class AbsenceNote:
         return self._fs.exists(self._path)
 
     def has_left(self) -> bool:
-        """Tell whether the note exists, and has ``Absence.has_left``."""
+        """Tell whether the note says that this peer's removal from the cluster is committed."""
         return self.exists and self.read().has_left
 
     def is_emptied(self) -> bool:
-        """Tell whether the note exists, and has ``Absence.is_emptied``."""
+        """Tell whether the note says that this peer has replaced its Raft log with an empty one."""
         return self.exists and self.read().is_emptied
 
     def read(self) -> Absence:

@@ -1,9 +1,9 @@
-"""Brings a peer that has left back into its cluster: with its log on proof, and otherwise without it.
+"""Rejoins a peer that has left its cluster. The peer keeps its Raft log only if the cluster continues it.
 
-The cluster may have begun anew meanwhile. For example, a Go peer with ``leave_on_shutdown`` erases its
-log even as the last member. Raft cannot notice that, because both logs may have the same indexes and
-terms. A peer with the old log would keep entries that the others lack. At the next snapshot, it would
-take their pins for removed, and unpin the content.
+The cluster may have been founded again meanwhile, with a new log. For example, a Go peer with
+``leave_on_shutdown`` erases its log even as the last member. Raft cannot notice that, because both logs
+may have the same indexes and terms. A peer with the old log would keep entries that the others lack. At
+the next snapshot, it would take their pins for removed, and unpin the content.
 
 Invariants
 ----------
@@ -78,7 +78,7 @@ class _Answer(Enum):
 
 
 class Return:
-    """The return of a peer that has a log and the absence note."""
+    """Makes a peer a member again after it has left its cluster, or was stopped while it joined."""
 
     def __init__(
         self, consensus: Consensus, client: RpcClient, note: AbsenceNote, joiner: Joiner
@@ -94,8 +94,9 @@ class Return:
         It never gives up: the peer may still be a voter that the others need for an election.
 
         Raises:
-            HistoryUnproven: the peer can return only with an empty log.
-            StorageError: the note cannot be used.
+            HistoryUnproven: no member shows that the cluster continues this peer's Raft log. The
+                peer must stop, and rejoin with an empty log.
+            StorageError: the absence note cannot be read or written.
 
         """
         async with trio.open_nursery() as nursery:
@@ -115,7 +116,10 @@ class Return:
             pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
 
     async def _ask_each_member(self) -> list[str]:
-        """Return the failures. The known members may be in several clusters, and one with proof wins."""
+        """Ask the known members to add this peer, and return why that failed.
+
+        The members may be in several clusters by now. A cluster that continues this peer's log is preferred.
+        """
         failures: list[str] = []
         unproven: list[PeerDescription] = []
         has_proof = False
@@ -227,7 +231,7 @@ def replace_log(config: NodeConfig, own: PeerID) -> None:
 
 
 def settle_replacement(config: NodeConfig) -> None:
-    """Finish an interrupted :func:`replace_log` if it has set the log aside, and otherwise undo it.
+    """Finish an interrupted :func:`replace_log` if it has renamed the old folder, and otherwise undo it.
 
     Without this, a founder would take its missing folder for a lost one, and refuse to start.
 

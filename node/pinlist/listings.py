@@ -96,7 +96,7 @@ def is_remote_pin(text: str) -> bool:
 
 
 def command_without_names(lines: list[str]) -> str | None:
-    """Return the command that may have printed all ``lines``, and whose output only looks like names."""
+    """Return "ipfs ls" or "ipfs pin verify" if all ``lines`` look like the output of that command."""
     fitting = (name for name, form in _LIKE_NAMES.items() if all(map(form.fullmatch, lines)))
     return next(fitting, None) if len(lines) > 1 else None
 

@@ -266,7 +266,8 @@ class Standing:
         for peer, greeting in list(self.greetings.items()):
             if self.record.is_founder and self._is_claim(peer, greeting):
                 await self._stop(peer)
-        # A server that has left takes no ID, which would make another cluster look like its own.
+        # A server that has left its cluster adopts no cluster ID. Otherwise it could take a newly
+        # founded cluster for the one that wrote its log.
         if self.is_admitted and not (self.record.is_settled or self._store.member_file.has_left()):
             await self._update(self._agreed)
 

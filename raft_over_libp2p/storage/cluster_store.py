@@ -82,8 +82,8 @@ class MemberFile:
     """Whether the server becomes a member only at its own request. If it is a voter and has no log,
     it has lost its state, even if the file is lost, too."""
     has_left: Callable[[], bool] = lambda: False
-    """Tells whether the server knows that no cluster needs its log. It then exchanges requests only with
-    peers that have its cluster ID, because any other peer may belong to a cluster that began anew."""
+    """Tells whether the server's removal from its cluster is committed. It then exchanges requests only with
+    peers that have its cluster ID, because any other peer may belong to a newly founded cluster."""
 
 
 @dataclass(frozen=True, slots=True)

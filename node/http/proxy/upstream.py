@@ -58,9 +58,9 @@ class Upstream:
     def __init__(
         self, connect: Callable[[], Awaitable[trio.abc.Stream]], host: str, *, has_password: bool
     ) -> None:
-        """``connect`` may raise ``IPFSUnavailable``.
+        """``connect`` opens a connection to the IPFS daemon, or raises ``IPFSUnavailable``.
 
-        With ``has_password``, Authorization is not forwarded.
+        If the proxy has a password, the Authorization header is not sent on to the daemon.
         """
         self._connect = connect
         self._host = host.encode("ascii")

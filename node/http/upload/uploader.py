@@ -145,7 +145,10 @@ class Uploader:
 
 
 def with_failure(batches: AsyncGenerator[list[JSONObject]]) -> AsyncGenerator[list[JSONObject]]:
-    """Return ``batches``, whose error names no whole CID. After the first batch, it is also a last line."""
+    """Return ``batches`` with the CIDs in any error shortened.
+
+    If the response has begun when the error occurs, its last line reports the error.
+    """
 
     def report(error: Exception) -> tuple[list[JSONObject], Exception]:
         return [{"name": "", "cid": None, **Failure.of(error).to_json()}], error
