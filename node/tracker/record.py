@@ -56,7 +56,7 @@ _SETUP: Final = """
     CREATE TRIGGER IF NOT EXISTS one_less AFTER DELETE ON pins BEGIN
         UPDATE totals SET pins = pins - 1;
     END;
-    -- The table of commit 0725d88 names no history. That release ignores the new tables.
+    -- The table of release 0.2 names no history. That release ignores the new tables.
     CREATE TABLE IF NOT EXISTS pinned (cid BLOB PRIMARY KEY) WITHOUT ROWID;
     INSERT OR IGNORE INTO pins (cid) SELECT cid FROM pinned;
     DELETE FROM pinned;

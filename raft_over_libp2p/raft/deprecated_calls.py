@@ -40,7 +40,7 @@ def check_address_argument(address: str) -> None:
 
 
 def check_request_id(request: object) -> None:
-    """Refuse anything but a ``RequestID``. Programs for 1bc56ef do not await ``new_request_id``."""
+    """Refuse anything but a ``RequestID``. Programs for 0.1 do not await ``new_request_id``."""
     if not isinstance(request, RequestID):
         raise LocalProtocolError(
             f"nothing was done: request is a {type(request).__name__}, not a RequestID; "
