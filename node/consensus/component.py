@@ -544,11 +544,20 @@ class Consensus:
         """Remove ``peer`` from the cluster, and its address from the log.
 
         A leader may remove itself, and steps down when this is committed. Errors are those of
-        :meth:`log_add_peer`. The only voter cannot be removed.
+        :meth:`log_add_peer`. ``ChangeConflict`` means that the other voters could not go on without it.
         """
         await self._membership.remove(
             peer, deletes_address=True, timeout_s=timeout_s, forwarded_by=forwarded_by
         )
+
+    async def check_removal(
+        self, peer: PeerID, *, timeout_s: float | None = None, forwarded_by: PeerID | None = None
+    ) -> None:
+        """Raise the error with which :meth:`log_rm_peer` would be refused now.
+
+        :meta private:
+        """
+        await self._membership.check_removal(peer, timeout_s=timeout_s, forwarded_by=forwarded_by)
 
     async def add_peer(
         self,

@@ -68,6 +68,10 @@ class Forwarder:
         """The last term whose leader lacked each method. A Go peer logs an error for each such call."""
 
     @property
+    def has_client(self) -> bool:
+        return self._client is not None
+
+    @property
     def client(self) -> RpcClient:
         """The client for calls to other peers.
 
@@ -92,6 +96,7 @@ class Forwarder:
         remote: RemoteCall,
         *,
         at_go_leader: RunAtGoLeader[T] | None = None,
+        before_call: Callable[[float], Awaitable[None]] | None = None,
         timeout_s: float | None,
         forwarded_by: PeerID | None,
     ) -> T | bytes:
@@ -99,7 +104,8 @@ class Forwarder:
 
         If the leader does not have the method, run ``at_go_leader``. An operation that came from
         ``forwarded_by`` is not forwarded back to it. Returns the result of the function that ran, or the
-        encoded reply of the leader.
+        encoded reply of the leader. ``before_call(seconds left)`` runs before each attempt at another
+        peer, and may refuse the operation.
 
         Raises:
             NoLeader, ProposalRefused: the operation was definitely not done.
@@ -114,7 +120,9 @@ class Forwarder:
             attempt += 1
             leader = raft.leader()
             try:
-                return await self._try(raft, local, remote, at_go_leader, deadline, forwarded_by)
+                return await self._try(
+                    raft, local, remote, at_go_leader, before_call, deadline, forwarded_by
+                )
             except (NotLeader, TransferInProgress, _LeaderUnavailable) as error:
                 if forwarded_by is not None and isinstance(error, TransferInProgress):
                     raise  # That peer tries again by itself. This one may stop after the transfer.
@@ -144,6 +152,7 @@ class Forwarder:
         local: Callable[[float], Awaitable[T]],
         remote: RemoteCall,
         at_go_leader: RunAtGoLeader[T] | None,
+        before_call: Callable[[float], Awaitable[None]] | None,
         deadline: float,
         forwarded_by: PeerID | None,
     ) -> T | bytes:
@@ -158,6 +167,9 @@ class Forwarder:
         if peer == forwarded_by:
             # Either that peer has just lost its leadership, or this peer does not know the new one.
             raise NotLeader(None)
+        if before_call is not None:
+            await before_call(left_s)
+            left_s = deadline - trio.current_time()
         if at_go_leader is None:
             return await self._call_while_it_leads(raft, leader, remote, left_s)
         if self._missing_in.get(remote.service_id) != (term := raft.current_term):

@@ -8,6 +8,10 @@ unless that was changed meanwhile. To remove a peer, the leader changes the conf
 deletes the address. If the leader fails in between, one address is missing or superfluous, and the
 next Python leader corrects that.
 
+The leader applies ``node.consensus.majority_rule`` to each addition of a voter and to each removal. Before a
+follower forwards a removal, it asks the leader for that check. If the leader lacks the method, the
+follower checks what it can (``node.consensus.voter_survey``).
+
 Adding a member again never changes its suffrage. ``node.consensus.voters`` does that.
 
 A Go leader gives a new peer a vote at once, and counts it for the quorum even if it cannot connect
@@ -20,14 +24,17 @@ not find peers at loopback addresses.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from keys.peer_id import PeerID
 from node.consensus.forwarding import Forwarder
+from node.consensus.majority_rule import CheckedChange, change_voters, check_change
+from node.consensus.voter_survey import check_removal_as_follower, check_successor
 from node.consensus.voters import refuse_leader
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteCall, RemoteError
 from node.rpc.error_codes import decode_error
@@ -41,10 +48,10 @@ from node.rpc.methods import (
     WAIT_FOR_SYNC,
 )
 from node.rpc.peer_description import PeerDescription, ask_description, encode_description
-from node.rpc.wire import EMPTY_STRUCT, ErrorType, encode_bytes
+from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID, encode_bytes
 from pinstate.log_op import LogOp, LogOpType
+from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.errors import (
-    ChangeConflict,
     ChangeInProgress,
     NoLeader,
     NotAMember,
@@ -63,6 +70,9 @@ if TYPE_CHECKING:
 
 
 logger = logging.getLogger(__name__)
+
+CHECK_REMOVAL: Final = ServiceID("Consensus", "CheckRemoval")
+"""Fail if the removal of the given peer would be refused. Go peers and releases before 0.4 lack it."""
 
 _REACH_S: Final = 5.0
 """To connect to a peer before it is added; a dial may take 3 s."""
@@ -202,6 +212,9 @@ class ClusterMembership:
             op is not None or not is_member
         ):
             await self._reach(peer, op, timeout_s)
+        if is_voter and not is_member:
+            left_s = deadline - trio.current_time()
+            await check_change(oplog.raft, ChangeKind.ADD_STAGING, server_id, timeout_s=left_s)
         if op is not None:
             await oplog.commit_op(op, timeout_s=deadline - trio.current_time())
         if is_member:
@@ -288,7 +301,7 @@ class ClusterMembership:
     async def _undo(self, peer: PeerID) -> None:
         """Remove ``peer`` again, even if the caller leaves."""
         with trio.CancelScope(shield=True), suppress(NotAMember):
-            await self.remove(peer, deletes_address=False, timeout_s=_UNDO_S, forwarded_by=None)
+            await self._remove(peer, None, _UNDO_S, None, deletes_address=False)
 
     async def _describe(self, peer: PeerID, timeout_s: float) -> PeerDescription:
         """Ask ``peer`` for its description. If it does not answer, the result has an ``error``."""
@@ -365,12 +378,62 @@ class ClusterMembership:
         forwarded_by: PeerID | None,
     ) -> None:
         """Remove ``peer`` from the configuration, and then its address from the log if wanted."""
-        argument = encode_bytes(peer.multihash)
+
+        async def check(left_s: float) -> None:
+            await self.check_removal(peer, timeout_s=left_s, forwarded_by=forwarded_by)
+
+        await self._remove(peer, check, timeout_s, forwarded_by, deletes_address=deletes_address)
+
+    async def check_removal(
+        self, peer: PeerID, *, timeout_s: float | None, forwarded_by: PeerID | None
+    ) -> None:
+        """Raise the error with which the removal of ``peer`` would be refused now. Changes no member."""
+        raft, member = self._oplog().raft, ServerID(str(peer))
+
+        async def as_leader(left_s: float) -> None:
+            deadline = trio.current_time() + left_s
+            checked = await check_change(raft, ChangeKind.REMOVE_SERVER, member, timeout_s=left_s)
+            await self._check_successor(member, deadline, checked)
+
+        async def as_follower(leader: PeerID, left_s: float) -> None:
+            client = self._forwarder.client
+            await check_removal_as_follower(raft, client, member, leader, timeout_s=left_s)
+
+        try:
+            await self._forwarder.run_at_leader(
+                raft,
+                as_leader,
+                RemoteCall(CHECK_REMOVAL, encode_bytes(peer.multihash)),
+                at_go_leader=as_follower,
+                timeout_s=timeout_s,
+                forwarded_by=forwarded_by,
+            )
+        except OutcomeUnknown as error:
+            raise raft.no_leader(f"{peer} was not removed: the leader did not answer") from error
+
+    async def _check_successor(
+        self, member: ServerID, deadline: float, checked: CheckedChange
+    ) -> None:
+        raft, left_s = self._oplog().raft, deadline - trio.current_time()
+        if member == raft.server_id and self._forwarder.has_client:
+            client = self._forwarder.client
+            await check_successor(raft, client, ChangeKind.REMOVE_SERVER, checked, timeout_s=left_s)
+
+    async def _remove(
+        self,
+        peer: PeerID,
+        before_call: Callable[[float], Awaitable[None]] | None,
+        timeout_s: float | None,
+        forwarded_by: PeerID | None,
+        *,
+        deletes_address: bool,
+    ) -> None:
         await self._forwarder.run_at_leader(
             self._oplog().raft,
             lambda left_s: self._remove_as_leader(peer, left_s, deletes_address=deletes_address),
-            RemoteCall(LOG_RM_PEER if deletes_address else RM_PEER, argument),
+            RemoteCall(LOG_RM_PEER if deletes_address else RM_PEER, encode_bytes(peer.multihash)),
             at_go_leader=lambda leader, left_s: self._remove_at_go_leader(leader, peer, left_s),
+            before_call=before_call,
             timeout_s=timeout_s,
             forwarded_by=forwarded_by,
         )
@@ -378,17 +441,14 @@ class ClusterMembership:
     async def _remove_as_leader(
         self, peer: PeerID, timeout_s: float, *, deletes_address: bool
     ) -> None:
-        raft = self._oplog().raft
-        server_id = ServerID(str(peer))
-        configuration = raft.configuration()
-        if not configuration.has(server_id):
-            raise NotAMember(f"{peer} is not a member of this cluster")
-        if configuration.voters == (server_id,):
-            if any(each.suffrage is Suffrage.NONVOTER for each in configuration.servers):
-                raise ChangeConflict(f"{peer} is the only voter. Promote another member first")
-            # The text of IPFS Cluster.
-            raise ChangeConflict("cannot remove ourselves from a 1-peer cluster")
-        await raft.remove_server(server_id, timeout_s=timeout_s)
+        member = ServerID(str(peer))
+        await change_voters(
+            self._oplog().raft,
+            ChangeKind.REMOVE_SERVER,
+            member,
+            timeout_s=timeout_s,
+            before_change=partial(self._check_successor, member, trio.current_time() + timeout_s),
+        )
         if deletes_address:
             await self._delete_address(peer)
 

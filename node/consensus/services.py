@@ -12,6 +12,7 @@ from node import limits
 from node.consensus.interface import Operation, ServedConsensus, pinset_of
 from node.consensus.joining import joining_methods, peer_add_method
 from node.consensus.member_addresses import address_method
+from node.consensus.membership import CHECK_REMOVAL
 from node.rpc.limits import SERVED_S
 from node.rpc.methods import (
     ADD_NON_VOTER,
@@ -140,6 +141,7 @@ def consensus_methods(consensus: ServedConsensus) -> dict[str, Method]:
         str(PROMOTE_PEER): _method(consensus.promote_peer, _peer),
         str(DEMOTE_PEER): _method(consensus.demote_peer, _peer),
         str(NON_VOTERS): non_voters,
+        str(CHECK_REMOVAL): _method(consensus.check_removal, _peer),
         str(LOG_RM_PEER): _method(consensus.log_rm_peer, _peer),
         str(CLUSTER_PEER_REMOVE): _method(consensus.log_rm_peer, _peer),
     }

@@ -6,8 +6,7 @@ Invariants
   that concerns one: the methods have names of their own, which it refuses.
 - A member is demoted only after it has answered a call that Go peers do not serve. A Go daemon waits
   for its vote at each start, and ends if it gets none.
-- Before a change, a majority of the future voters has just stored a new entry. A member that is to be
-  promoted has stored it too. So the cluster can commit the change.
+- Each change follows ``node.consensus.majority_rule``.
 - A member that waits for its promotion stays a non-voter. It does not become a learner, because a leader
   removes a silent learner, and the member holds content.
 - The leader makes one short attempt. The member that was asked repeats it until its time is over.
@@ -21,20 +20,20 @@ from typing import TYPE_CHECKING, Final, NoReturn, TypeAlias
 import trio
 
 from keys.peer_id import PeerID
-from node import limits
 from node.consensus.forwarding import Forwarder
+from node.consensus.majority_rule import CheckedChange, change_voters, committed_status, refusal
+from node.consensus.voter_survey import check_successor
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteCall, RemoteError
 from node.rpc.methods import DEMOTE_PEER, NON_VOTERS, PROMOTE_PEER
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID, encode_bytes
-from raft_over_libp2p.core.quorum import majority
+from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.errors import (
     ChangeConflict,
     ChangeInProgress,
-    NotAMember,
     OutcomeUnknown,
     ProposalRefused,
 )
-from raft_over_libp2p.types import Index, ServerID, Suffrage
+from raft_over_libp2p.types import ServerID, Suffrage
 
 if TYPE_CHECKING:
     from pinstate.state import PinState
@@ -45,7 +44,6 @@ _Attempt: TypeAlias = Callable[[ServerID, float], Awaitable[None]]
 
 _ASK_S: Final = 3.0
 """For a member to show that it knows non-voters."""
-_POLL_S: Final = 0.02
 _RETRY_S: Final = 0.25
 _LEAST_ATTEMPT_S: Final = 3.0
 """No further attempt begins with less time left, because its outcome could be unknown."""
@@ -109,74 +107,48 @@ class Voters:
     # -- on the leader
 
     async def _promote(self, member: ServerID, deadline: float) -> None:
-        raft = self._raft()
-        index = await self._committed_configuration(member, deadline)
-        configuration = raft.configuration()
-        if configuration.is_voter(member):
-            return
-        refusal = f"{member} was not promoted"
-        voters = {*configuration.voters, member}
-        working = await self._working(voters, deadline, needed=member)
-        if member not in working:
-            status = raft.status()
-            if reason := status.unusable.get(member):
-                raise ChangeConflict(f"{refusal}: it {reason}")
-            seen = status.peers.get(member)
-            silent_s = None if seen is None else seen.last_contact_s
-            if seen is None or silent_s is None or silent_s > limits.SILENT_MEMBER_S:
-                raise ChangeConflict(f"{refusal}: it does not respond to the leader")
-            raise ChangeInProgress(
-                f"{refusal}: it has not caught up yet, and lacks {seen.lag_entries} entries"
-            )
-        _check_majority(voters, working, refusal)
-        await raft.add_voter(member, prev_index=index, timeout_s=_left_s(deadline))
+        if await self._suffrage_of(member, deadline) is not Suffrage.VOTER:
+            kind = ChangeKind.ADD_VOTER
+            await change_voters(self._raft(), kind, member, timeout_s=_left_s(deadline))
 
     async def _demote(self, member: ServerID, deadline: float) -> None:
-        raft = self._raft()
-        index = await self._committed_configuration(member, deadline)
-        configuration = raft.configuration()
-        if configuration.suffrage(member) is Suffrage.NONVOTER:
-            return
-        refusal = f"{member} was not demoted"
-        voters = set(configuration.voters) - {member}
-        if not voters:
-            raise ChangeConflict(f"{refusal}: it is the only voter. Promote another member first")
-        if member != raft.server_id and (doubt := await self._doubt_about(member, deadline)):
-            raise ChangeConflict(
-                f"{refusal}: {doubt}. A Go peer without a vote would not start again"
+        raft, kind = self._raft(), ChangeKind.DEMOTE_VOTER
+
+        async def before_change(checked: CheckedChange) -> None:
+            if member == raft.server_id:
+                client, working = self._forwarder.client, checked.working
+                await check_successor(raft, client, kind, checked, timeout_s=_left_s(deadline))
+                voters = sorted(checked.voters, key=lambda voter: (voter not in working, voter))
+                await self._hand_over(voters, deadline)
+            if doubt := await self._doubt_about(member, deadline):
+                reason = f"{doubt}. A Go peer without a vote would not start again"
+                raise refusal(kind, member, reason)
+
+        if await self._suffrage_of(member, deadline) is not Suffrage.NONVOTER:
+            await change_voters(
+                raft, kind, member, timeout_s=_left_s(deadline), before_change=before_change
             )
-        working = await self._working(voters, deadline)
-        _check_majority(voters, working, refusal)
-        if member == raft.server_id:
-            await self._hand_over(sorted(voters, key=lambda v: (v not in working, v)), deadline)
-        await raft.demote_voter(member, prev_index=index, timeout_s=_left_s(deadline))
 
     async def _hand_over(self, voters: Collection[ServerID], deadline: float) -> NoReturn:
         """Transfer leadership to the first of ``voters`` that can demote this peer."""
         raft = self._raft()
-        refusal = f"{raft.server_id} was not demoted"
+        not_done = f"{raft.server_id} was not demoted"
         for voter in voters:
             if not await self._doubt_about(voter, deadline):
                 try:
                     await raft.leadership_transfer(voter, timeout_s=_left_s(deadline))
                 except OutcomeUnknown as error:
-                    raise ProposalRefused(f"{refusal}: {error}") from error
-                raise ChangeInProgress(f"{refusal} yet, but {voter} leads now: try again")
+                    raise ProposalRefused(f"{not_done}: {error}") from error
+                raise ChangeInProgress(f"{not_done} yet, but {voter} leads now: try again")
         raise ChangeConflict(
-            f"{refusal}: it is the leader, and no other voter could demote it. They are Go peers, run "
+            f"{not_done}: it is the leader, and no other voter could demote it. They are Go peers, run "
             "an earlier release, or do not answer"
         )
 
-    async def _committed_configuration(self, member: ServerID, deadline: float) -> Index:
-        """Return the index of the cluster's configuration, which is committed and has ``member``."""
-        raft = self._raft()
-        await raft.verify_leader(timeout_s=_left_s(deadline))
-        core = raft.status().core
-        if not core.configuration_committed:
-            raise ChangeInProgress("another membership change is open: try again")
-        if not core.configuration.has(member):
-            raise NotAMember(f"{member} is not a member of this cluster")
-        return core.configuration_index
+    async def _suffrage_of(self, member: ServerID, deadline: float) -> Suffrage | None:
+        """Return the suffrage of ``member`` in the cluster's committed configuration."""
+        core = await committed_status(self._raft(), deadline)
+        return core.configuration.suffrage(member)
 
     async def _doubt_about(self, member: ServerID, deadline: float) -> str:
         """Return why ``member`` may not know non-voters, or an empty text if it knows them."""
@@ -190,36 +162,6 @@ class Voters:
                 return "it is a Go peer, or runs an earlier release"
             return f"it does not answer, so it may be a Go peer ({error})"
         return ""
-
-    async def _working(
-        self, voters: set[ServerID], deadline: float, needed: ServerID | None = None
-    ) -> set[ServerID]:
-        """Return those of ``voters`` that store a new entry within an election timeout (thesis 4.2.1).
-
-        Returns early when they are a majority that includes ``needed``. An earlier acknowledgement
-        would not show that a member still has its log, and space on its disk.
-        """
-        raft = self._raft()
-        try:
-            index = await raft.barrier(timeout_s=_left_s(deadline))
-        except OutcomeUnknown as error:
-            raise ProposalRefused(f"the members were not changed: {error}") from error
-        end = min(deadline, trio.current_time() + raft.reloadable_config().election_timeout_s)
-        while True:
-            stored = {peer.peer for peer in raft.status().core.peers if peer.match_index >= index}
-            working = voters & {raft.server_id, *stored}
-            is_enough = len(working) >= majority(len(voters)) and needed in {None, *working}
-            if is_enough or trio.current_time() >= end:
-                return working
-            await trio.sleep(_POLL_S)
-
-
-def _check_majority(voters: set[ServerID], working: set[ServerID], refusal: str) -> None:
-    if len(working) < majority(len(voters)):
-        raise ChangeConflict(
-            f"{refusal}: writes would stop, because only {len(working)} of the {len(voters)} voters "
-            f"would work. These are down or lag: {', '.join(sorted(voters - working))}"
-        )
 
 
 def _left_s(deadline: float) -> float:

@@ -114,6 +114,9 @@ class FakeConsensus:
     async def add_peer(self, peer: PeerID, *, timeout_s: float | None = None) -> None:
         self._change(("add_peer", str(peer)), timeout_s)
 
+    async def check_removal(self, peer: PeerID, *, timeout_s: float | None = None) -> None:
+        pass
+
     async def log_rm_peer(self, peer: PeerID, *, timeout_s: float | None = None) -> None:
         self._change(("log_rm_peer", str(peer)), timeout_s)
 

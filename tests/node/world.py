@@ -27,7 +27,8 @@ from raft_over_libp2p.types import ServerID
 from tests.node.memory_streams import MemorySwarm
 from tests.storage.fake_filesystem import FakeFileSystem
 
-PEERS = [Identity(bytes([n]) * 32).peer_id for n in (1, 2, 3)]
+FIVE_PEERS = [Identity(bytes([n]) * 32).peer_id for n in range(1, 6)]
+PEERS = FIVE_PEERS[:3]
 
 
 def pin(text: str) -> Pin:
@@ -115,13 +116,13 @@ class World:
 
 
 @asynccontextmanager
-async def a_world() -> AsyncIterator[World]:
-    disks = {peer: FakeFileSystem() for peer in PEERS}
+async def a_world(peers: Sequence[PeerID] = PEERS) -> AsyncIterator[World]:
+    disks = {peer: FakeFileSystem() for peer in peers}
     for disk in disks.values():
         disk.mkdir("/peer")
     async with trio.open_nursery() as nursery:
         world = World(MemoryNetwork(delay_s=0.001), MemorySwarm(nursery), disks, {}, {})
-        world.addresses.update((peer, Addresses(world)) for peer in PEERS)
+        world.addresses.update((peer, Addresses(world)) for peer in peers)
         yield world
 
 

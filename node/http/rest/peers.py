@@ -23,11 +23,8 @@ from node.http.body import read_body
 from node.http.errors import APIError, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, json_response, parse_object
 from node.http.pin_options import timeout_of
-from node.monitoring.unconnected import is_only_link
 from node.rpc.peer_description import PeerDescription
-from raft_over_libp2p.errors import ChangeConflict
 
-_RECONNECT_S: Final = 1.0
 _EXPECTED_BODY: Final = (
     'the body must be {"peer_multiaddress": "/ip4/.../tcp/.../p2p/12D3Koo..."} or'
     ' {"peer_id": "12D3Koo..."}'
@@ -42,7 +39,6 @@ class PeerHandlers:
         self._directory = backend.directory
         self._leadership = backend.leadership
         self._duties = backend.duties
-        self._overview = backend.overview
         self._timeout_s = backend.config.operation_timeout_s
 
     def routes(self) -> list[Route]:
@@ -97,32 +93,13 @@ class PeerHandlers:
     async def remove(self, peer: PeerID, *, timeout_s: float) -> None:
         """Remove ``peer`` from the cluster."""
         deadline = trio.current_time() + timeout_s
-        with trio.move_on_after(timeout_s / 4):
-            await self._refuse_to_strand(peer)
+        # A removal that is refused must move no pins.
+        await self._consensus.check_removal(peer, timeout_s=timeout_s)
         # Move its pins while it can still provide the content, as IPFS Cluster does. The members move
         # the rest after the removal.
-        with trio.move_on_after(timeout_s / 2):
+        with trio.move_on_after((deadline - trio.current_time()) / 2):
             await self._duties.vacate(peer)
         await self._consensus.log_rm_peer(peer, timeout_s=deadline - trio.current_time())
-
-    async def _refuse_to_strand(self, peer: PeerID) -> None:
-        """Raise ``ChangeConflict`` if the other voters could elect no leader without ``peer``."""
-        voters = self._consensus.status().core.configuration.voters
-        others = set(voters) - {str(peer)}
-        if str(peer) not in voters or len(others) <= 1:
-            return
-        # Members that have just started may still connect.
-        for pause_s in (0, _RECONNECT_S):
-            await trio.sleep(pause_s)
-            overview = await self._overview.gather()
-            reachable = [each["id"] for each in overview["members"] if each["is_reachable"]]
-            if not is_only_link(str(peer), others, reachable, overview["unconnected"]):
-                return
-        raise ChangeConflict(
-            f"{peer} was not removed: the other voters cannot connect to each other, so writes would "
-            "stop. If one of them has just started, try again. Otherwise, first add a voter that all of "
-            "them can dial, or remove or demote those behind NAT"
-        )
 
     async def _set_vote(self, request: Request) -> Response:
         peer = parse_peer_id(request.path_params["peer"])

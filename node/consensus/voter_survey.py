@@ -1,0 +1,173 @@
+"""Asks the future voters what the leader's log does not show, before a voter is removed or demoted.
+
+``node.consensus.majority_rule`` shows that the leader reaches a majority. That is not enough in two cases:
+
+- The leader itself loses its vote. Then another voter must be connected to a majority.
+- The leader is a Go peer or runs an earlier release, so it does not apply the rule. A follower can
+  neither append an entry nor see who stores it. It counts the voters that respond, have their log, and
+  have space on their disks. Another change may still come between this check and the removal.
+
+A Go peer reports neither its disk nor its connections, so both count as good.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from keys.peer_id import PeerID
+from node.consensus.majority_rule import CheckedChange, future_voters, no_majority, refusal
+from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.methods import CLUSTER_PEERS, PEER_REPORT
+from node.rpc.peer_description import ask_description, decode_description
+from node.rpc.peer_report import decode_report
+from node.rpc.wire import EMPTY_STRUCT
+from raft_over_libp2p.core.membership_change import ChangeKind
+from raft_over_libp2p.core.quorum import majority
+from raft_over_libp2p.errors import ChangeConflict, RemoteProtocolError
+from raft_over_libp2p.types import ServerID
+
+if TYPE_CHECKING:
+    from raft_over_libp2p.raft.raft import Raft
+
+_ASK_S: Final = 2.0
+_RECONNECT_S: Final = 1.0
+"""For members that have just started to connect to each other."""
+_CALL_FAILED: Final = (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError)
+
+
+async def check_successor(
+    raft: Raft[Any, Any],
+    client: RpcClient,
+    kind: ChangeKind,
+    checked: CheckedChange,
+    *,
+    timeout_s: float,
+) -> None:
+    """Raise ``ChangeConflict`` if the future voters could elect no successor of this leader."""
+    for pause_s in (0, min(_RECONNECT_S, timeout_s / 4)):
+        await trio.sleep(pause_s)
+        survey = _Survey(raft, client, checked.voters, min(_ASK_S, timeout_s / 4))
+        await survey.ask(checked.voters)
+        survey.working |= checked.working  # A program need not serve RPC.
+        if survey.can_elect():
+            return
+    raise _unconnected(kind, raft.server_id)
+
+
+async def check_removal_as_follower(
+    raft: Raft[Any, Any], client: RpcClient, member: ServerID, leader: PeerID, *, timeout_s: float
+) -> None:
+    """Raise ``ChangeConflict`` if the other voters seem to need ``member``."""
+    configuration, kind = raft.configuration(), ChangeKind.REMOVE_SERVER
+    if not configuration.is_voter(member):
+        return
+    voters = future_voters(configuration, kind, member)
+    for pause_s in (0, min(_RECONNECT_S, timeout_s / 8)):
+        await trio.sleep(pause_s)
+        survey = _Survey(raft, client, voters, min(_ASK_S, timeout_s / 5))
+        await survey.ask({*voters, member})
+        if not survey.can_elect() and survey.silent:
+            await survey.ask_through(leader)
+        # A voter without its log or with a full disk is no loss. A silent one may work for the leader.
+        if survey.can_elect() or member not in survey.working | survey.silent:
+            return
+        if len(working := survey.working & voters) < majority(len(voters)):
+            raise no_majority(kind, member, voters, working)
+    raise _unconnected(kind, member)
+
+
+class _Survey:
+    """What the members say about themselves."""
+
+    def __init__(
+        self, raft: Raft[Any, Any], client: RpcClient, voters: set[ServerID], timeout_s: float
+    ) -> None:
+        self._raft = raft
+        self._client = client
+        self._voters = voters
+        self._timeout_s = timeout_s
+        self._links: dict[str, Mapping[str, bool]] = {}
+        self._reached_by_leader: set[str] = set()
+        self.working: set[ServerID] = set()
+        self.silent: set[ServerID] = set()
+
+    def can_elect(self) -> bool:
+        """Tell whether a working voter is connected to a majority of the future voters."""
+        working, quorum = self.working & self._voters, majority(len(self._voters))
+        return any(sum(self._connects(one, two) for two in working) >= quorum for one in working)
+
+    def _connects(self, one: str, two: str) -> bool:
+        reports = {self._links[a].get(b) for a, b in ((one, two), (two, one)) if a in self._links}
+        return reports != {False}
+
+    async def ask(self, members: set[ServerID]) -> None:
+        """Ask ``members`` at the same time, until the answers show a majority."""
+
+        async def ask_one(member: ServerID) -> None:
+            await self._ask(member)
+            if self.can_elect():
+                nursery.cancel_scope.cancel()
+
+        self.silent = set(members)
+        with trio.move_on_after(self._timeout_s):
+            async with trio.open_nursery() as nursery:
+                for member in sorted(members):
+                    nursery.start_soon(ask_one, member)
+
+    async def _ask(self, member: ServerID) -> None:
+        if member == self._raft.server_id:
+            status = self._raft.status()
+            self._links[member] = {peer: link.is_connected for peer, link in status.links.items()}
+            is_working = not status.is_disk_full
+        else:
+            peer = PeerID.parse(member)
+            described = await ask_description(self._client, peer, timeout_s=self._timeout_s)
+            if described.error:
+                return
+            # A voter that has lost its log still responds, but lists no members.
+            is_working = member in described.cluster_peers
+            with suppress(*_CALL_FAILED):
+                report = decode_report(
+                    await self._client.call(
+                        peer, PEER_REPORT, EMPTY_STRUCT, timeout_s=self._timeout_s
+                    )
+                )
+                is_working &= not report.is_disk_full
+                if report.leader is not None:
+                    seen = report.leader.members.items()
+                    self._reached_by_leader = {each for each, its in seen if its.is_reachable}
+                if report.links is not None:
+                    self._links[member] = report.links
+        self.silent.discard(member)
+        if is_working:
+            self.working.add(member)
+
+    async def ask_through(self, leader: PeerID) -> None:
+        """Count the silent members that respond to ``leader``. They and this peer may be behind NAT."""
+        self.working |= self.silent & self._reached_by_leader
+        if self._reached_by_leader:
+            return
+        with trio.move_on_after(self._timeout_s), suppress(*_CALL_FAILED):
+            async with self._client.stream(
+                leader, CLUSTER_PEERS, timeout_s=self._timeout_s
+            ) as replies:
+                async for reply in replies:
+                    described = decode_description(reply)
+                    if described.id in self.silent and described.id in described.cluster_peers:
+                        self.working.add(ServerID(described.id))
+                    if self.can_elect():
+                        return
+
+
+def _unconnected(kind: ChangeKind, member: ServerID) -> ChangeConflict:
+    return refusal(
+        kind,
+        member,
+        "the other voters cannot connect to each other, so writes would stop. If one of them has just "
+        "started, try again. Otherwise, first add a voter that all of them can dial, or remove or demote "
+        "those behind NAT",
+    )
