@@ -34,6 +34,7 @@ PACKAGES: Final = (
     "node",
     "pinstate",
     "raft_over_libp2p",
+    "raft_over_libp2p.host",
     "raft_over_libp2p.replicated",
     "raft_over_libp2p.testing",
 )
@@ -41,9 +42,14 @@ DOCUMENTED: Final = (
     "keys.__main__",
     "keys.cluster_secret.ClusterSecret",
     "keys.identity.Identity",
+    "node.api.allocator.Allocator",
     "node.consensus.Consensus",
+    "node.consensus.services.consensus_methods",
     "node.consensus_config.ConsensusConfig",
     "node.member.Member",
+    "node.swarm.addresses.Peerstore",
+    "node.swarm.addresses.SwarmAddresses",
+    "node.swarm.addresses.own_addresses",
     "node.tracker.interface.PinTracker",
     "pinstate.cid.cid_text",
     "pinstate.cid.parse_cid",
@@ -51,6 +57,7 @@ DOCUMENTED: Final = (
     "pinstate.log_op.LogOp",
     "pinstate.pin.Pin",
     "raft_over_libp2p.errors",
+    "raft_over_libp2p.types.ServerID",
 )
 """The other import paths in documents and examples."""
 

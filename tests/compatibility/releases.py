@@ -11,8 +11,8 @@ import tarfile
 from pathlib import Path
 from typing import Final
 
-RELEASES: Final = ("1bc56ef", "0725d88")
-"""The released commits, oldest first."""
+RELEASES: Final = ("1bc56ef", "0725d88", "aa3958b")
+"""The commits of the releases 0.1, 0.2 and 0.3."""
 
 FIXTURES: Final = Path(__file__).parents[1] / "vectors" / "fixtures" / "raft-node"
 

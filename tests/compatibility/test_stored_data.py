@@ -3,24 +3,42 @@
 from __future__ import annotations
 
 import json
+import shutil
+import sqlite3
 import subprocess
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 
 from keys import Identity
-from node import open_host
+from node import ClusterPeer, open_host
 from node.config import Folder, load_config
 from node.tracker.record import PinRecord
-from pinstate import cid_text, raw_sha256_cid
-from raft_over_libp2p import DataFolder, Raft, RaftConfig, RequestID, ServerID
+from pinstate import PinMode, cid_text, parse_cid, raw_sha256_cid
+from raft_over_libp2p import DataFolder, Raft, RaftConfig, RequestID, ServerID, StateLost
 from raft_over_libp2p.replicated import Add, Store
 from raft_over_libp2p.types import LogPosition
 from tests.compatibility.releases import RELEASES, extract_fixture, extract_release, python_of
-from tests.compatibility.write_data import pinset_of, state_of
+from tests.compatibility.write_data import (
+    ANY_PORT,
+    Shelf,
+    cid_of,
+    hits_of,
+    leftovers_of,
+    pinset_of,
+    serve_ipfs,
+    state_of,
+    wait_for_content,
+)
+from tests.node.fake_ipfs import FakeIPFS
 from tests.node.tracker_rig import recorded
-from tests.system.daemons import Daemon, made_peers
+from tests.system.daemons import PATIENCE_S, Daemon, made_peers
+
+pytestmark = pytest.mark.slow
 
 SOON = RaftConfig(heartbeat_timeout_s=0.05, election_timeout_s=0.05, leader_lease_timeout_s=0.05)
 
@@ -30,6 +48,25 @@ SOON = RaftConfig(heartbeat_timeout_s=0.05, election_timeout_s=0.05, leader_leas
 )  # tests/node/consensus/test_old_data_folder.py covers the first release.
 def data(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
+
+
+@pytest.fixture(params=RELEASES[2:])
+def data_since_0_3(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
+
+
+@contextmanager
+def _daemon_in(folder: Path, tmp_path: Path, ipfs: str = "") -> Iterator[Daemon]:
+    """Yield a daemon that runs in ``folder``, on free ports."""
+    with made_peers(tmp_path) as [daemon]:
+        [api] = load_config(Folder(daemon.folder), {}).api.listen_multiaddrs
+        daemon.folder = folder
+        daemon.environment = {
+            "CLUSTER_LISTENMULTIADDRESS": ANY_PORT,
+            "CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS": api,
+            "CLUSTER_IPFSHTTP_NODEMULTIADDRESS": ipfs,
+        }
+        yield daemon
 
 
 def _expected(data: Path, name: str) -> Any:
@@ -46,22 +83,13 @@ def _pins_at_start(daemon: Daemon) -> dict[str, Any]:
     return pins
 
 
-@pytest.mark.slow
 def test_daemon_continues_from_the_folder_of_a_release(data: Path, tmp_path: Path) -> None:
-    with made_peers(tmp_path) as [daemon]:
-        [api] = load_config(Folder(daemon.folder), {}).api.listen_multiaddrs
-        daemon.folder = data / "daemon"
-        daemon.environment = {
-            "CLUSTER_LISTENMULTIADDRESS": "/ip4/127.0.0.1/tcp/0",
-            "CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS": api,
-            "CLUSTER_IPFSHTTP_NODEMULTIADDRESS": "",
-        }
+    with _daemon_in(data / "daemon", tmp_path) as daemon:
         pins = _pins_at_start(daemon)
 
     assert (25, _expected(data, "daemon")) == (len(pins), pins)
 
 
-@pytest.mark.slow
 def test_backup_of_a_release_is_restored(data: Path, tmp_path: Path) -> None:
     with made_peers(tmp_path) as [daemon]:
         restored = daemon.command("snapshot", "restore", str(data / "backup.tar"))
@@ -88,7 +116,7 @@ def test_term_vote_and_catch_up_position_of_0725d88_are_read(tmp_path: Path) -> 
 
 async def test_library_continues_from_the_folder_of_a_release(data: Path) -> None:
     expected, store = _expected(data, "library"), Store()
-    host = open_host(data / "library/key", "/ip4/127.0.0.1/tcp/0")
+    host = open_host(data / "library/key", ANY_PORT)
 
     async with Raft.serve(host, data / "library/raft", store, config=SOON) as raft:
         assert expected["state"] == await raft.read(lambda: state_of(store))
@@ -97,7 +125,88 @@ async def test_library_continues_from_the_folder_of_a_release(data: Path) -> Non
         assert 2**60 + 2 == await raft.propose(Add("visits"))
 
 
-@pytest.mark.slow
+def test_data_of_0_3_has_all_that_the_release_added(tmp_path: Path) -> None:
+    data = extract_fixture("data-of-aa3958b", tmp_path)
+    raft = data / "recovered/raft"
+    [database] = raft.glob("pinset/*.sqlite")
+    snapshot_index = max(int(path.name.split("-")[1]) for path in raft.glob("snapshots/*"))
+
+    def value(path: Path, query: str) -> Any:
+        with closing(sqlite3.connect(path)) as connection:
+            return connection.execute(query).fetchone()[0]
+
+    for name in ("raft/CLUSTER", "raft/HISTORY", "raft.member"):
+        assert json.loads((raft.parent / name).read_text())
+    assert 27 == value(database, "SELECT count(*) FROM pins")
+    assert 2 <= value(database, "SELECT count(*) FROM replaced")
+    assert (
+        snapshot_index < json.loads(value(database, "SELECT json FROM head"))["position"]["index"]
+    )
+    assert 2 == value(raft.parent / "ipfs-pins.sqlite", "SELECT count(DISTINCT history) FROM pins")
+    assert 4 == value(data / "embedded/store/pins.sqlite", "SELECT count(*) FROM pins")
+
+
+def _check_recovered(daemon: Daemon, ipfs: FakeIPFS, expected: dict[str, Any]) -> None:
+    pins, leftovers = expected["pins"], set(map(cid_of, range(20, 30)))
+    daemon.start()
+    assert (
+        expected["cluster_id"] == daemon.wait_until(lambda status: status["leader"])["cluster_id"]
+    )
+    assert (27, pins) == (len(pins), pinset_of(daemon))
+    # A database that is built again from the snapshot has other values of ``created``.
+    assert expected["hits"] == hits_of(daemon)
+    # In another history, the three unfinished unpins would become leftovers.
+    wait_for_content(ipfs, {*pins, *leftovers})
+    assert leftovers == set(leftovers_of(daemon))
+
+    with daemon.http() as http:  # Replace and remove rows that the release wrote.
+        changed = http.post(f"/pins/{cid_of(3)}?name=again").raise_for_status().json()
+        http.delete(f"/pins/{cid_of(36)}").raise_for_status()
+    assert 0 == daemon.stop(), daemon.said()
+    daemon.start()
+    daemon.wait_until(lambda status: status["leader"])
+    names = {cid: pin["name"] for cid, pin in pins.items() if cid != cid_of(36)}
+    assert names | {changed["cid"]: "again"} == {c: p["name"] for c, p in pinset_of(daemon).items()}
+    assert [] == hits_of(daemon)["name=renamed"]
+
+
+@pytest.mark.timeout(120)
+async def test_recovered_daemon_of_a_release_keeps_its_cluster_database_and_history(
+    data_since_0_3: Path, tmp_path: Path, nursery: trio.Nursery
+) -> None:
+    expected, ipfs = _expected(data_since_0_3, "recovered"), FakeIPFS(nursery)
+    for cid, (mode, name) in expected["ipfs"].items():
+        ipfs.pinned[parse_cid(cid)], ipfs.names[parse_cid(cid)] = PinMode(mode), name
+
+    with _daemon_in(data_since_0_3 / "recovered", tmp_path, await serve_ipfs(ipfs)) as daemon:
+        await trio.to_thread.run_sync(_check_recovered, daemon, ipfs, expected)
+
+
+async def test_embedded_peer_of_a_release_unpins_only_its_own_content_in_the_store(
+    data_since_0_3: Path,
+) -> None:
+    expected = _expected(data_since_0_3, "embedded")
+    shelf = Shelf([*expected["store"], cid_of(99)])
+
+    async with ClusterPeer.open(data_since_0_3 / "embedded", store=shelf) as peer:
+        assert expected["names"] == {pin.cid_text: pin.name async for pin in peer.pins()}
+        await peer.unpin(cid_of(1))
+        with trio.move_on_after(PATIENCE_S):
+            while shelf.cids & {cid_of(0), cid_of(1)}:  # noqa: ASYNC110 - the store has no event
+                await trio.sleep(0.05)
+
+    assert set(map(cid_of, (2, 3, 99))) == shelf.cids
+
+
+async def test_member_file_of_a_release_reveals_a_lost_folder(data_since_0_3: Path) -> None:
+    folder = data_since_0_3 / "library"
+    shutil.rmtree(folder / "raft")
+
+    with pytest.raises(StateLost, match=r"raft\.member says"):
+        async with Raft.serve(open_host(folder / "key", ANY_PORT), folder / "raft", Store()):
+            pass
+
+
 @pytest.mark.parametrize("release", RELEASES)
 def test_folder_from_init_of_a_release_keeps_its_apis(tmp_path: Path, release: str) -> None:
     python, folder = python_of(extract_release(release, tmp_path / "release")), tmp_path / "peer"

@@ -6,6 +6,15 @@ Run it with the code of that release, as docs/releasing.md shows. The target fol
     backup.tar, backup.json  a backup that this peer saved before its last writes
     library/, library.json   a ``replicated.Store`` with a snapshot and later entries
 
+The data of 0.2 has only these. Since 0.3, the folders also have ``raft/CLUSTER`` and ``raft.member``,
+those of peers have ``raft/pinset/``, and there are two more::
+
+    recovered/, recovered.json  the same peer after a restore and a recovery, so with ``raft/HISTORY``
+                                and leftovers. Its pinset's database is ahead of the last snapshot, and
+                                has replaced rows. It was killed while its IPFS daemon hung in unpins.
+    embedded/, embedded.json    a ``ClusterPeer`` with a store, so with ``store/pins.sqlite``. It was
+                                closed after its store had refused an unpin.
+
 The keys and the secret in these files protect nothing.
 """
 
@@ -16,18 +25,88 @@ import shutil
 import signal
 import sys
 import tempfile
+import time
+from collections.abc import Iterable
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 import trio
 
-from node import open_host
+from node import AsyncContentStore, ClusterPeer, open_host
 from pinstate import cid_text, raw_sha256_cid
 from raft_over_libp2p import Raft
 from raft_over_libp2p.replicated import Acquire, Add, CompareAndSet, Delete, Put, Store
 from tests.node.fake_ipfs import FakeIPFS
 from tests.system.daemons import PATIENCE_S, Daemon, made_peers
+
+ANY_PORT: Final = "/ip4/127.0.0.1/tcp/0"
+SEARCHES: Final = ("", "name=renamed", "name-prefix=Z", "meta-owner=ann")
+"""Queries that use the indexes of the database."""
+
+
+class Shelf(AsyncContentStore):
+    """A store that only notes the CIDs."""
+
+    def __init__(self, cids: Iterable[str] = ()) -> None:
+        self.cids = set(cids)
+        self.is_read_only = False
+
+    async def pin(self, cid: str) -> None:
+        self.cids.add(cid)
+
+    async def unpin(self, cid: str) -> None:
+        if self.is_read_only:
+            raise PermissionError(cid)
+        self.cids.discard(cid)
+
+    async def list(self) -> set[str]:
+        return self.cids.copy()
+
+    async def free_bytes(self) -> int:
+        return 10**9
+
+
+def cid_of(number: int) -> str:
+    """Return the CID of the pin with this number."""
+    return cid_text(raw_sha256_cid(bytes([number])))
+
+
+async def serve_ipfs(ipfs: FakeIPFS) -> str:
+    """Serve the API of ``ipfs`` on loopback, and return its multiaddr."""
+    [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    ipfs.nursery.start_soon(trio.serve_listeners, ipfs._serve, [listener])
+    return f"/ip4/127.0.0.1/tcp/{listener.socket.getsockname()[1]}"
+
+
+def wait_for_content(ipfs: FakeIPFS, cids: Iterable[str]) -> None:
+    """Wait until ``ipfs`` has exactly these pins. Call this outside of its event loop."""
+    wanted, deadline = set(cids), time.monotonic() + PATIENCE_S
+    while differing := set(map(cid_text, ipfs.pinned.copy())) ^ wanted:
+        assert time.monotonic() < deadline, differing
+        time.sleep(0.05)
+
+
+def leftovers_of(daemon: Daemon) -> dict[str, str]:
+    """Return the modes of the leftovers, by CID."""
+    with daemon.http() as http:
+        listed = http.get("/raft/leftovers").raise_for_status()
+    *lines, last = map(json.loads, listed.text.splitlines())
+    assert {"is_complete": True} == last
+    return {line["cid"]: line["mode"] for line in lines}
+
+
+def hits_of(daemon: Daemon) -> dict[str, list[list[str]]]:
+    """Return the CID and ``created`` of what each of ``SEARCHES`` finds, in the order of the answer."""
+    with daemon.http() as http:
+        pages = {
+            query: http.get(f"/raft/search?limit=100&{query}").raise_for_status().json()
+            for query in SEARCHES
+        }
+    return {
+        query: [[hit["pin"]["cid"], hit["created"]] for hit in page["hits"]]
+        for query, page in pages.items()
+    }
 
 
 def pinset_of(daemon: Daemon) -> dict[str, Any]:
@@ -40,13 +119,12 @@ def pinset_of(daemon: Daemon) -> dict[str, Any]:
 def _change_pins(daemon: Daemon, method: str, numbers: range) -> None:
     with daemon.http() as http:
         for number in numbers:
-            cid = cid_text(raw_sha256_cid(bytes([number])))
             options = (
                 {},
                 {"name": f"Zürich {number}", "meta-owner": "ann"},
                 {"mode": "direct", "expire-at": "2200-01-01T00:00:00Z"},
             )[number % 3]
-            http.request(method, f"/pins/{cid}", params=options).raise_for_status()
+            http.request(method, f"/pins/{cid_of(number)}", params=options).raise_for_status()
 
 
 def _use_cluster(founder: Daemon, joined: Daemon, target: Path) -> None:
@@ -65,28 +143,62 @@ def _use_cluster(founder: Daemon, joined: Daemon, target: Path) -> None:
     _change_pins(joined, "POST", range(20, 30))
 
 
+def _kill_and_keep(daemon: Daemon, folder: Path, expected: object) -> None:
+    time.sleep(2)  # The record follows an unpin, and the database follows the log.
+    daemon.stop(signal.SIGKILL)
+    shutil.copytree(daemon.folder, folder, ignore=shutil.ignore_patterns("raft.old-*"))
+    folder.with_suffix(".json").write_text(json.dumps(expected))
+
+
+def _restore_and_recover(daemon: Daemon, backup: Path) -> None:
+    daemon.command("state", "cleanup", "--force").check_returncode()
+    daemon.command("snapshot", "restore", str(backup)).check_returncode()
+    peers = daemon.folder.with_name("peers.json")
+    peers.write_text(json.dumps([{"id": daemon.peer_id, "address": daemon.peer_id}]))
+    daemon.command("recover-cluster", str(peers)).check_returncode()
+    daemon.start()
+    daemon.wait_until(lambda status: status["leader"])
+
+
+def _use_recovered(daemon: Daemon, ipfs: FakeIPFS) -> dict[str, Any]:
+    """Write before and after a snapshot. The pins 20 to 29 are leftovers, because the backup lacks them."""
+    _change_pins(daemon, "POST", range(30, 36))
+    daemon.command("snapshot", "save", str(daemon.folder.with_suffix(".tar"))).check_returncode()
+    _change_pins(daemon, "POST", range(36, 40))
+    wait_for_content(ipfs, map(cid_of, range(40)))
+    ipfs.is_hanging = True
+    _change_pins(daemon, "DELETE", range(9, 12))
+    with daemon.http() as http:  # The last transaction keeps the rows that it replaces.
+        for number in (3, 36):
+            http.post(f"/pins/{cid_of(number)}?name=renamed").raise_for_status()
+    return {
+        "cluster_id": daemon.status()["cluster_id"],
+        "pins": pinset_of(daemon),
+        "hits": hits_of(daemon),
+        "ipfs": {cid_text(cid): [mode, ipfs.names[cid]] for cid, mode in ipfs.pinned.items()},
+    }
+
+
+def _write_folders(founder: Daemon, joined: Daemon, ipfs: FakeIPFS, target: Path) -> None:
+    _use_cluster(founder, joined, target)
+    pins = pinset_of(joined)
+    wait_for_content(ipfs, pins)
+    _kill_and_keep(joined, target / "daemon", pins)
+    _restore_and_recover(joined, target / "backup.tar")
+    _kill_and_keep(joined, target / "recovered", _use_recovered(joined, ipfs))
+
+
 async def _write_daemon(scratch: Path, target: Path) -> None:
-    [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    address = f"/ip4/127.0.0.1/tcp/{listener.socket.getsockname()[1]}"
     async with trio.open_nursery() as nursery:
         ipfs = FakeIPFS(nursery)
-        nursery.start_soon(trio.serve_listeners, ipfs._serve, [listener])
-        with made_peers(scratch, 2, founders=1, ipfs=("", address)) as [founder, joined]:
-            await trio.to_thread.run_sync(_use_cluster, founder, joined, target)
-            pins = pinset_of(joined)
-            with trio.fail_after(PATIENCE_S):
-                while set(map(cid_text, ipfs.pinned)) != set(pins):  # noqa: ASYNC110
-                    await trio.sleep(0.1)
-            await trio.sleep(1)  # The record follows an unpin.
-            joined.stop(signal.SIGKILL)
+        with made_peers(scratch, 2, founders=1, ipfs=("", await serve_ipfs(ipfs))) as daemons:
+            await trio.to_thread.run_sync(_write_folders, *daemons, ipfs, target)
         nursery.cancel_scope.cancel()
-    shutil.copytree(joined.folder, target / "daemon")
-    (target / "daemon.json").write_text(json.dumps(pins))
 
 
 async def _write_library(folder: Path, target: Path) -> None:
     store = Store()
-    host = open_host(folder / "key", "/ip4/127.0.0.1/tcp/0")
+    host = open_host(folder / "key", ANY_PORT)
     async with Raft.serve(host, folder / "raft", store) as raft:
         await raft.propose(Put("nested", {"list": [1, 2.5, None, True], "text": "Zürich"}))
         await raft.propose(Put("deleted", 1))
@@ -103,6 +215,20 @@ async def _write_library(folder: Path, target: Path) -> None:
     (target / "library.json").write_text(json.dumps(expected))
 
 
+async def _write_embedded(folder: Path, target: Path) -> None:
+    shelf, settings = Shelf(), {"cluster.mdns_interval": "0s"}
+    async with ClusterPeer.open(
+        folder / "peer", listen=ANY_PORT, name="embedded", store=shelf, settings=settings
+    ) as peer:
+        for number in range(4):
+            await peer.pin(cid_of(number), name=f"Zürich {number}", wait=True)
+        shelf.is_read_only = True
+        await peer.unpin(cid_of(0))
+        names = {pin.cid_text: pin.name async for pin in peer.pins()}
+    shutil.copytree(folder / "peer", target / "embedded")
+    (target / "embedded.json").write_text(json.dumps({"names": names, "store": sorted(shelf.cids)}))
+
+
 def state_of(store: Store) -> Any:
     """Return the contents of ``store`` as JSON values."""
     locks = store.locks
@@ -113,6 +239,6 @@ def state_of(store: Store) -> Any:
 
 if __name__ == "__main__":
     Path(sys.argv[1]).mkdir()
-    for write in (_write_daemon, _write_library):
+    for write in (_write_daemon, _write_library, _write_embedded):
         with tempfile.TemporaryDirectory() as temporary:
             trio.run(write, Path(temporary), Path(sys.argv[1]))
