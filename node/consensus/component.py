@@ -432,6 +432,14 @@ class Consensus:
         return self._running_oplog().log_head()
 
     @property
+    def database(self) -> DatabaseFSM | None:
+        """What keeps the pinset on disk; None if the pinset is in memory.
+
+        :meta private:
+        """
+        return self._database
+
+    @property
     def index(self) -> PinIndex:
         """Searches in this peer's pinset.
 

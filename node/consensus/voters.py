@@ -108,11 +108,12 @@ class Voters:
 
     async def _promote(self, member: ServerID, deadline: float) -> None:
         if await self._suffrage_of(member, deadline) is not Suffrage.VOTER:
-            kind = ChangeKind.ADD_VOTER
+            kind: Final = ChangeKind.ADD_VOTER
             await change_voters(self._raft(), kind, member, timeout_s=_left_s(deadline))
 
     async def _demote(self, member: ServerID, deadline: float) -> None:
-        raft, kind = self._raft(), ChangeKind.DEMOTE_VOTER
+        raft = self._raft()
+        kind: Final = ChangeKind.DEMOTE_VOTER
 
         async def before_change(checked: CheckedChange) -> None:
             if member == raft.server_id:
