@@ -32,7 +32,12 @@ class RaftConfig:
     """
 
     heartbeat_timeout_s: float = 1.0
-    """A follower starts an election after one to two times this without contact to a leader."""
+    """A follower starts an election after one to two times this without contact to a leader.
+
+    A leader pauses between heartbeats for at most a fifth of this, two fifths of
+    ``leader_lease_timeout_s``, or 0.5 s, whichever is shortest. The servers of a cluster may have
+    different timeouts, if each one exceeds that pause and the round trip.
+    """
     election_timeout_s: float = 1.0
     """A candidate starts another election after one to two times this."""
     commit_timeout_s: float = 0.05

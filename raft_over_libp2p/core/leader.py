@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from raft_over_libp2p import limits
+from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.membership import PlacedConfiguration
 from raft_over_libp2p.core.membership_change import (
     ChangeKind,
@@ -56,6 +57,22 @@ MAX_INFLIGHT_HEARTBEATS: Final = 64
 TELL_REMOVED_S: Final = 10.0
 """Time to send a removed peer its committed removal, if it does not respond."""
 _HEARTBEATS_PER_TIMEOUT: Final = 10
+_HEARTBEATS_PER_LEASE: Final = 5
+_MAX_HEARTBEAT_INTERVAL_S: Final = 0.25
+"""Keeps followers with the default timeouts in contact while an operator raises those of each server."""
+
+
+def heartbeat_interval_s(config: RaftConfig) -> float:
+    """Return the shortest pause between the heartbeats of an idle leader. The longest is twice that.
+
+    hashicorp/raft spaces heartbeats by the heartbeat timeout alone, but also renews its lease with an
+    AppendEntries after each ``CommitTimeout``. This leader sends only heartbeats when it is idle.
+    """
+    return min(
+        config.heartbeat_timeout_s / _HEARTBEATS_PER_TIMEOUT,
+        config.leader_lease_timeout_s / _HEARTBEATS_PER_LEASE,
+        _MAX_HEARTBEAT_INTERVAL_S,
+    )
 
 
 @dataclass(slots=True, eq=False)
@@ -125,6 +142,7 @@ class Leader:
         """Replicate the whole log to ``peer`` again, which lost acknowledged entries."""
         fresh = Replication(peer.id, self._state, self.reads, next_index, peer.contact)
         fresh.has_answered, fresh.is_silent = peer.has_answered, peer.is_silent
+        fresh.confirmed_at = peer.confirmed_at
         fresh.removal, fresh.forgotten_at = peer.removal, peer.forgotten_at
         self.peers[peer.id] = fresh
         self._use_configuration(next_index)
@@ -265,8 +283,8 @@ class Leader:
             return False
         if response.term < state.term:
             return False
-        # The time of the request counts, because the response may have taken long.
-        peer.contact = max(peer.contact, sent_at)
+        peer.contact = state.now
+        peer.confirmed_at = max(peer.confirmed_at, sent_at)
         peer.has_answered = True
         if peer.is_silent:
             peer.is_silent = False
@@ -403,8 +421,7 @@ class Leader:
     def _send_heartbeats(self) -> None:
         """Send a heartbeat to each peer, even while other requests are in flight (rule 17)."""
         state = self._state
-        interval_s = state.config.heartbeat_timeout_s / _HEARTBEATS_PER_TIMEOUT
-        self._heartbeat_at = state.now + state.random_timeout(interval_s)
+        self._heartbeat_at = state.now + state.random_timeout(heartbeat_interval_s(state.config))
         self.reads.round_began()
         request = AppendEntriesRequest(term=state.term, leader=state.id)
         for peer in self.peers.values():
@@ -561,8 +578,8 @@ class Leader:
             if member.suffrage is not Suffrage.STAGING:
                 continue
             peer = self.peers[member.id]
+            silence_s = state.now - peer.contact
             # A Go peer may respond to nothing else while it installs a snapshot (rule 17).
-            silence_s = state.now - max(peer.contact, peer.snapshot_installed_at)
             if silence_s > state.config.join_timeout_s and not peer.is_installing:
                 change = MembershipChange(ChangeKind.REMOVE_SERVER, member.id)
             elif self._has_caught_up(peer) and self._makes_a_majority(peer):
@@ -590,9 +607,9 @@ class Leader:
     def _makes_a_majority(self, peer: Replication) -> bool:
         """Return whether the voters in contact are a majority once ``peer`` is one of them."""
         since = self._state.now - self._state.config.leader_lease_timeout_s
-        if not peer.has_answered or peer.contact < since:
+        if not peer.has_answered or peer.confirmed_at < since:
             return False
-        heard = sum(voter.contact >= since for voter in self.voters)
+        heard = sum(voter.confirmed_at >= since for voter in self.voters)
         voters = len(self.voters) + self.is_voter
         return heard + self.is_voter + 1 >= majority(voters + 1)
 

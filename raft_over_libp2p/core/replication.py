@@ -74,8 +74,8 @@ class Replication:
     increase ``match_index``, but do not affect what is sent next.
     """
 
-    snapshot_installed_at = -math.inf
-    """When the peer last acknowledged a snapshot. ``contact`` only says when that was sent."""
+    confirmed_at = -math.inf
+    """When the newest call with a response was sent. The peer was in this term then, or later."""
 
     def __init__(
         self, peer: ServerID, state: State, reads: LeaderReads, next_index: Index, contact: float
@@ -92,7 +92,9 @@ class Replication:
         """Whether the leader waits because a call failed, and not because the peer refused."""
         self.reject_step = 1
         self.contact = contact
-        """When the newest call with a response was sent; before the first response, the start of the term."""
+        """When the last response arrived; before the first one, the start of the replication.
+
+        The lease counts from here, as in hashicorp/raft, so the round trip does not shorten it."""
         self.has_answered = self.is_silent = False
         self.acknowledged_read = 0
         """Newest read that was registered before a call to which the peer responded in this term."""
@@ -371,7 +373,6 @@ class Replication:
     def on_snapshot_installed(self, index: Index) -> None:
         """Continue with the entries after the snapshot that the peer installed."""
         self.snapshot_acknowledged = max(self.snapshot_acknowledged, index)
-        self.snapshot_installed_at = self._state.now
         self.match_index = max(self.match_index, index)
         self.reach = index
         self.probe(NO_INDEX)
@@ -447,7 +448,7 @@ class Replication:
             lag_entries=self._state.log.last_index - self.match_index,
             inflight=self.inflight,
             inflight_bytes=self.inflight_bytes,
-            last_contact_s=now - self.contact if self.has_answered else None,
+            last_contact_s=now - self.confirmed_at if self.has_answered else None,
             last_error=self.last_error,
             last_failure=self.last_failure,
             last_failure_s=None if self.failed_at is None else now - self.failed_at,

@@ -724,8 +724,8 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         """Use ``reloadable`` from now on (``ReloadConfig``).
 
         Timers that are longer than the new times allow are set again, and a leader sends heartbeats
-        at once. ``trailing_logs`` counts from the next snapshot on. The timeouts of a cluster must
-        match: change all servers soon after one another. The transport keeps its own times
+        at once. ``trailing_logs`` counts from the next snapshot on. The timeouts of the servers may
+        differ (``RaftConfig.heartbeat_timeout_s``). The transport keeps its own times
         (``TransportTiming``).
 
         Raises:

@@ -39,6 +39,7 @@ from raft_over_libp2p.storage.cluster_store import FOUNDER
 from raft_over_libp2p.storage.memory import MemoryStores
 from raft_over_libp2p.testing.deprecated import accept_codec_and_config
 from raft_over_libp2p.transport.memory import MemoryNetwork
+from raft_over_libp2p.transport.timing import TransportTiming
 from raft_over_libp2p.types import NO_INDEX, Configuration, Index, ServerID
 
 Op = TypeVar("Op")
@@ -348,7 +349,7 @@ async def memory_cluster(
     If a server fails, for example because its state machine raises an exception, the block is
     cancelled and raises that exception.
     """
-    network = MemoryNetwork(delay_s=delay_s)
+    network = MemoryNetwork(delay_s=delay_s, timing=TransportTiming.of(config or RaftConfig()))
     initial_configuration = Configuration.of_voters(
         *(ServerID(f"n{n}") for n in range(1, size + 1))
     )

@@ -297,17 +297,18 @@ class TestRule22Timing:
         solo.wait(0.2)
         assert solo.status.role is Role.FOLLOWER
 
-    def test_contact_is_the_send_time_of_the_answered_request(self) -> None:
-        """Rule 22: a late response does not prolong leadership from its arrival."""
+    def test_lease_counts_from_the_arrival_of_a_response(self) -> None:
+        """Rule 22: the round trip does not shorten the lease, but the status includes it."""
         solo = Solo("a", "b", "c")
         solo.lead()
         (call, *_) = solo.heartbeats("b")
-        sent_at = solo.now
         solo.wait(0.45)
         solo.respond(call, solo.success())
+        arrived_at = solo.now
+        assert solo.status.peers[0].last_contact_s == pytest.approx(0.45)
         while solo.status.role is Role.LEADER:
             solo.time_out()
-        assert solo.now - sent_at <= 0.51
+        assert solo.now - arrived_at == pytest.approx(0.5)
 
 
 class TestRule23DiskStall:

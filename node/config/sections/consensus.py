@@ -63,7 +63,8 @@ RAFT: Final = Component(
             "heartbeat_timeout",
             "1s",
             "A follower starts an election after one to two times this without contact to a "
-            "leader. A leader sends ten heartbeats in this time.",
+            "leader. A leader pauses between heartbeats for at most a fifth of this, two fifths of "
+            "`leader_lease_timeout`, or 500 ms, whichever is shortest.",
         ),
         _raft_duration(
             "election_timeout",
