@@ -1,22 +1,37 @@
 """The unchanged examples of each release run with today's packages.
 
-The code in both READMEs and in the guide of 1bc56ef consists of parts of these examples.
+The code in the READMEs of 0.1 and 0.2, and in the guide of 0.1, consists of parts of these examples.
+A program that is the same in two releases runs once.
 """
 
 from __future__ import annotations
 
+import os
+import re
 import socket
 import sys
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import httpx
 import pytest
+import trio
 
+from node import ClusterPeer
+from pinstate import cid_text, raw_sha256_cid
 from tests.compatibility.releases import RELEASES, extract_fixture, extract_release
+from tests.compatibility.write_data import cid_of, serve_ipfs
 from tests.examples.test_documents import blocks, run, started
+from tests.node.embedding.peers import ANY_PORT, SETTINGS, local
+from tests.node.fake_ipfs import PEER_IDS, Answer, FakeIPFS, Query
 from tests.system.daemons import free_ports, made_peers
 
 pytestmark = pytest.mark.slow
+
+CHANGED_PAGES = ("forwarding", "leases", "members", "recovering", "upgrading", "watches")
+"""The pages whose programs differ between 0.2 and 0.3, and need nothing else to run."""
 
 
 @pytest.fixture(scope="module")
@@ -29,11 +44,31 @@ def examples(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-def save_program(name: str, path: Path) -> Path:
-    """Write the program of a page of 0725d88 to ``path``, and return the page."""
-    page = extract_fixture("pages-of-0725d88", path.parent) / f"docs/embedding/{name}.md"
+def save_program(release: str, name: str, path: Path) -> Path:
+    """Write the program of a page of ``release`` to ``path``, and return the page."""
+    page = extract_fixture(f"pages-of-{release}", path.parent) / f"docs/embedding/{name}.md"
     path.write_text("\n\n".join(blocks(page)))
     return page
+
+
+def keep_on_loopback(program: Path) -> None:
+    """Make the ``ClusterPeer`` in ``program`` use a free port, and no multicast."""
+    quiet = rf"\1, settings={SETTINGS}"
+    text, count = re.subn(r'(ClusterPeer\.open\("\w+")', quiet, program.read_text())
+    assert 1 == count
+    program.write_text(text.replace("/tcp/9096", "/tcp/0"))
+
+
+@contextmanager
+def serving(module: str, cwd: Path, variables: str = "") -> Iterator[httpx.Client]:
+    """Run the FastAPI application of ``module``, and yield a client of it."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        url, number = f"http://127.0.0.1:{listener.getsockname()[1]}", listener.fileno()
+        with (
+            started(f"env {variables} uvicorn {module}:app --fd {number}", cwd, pass_fds=[number]),
+            httpx.Client(base_url=url, timeout=50, trust_env=False) as client,
+        ):
+            yield client
 
 
 @pytest.mark.parametrize("release", RELEASES)
@@ -72,8 +107,11 @@ def test_tests_of_the_counters_of_1bc56ef_pass(examples: Path) -> None:
     assert "3 passed" in run("pytest", "-o", "trio_mode=true", cwd=examples / "1bc56ef")
 
 
-def test_store_of_0725d88_keeps_a_value_over_a_restart(examples: Path, tmp_path: Path) -> None:
-    command = ("python", examples / "0725d88/kv.py", str(free_ports(1)[0]))
+@pytest.mark.parametrize("release", RELEASES[1:])
+def test_released_store_keeps_a_value_over_a_restart(
+    examples: Path, tmp_path: Path, release: str
+) -> None:
+    command = ("python", examples / release / "kv.py", str(free_ports(1)[0]))
 
     assert "stored\n" == run(*command, cwd=tmp_path, stdin="set a b\n")
     assert "b\n" == run(*command, cwd=tmp_path, stdin="get a\n")
@@ -89,29 +127,93 @@ def test_demo_of_0725d88_ends_with_equal_pinsets(examples: Path, tmp_path: Path)
 
 
 @pytest.mark.parametrize(
-    "name", ["forwarding", "host", "leases", "members", "recovering", "upgrading", "watches"]
+    ("release", "name"),
+    [
+        *(("0725d88", name) for name in (*CHANGED_PAGES, "host")),
+        *(("aa3958b", name) for name in (*CHANGED_PAGES, "store")),
+    ],
 )
-def test_program_on_a_page_of_0725d88_prints_what_the_page_shows(name: str, tmp_path: Path) -> None:
-    page = save_program(name, tmp_path / "program.py")
+def test_program_on_a_released_page_prints_what_the_page_shows(
+    release: str, name: str, tmp_path: Path
+) -> None:
+    page = save_program(release, name, tmp_path / "program.py")
 
     assert blocks(page, "text") == [run("python", "program.py", cwd=tmp_path)]
 
 
 def test_tests_on_the_page_of_0725d88_pass(tmp_path: Path) -> None:
-    save_program("testing", tmp_path / "test_jobs.py")
+    save_program("0725d88", "testing", tmp_path / "test_jobs.py")
 
     assert "3 passed" in run("pytest", cwd=tmp_path)
 
 
-def test_fastapi_application_of_0725d88_counts(tmp_path: Path) -> None:
-    save_program("asyncio", tmp_path / "app.py")
-    with (
-        socket.create_server(("127.0.0.1", 0)) as listener,
-        started(
-            f"uvicorn app:app --fd {listener.fileno()}", tmp_path, pass_fds=[listener.fileno()]
-        ),
-        httpx.Client(timeout=50, trust_env=False) as client,
-    ):
-        url = f"http://127.0.0.1:{listener.getsockname()[1]}/counters/visits"
+@pytest.mark.parametrize("release", RELEASES[1:])
+def test_released_fastapi_application_counts(tmp_path: Path, release: str) -> None:
+    save_program(release, "asyncio", tmp_path / "app.py")
+    with serving("app", tmp_path) as client:
+        assert [1, 1] == [
+            client.request(verb, "/counters/visits").json() for verb in ("POST", "GET")
+        ]
 
-        assert [1, 1] == [client.request(verb, url).json() for verb in ("POST", "GET")]
+
+class _OneBlockIPFS(FakeIPFS):
+    """Turns each upload into the one block that ``FakeIPFS`` returns for ``block/get``."""
+
+    async def _add(self, query: Query, body: bytes) -> AsyncGenerator[Answer]:
+        async for answer in super()._add(query, body):
+            yield answer | {"Hash": cid_text(raw_sha256_cid(b"{}\n"))}
+
+    async def _refs(self, _query: Query, _body: bytes) -> AsyncGenerator[Answer]:
+        for link in ():
+            yield link
+
+
+async def _check_output(page: Path, program: Path, argument: str) -> None:
+    """Compare what ``program`` prints with ``page``. The fake IPFS daemon gives content other CIDs."""
+    printed = await trio.to_thread.run_sync(
+        partial(run, "python", program, argument, cwd=program.parent)
+    )
+    [shown] = blocks(page, "text")
+
+    assert re.sub(r"Qm\w{44}", "CID", shown) == re.sub(r"bafkrei\w{52}", "CID", printed)
+
+
+async def test_cluster_peer_on_the_page_of_0_3_uploads_and_watches(
+    tmp_path: Path, nursery: trio.Nursery
+) -> None:
+    page = save_program("aa3958b", "cluster-peer", program := tmp_path / "program.py")
+    keep_on_loopback(program)
+
+    await _check_output(page, program, await serve_ipfs(_OneBlockIPFS(nursery)))
+
+
+async def test_client_on_the_page_of_0_3_uploads_two_copies(
+    tmp_path: Path, nursery: trio.Nursery
+) -> None:
+    page = save_program("aa3958b", "client", program := tmp_path / "program.py")
+    one, other = [await serve_ipfs(_OneBlockIPFS(nursery, peer_id)) for peer_id in PEER_IDS]
+    open_peer = partial(ClusterPeer.open, listen=ANY_PORT, settings=SETTINGS)
+
+    async with (
+        open_peer(tmp_path / "first", ipfs=one, api=ANY_PORT) as first,
+        open_peer(tmp_path / "second", ipfs=other, join=first.addresses, secret=first.secret),
+    ):
+        await _check_output(page, program, first.api_url)
+
+
+async def test_archive_of_0_3_joins_and_stores_a_car_file(examples: Path, tmp_path: Path) -> None:
+    (tmp_path / "archive.py").write_text((examples / "aa3958b/archive.py").read_text())
+    keep_on_loopback(tmp_path / "archive.py")
+    (tmp_path / "ipfs").write_text('#!/bin/sh\necho "$@"\n')
+    (tmp_path / "ipfs").chmod(0o700)
+
+    async with ClusterPeer.open(tmp_path / "first", **local()) as first:
+        variables = (
+            f'PATH="{tmp_path}{os.pathsep}$PATH" LISTEN={ANY_PORT} '
+            f"JOIN={first.addresses[0]} CLUSTER_SECRET={first.secret.reveal_hex()}"
+        )
+        with serving("archive", tmp_path, variables) as client:
+            answer = await trio.to_thread.run_sync(client.post, f"/pins/{cid_of(0)}")
+
+    assert 2 == answer.text.count(" pinned"), answer.text
+    assert f"dag export {cid_of(0)}\n" == (tmp_path / f"cars/{cid_of(0)}.car").read_text()
