@@ -27,7 +27,7 @@ from node.rpc.peer_report import decode_report
 from node.rpc.wire import EMPTY_STRUCT
 from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.core.quorum import majority
-from raft_over_libp2p.errors import ChangeConflict, RemoteProtocolError
+from raft_over_libp2p.errors import ChangeConflict, ProposalRefused, RemoteProtocolError
 from raft_over_libp2p.types import ServerID
 
 if TYPE_CHECKING:
@@ -48,13 +48,19 @@ async def check_successor(
     timeout_s: float,
 ) -> None:
     """Raise ``ChangeConflict`` if the future voters could elect no successor of this leader."""
-    for pause_s in (0, min(_RECONNECT_S, timeout_s / 4)):
-        await trio.sleep(pause_s)
-        survey = _Survey(raft, client, checked.voters, min(_ASK_S, timeout_s / 4))
-        await survey.ask(checked.voters)
-        survey.working |= checked.working  # A program need not serve RPC.
-        if survey.can_elect():
-            return
+    is_apart = False
+    with trio.move_on_after(timeout_s):
+        for pause_s in (0, _RECONNECT_S):
+            await trio.sleep(pause_s)
+            # A shorter time to answer would hide the reports of missing connections.
+            survey = _Survey(raft, client, checked.voters, _ASK_S)
+            await survey.ask(checked.voters)
+            survey.working |= checked.working  # A program need not serve RPC.
+            if survey.can_elect():
+                return
+            is_apart = True
+    if not is_apart:
+        raise ProposalRefused("the other voters did not answer in time; nothing was changed")
     raise _unconnected(kind, raft.server_id)
 
 

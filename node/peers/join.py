@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -29,6 +28,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.config.peer_multiaddr import split_peer_address
 from node.errors import NodeError
+from node.peers.removal_proof import is_removed, non_voters_of
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.error_codes import decode_error
 from node.rpc.methods import (
@@ -36,17 +36,13 @@ from node.rpc.methods import (
     CLUSTER_ID,
     CLUSTER_PEER_ADD,
     LOG_ADD_PEER,
-    NON_VOTERS,
 )
 from node.rpc.peer_description import PeerDescription, decode_description
 from node.rpc.wire import (
     EMPTY_STRUCT,
     ErrorType,
     ServiceID,
-    decode_object,
     encode_bytes,
-    read_map,
-    read_text,
 )
 from node.swarm.addresses import best_address
 from node.swarm.cluster_names import with_peer_ids
@@ -238,47 +234,17 @@ class Joiner:
     ) -> None:
         """Ask ``first``, or else another member that knows non-voters."""
         for peer in dict.fromkeys((first, *map(PeerID.parse, description.cluster_peers))):
-            if await self._non_voters_of(peer) is not None and await self._ask_python_member(
-                peer, ADD_NON_VOTER, own
-            ):
+            if await non_voters_of(
+                self._client, peer
+            ) is not None and await self._ask_python_member(peer, ADD_NON_VOTER, own):
                 return
         raise AttemptFailed(
             "no member can add a non-voter: those that answer are Go peers or run an earlier release"
         )
 
-    async def _non_voters_of(self, peer: PeerID) -> frozenset[str] | None:
-        """Return the members that do not vote, as ``peer`` knows them; None if it does not tell."""
-        with suppress(CallNotSent, CallOutcomeUnknown, RemoteError, MalformedMessage, ValueError):
-            reply = await self._client.call(peer, NON_VOTERS, EMPTY_STRUCT, timeout_s=_DIAL_S)
-            if isinstance(ids := read_map(decode_object(reply)).get("ids"), list):
-                return frozenset(map(read_text, ids))
-        return None
-
     async def is_removed(self, description: PeerDescription) -> bool:
-        """Return whether a majority of the voters has the described members, without this peer.
-
-        Non-voters do not count: they may all have a removal that is not committed.
-        """
-        members = set(description.cluster_peers)
-        agreeing = set()
-        views: set[frozenset[str]] = set()
-
-        async def ask(member: str) -> None:
-            with suppress(AttemptFailed):
-                peer = PeerID.parse(member)
-                if set((await self._describe(peer)).cluster_peers) == members:
-                    if (non_voters := await self._non_voters_of(peer)) is not None:
-                        views.add(non_voters)
-                    agreeing.add(member)
-
-        if str(self._own_id) not in members:
-            async with trio.open_nursery() as nursery:
-                for member in members:
-                    nursery.start_soon(ask, member)
-        return all(
-            len(agreeing - non_voters) > len(members - non_voters) / 2
-            for non_voters in views or {frozenset()}
-        )
+        """Return whether a majority of the voters has the described members, without this peer."""
+        return await is_removed(self._client, self._own_id, description)
 
     async def _describe(self, peer: PeerID) -> PeerDescription:
         try:

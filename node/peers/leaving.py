@@ -10,9 +10,10 @@ Invariants
 4. A peer with a log asks to be added only while it has the note. A peer that was removed while it
    was down still finds itself in its log, but has no leader. So it writes the note only while it has a
    leader. It therefore never undoes a ``peers rm``.
-5. The leader never removes the last voter. The peer does not ask unless a majority of the other
-   voters works, and one of them is connected to the rest of that majority. Otherwise nothing could be
-   committed any more, even after its return.
+5. The removal is checked like any other (``node.consensus.majority_rule``), before the note is written and
+   before a leader transfers its leadership. So a peer that must stay changes nothing.
+6. The peer asks again while there is time, also after an unknown outcome. If it stopped as a voter, the
+   others could be left without a majority. A later refusal does not make that outcome known.
 
 A request for the removal that arrives only after the peer has restarted and deleted its note acts
 like ``peers rm``.
@@ -20,7 +21,7 @@ like ``peers rm``.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum
 from functools import partial
@@ -31,19 +32,17 @@ from msgspec.structs import replace
 
 from keys.peer_id import PeerID
 from node.peers.absence_note import Absence, AbsenceNote
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
-from node.rpc.methods import PEER_REPORT
+from node.peers.removal_proof import is_removed
+from node.rpc.client import RpcClient
 from node.rpc.peer_description import ask_description
-from node.rpc.peer_report import decode_report
-from node.rpc.wire import EMPTY_STRUCT
 from raft_over_libp2p.errors import (
+    ChangeConflict,
     NoLeader,
     NotAMember,
     NotLeader,
     OutcomeUnknown,
     ProposalRefused,
     RaftError,
-    RemoteProtocolError,
     StorageError,
 )
 from raft_over_libp2p.types import Suffrage
@@ -57,7 +56,7 @@ LEAVE_S: Final = 5.0
 ``SHUTDOWN_S`` must cover this, running requests and the last snapshot.
 """
 _JOINING_S: Final = 2.0
-_PROBE_S: Final = 2.0
+_PROBE_S: Final = 1.0
 _TRANSFER_S: Final = 1.5
 _RETRY_S: Final = 0.1
 _SYNC_S: Final = 5.0
@@ -111,96 +110,79 @@ async def leave(consensus: Consensus, client: RpcClient, note: AbsenceNote) -> D
 async def _remove_self(
     consensus: Consensus, client: RpcClient, write_note: Callable[[], None], deadline: float
 ) -> Departure:
-    """Remove this peer. Retry while the removal definitely failed, as other members may be leaving too."""
-    raft = consensus.raft
-    departure = Departure(Outcome.NOT_DONE, "there is no leader")
+    """Remove this peer. Retry until ``deadline``, because other members may be leaving too."""
+    refusal: RaftError = NoLeader("there is no leader")
+    doubt = ""  # Why an attempt may have removed this peer.
     with trio.move_on_at(deadline):
-        while True:
-            if obstacle := await _obstacle(consensus, client):
-                return Departure(Outcome.NOT_DONE, obstacle)
-            # Transfer leadership first, or the others would wait for an election timeout.
-            if raft.is_leader:
-                with suppress(RaftError):
-                    await consensus.transfer_leadership(timeout_s=_TRANSFER_S)
-            while raft.leader() is None:
-                await raft.changed()
-            write_note()
-            # Let the call time out before the deadline, so that its error says whether the removal may have
-            # happened.
-            if (left_s := deadline - trio.current_time() - _RETRY_S) <= 0:
-                return departure
-            departure = Departure(Outcome.UNKNOWN, "the leader did not answer in time")
+        while consensus.raft.configuration().voters != (consensus.raft.server_id,):
+            earlier_doubt = doubt
             try:
-                await consensus.log_rm_peer(consensus.peer_id, timeout_s=left_s)
-            except NotAMember:
-                return Departure(Outcome.NOT_DONE, "it is no member")
-            except (NoLeader, NotLeader, ProposalRefused) as error:
-                departure = Departure(Outcome.NOT_DONE, str(error))
-                await trio.sleep(_RETRY_S)
+                await _prepare(consensus, deadline)
+                if not doubt:  # An error of the disk then means that nothing was changed.
+                    write_note()
+                doubt = "the leader did not answer in time"
+                await consensus.log_rm_peer(consensus.peer_id, timeout_s=_left_s(deadline))
             except OutcomeUnknown as error:
-                departure = Departure(Outcome.UNKNOWN, str(error))
-                break
+                doubt = str(error)
+            except (NoLeader, NotLeader, ProposalRefused) as error:
+                doubt = earlier_doubt
+                if isinstance(error, NotAMember) and not doubt:
+                    return Departure(Outcome.NOT_DONE, "it is no member")
+                # A conflict says more than the timeout of the last attempt.
+                if isinstance(error, ChangeConflict) or not isinstance(refusal, ChangeConflict):
+                    refusal = error
             else:
                 return Departure(Outcome.DONE)
-    core = consensus.status().core
-    is_removed = core.configuration_committed and not core.configuration.has(core.server_id)
+            if doubt and await _is_removed(consensus, client):
+                return Departure(Outcome.DONE)
+            await trio.sleep(_RETRY_S)
+        return Departure(Outcome.NOT_DONE, "it is the last voter")
+    if not doubt:
+        return Departure(Outcome.NOT_DONE, str(refusal))
     return (
-        Departure(Outcome.DONE)
-        if is_removed and departure.outcome is Outcome.UNKNOWN
-        else departure
+        Departure(Outcome.DONE) if _knows_removal(consensus) else Departure(Outcome.UNKNOWN, doubt)
     )
 
 
-async def _obstacle(consensus: Consensus, client: RpcClient) -> str:
-    """Return why the other voters cannot go on without this peer, or an empty text."""
-    raft = consensus.raft
-    others = [voter for voter in raft.configuration().voters if voter != raft.server_id]
-    if not others:
-        return "it is the last voter"
-    connected: dict[str, set[str]] = {}
-    """Maps each working voter to a set of itself and the voters that it is connected to."""
-
-    def has_majority() -> bool:
-        return any(len(each & connected.keys()) > len(others) / 2 for each in connected.values())
-
-    async def probe(voter: str) -> None:
-        with suppress(CallNotSent, CallOutcomeUnknown, RemoteProtocolError):
-            reached = await _reached_by(client, PeerID.parse(voter), raft.server_id, others)
-            if reached is None:
-                return
-            connected[voter] = {voter, *reached}
-            if has_majority():
-                nursery.cancel_scope.cancel()
-
-    async with trio.open_nursery() as nursery:
-        for voter in others:
-            nursery.start_soon(probe, voter)
-    if has_majority():
-        return ""
-    cause = "they cannot connect to each other"
-    if unusable := ", ".join(sorted(set(others) - connected.keys())):
-        cause = f"these are down, have a full disk, or do not list this peer: {unusable}"
-    return f"the other voters would have no majority; {cause}"
+async def _prepare(consensus: Consensus, deadline: float) -> None:
+    """Return when the removal may be asked for. Errors mean that nothing was changed."""
+    await consensus.check_removal(consensus.peer_id, timeout_s=_left_s(deadline))
+    # Transfer leadership first, or the others would wait for an election timeout.
+    if consensus.raft.is_leader:
+        with suppress(RaftError):
+            await consensus.transfer_leadership(timeout_s=_TRANSFER_S)
+    await consensus.raft.wait_for_leader(timeout_s=_left_s(deadline))
 
 
-async def _reached_by(
-    client: RpcClient, voter: PeerID, own: str, others: Sequence[str]
-) -> Sequence[str] | None:
-    """Return the ``others`` that ``voter`` is connected to, or None if it can commit nothing.
+def _left_s(deadline: float) -> float:
+    """Let a call time out before the deadline, so that its error says whether it may have been done."""
+    return deadline - trio.current_time() - _RETRY_S
 
-    A voter that has lost its log still responds, but does not list this peer. A Go peer reports no
-    connections, so it counts as connected to all.
-    """
-    if own not in (await ask_description(client, voter, timeout_s=_PROBE_S)).cluster_peers:
-        return None
-    try:
-        reply = await client.call(voter, PEER_REPORT, EMPTY_STRUCT, timeout_s=_PROBE_S)
-    except RemoteError:
-        return others
-    report = decode_report(reply)
-    if report.is_disk_full:
-        return None
-    return others if report.links is None else [*filter(report.links.get, others)]
+
+def _knows_removal(consensus: Consensus) -> bool:
+    core = consensus.status().core
+    return core.configuration_committed and not core.configuration.has(core.server_id)
+
+
+async def _is_removed(consensus: Consensus, client: RpcClient) -> bool:
+    """Tell whether this peer's log or the other voters show its removal. A new leader does not tell it."""
+    if _knows_removal(consensus):
+        return True
+    is_proven = False
+
+    async def ask(voter: str) -> None:
+        nonlocal is_proven
+        described = await ask_description(client, PeerID.parse(voter))
+        if voter in described.cluster_peers and await is_removed(client, own, described):
+            is_proven = True
+            nursery.cancel_scope.cancel()
+
+    own = consensus.peer_id
+    with trio.move_on_after(_PROBE_S):
+        async with trio.open_nursery() as nursery:
+            for voter in set(consensus.raft.configuration().voters) - {str(own)}:
+                nursery.start_soon(ask, voter)
+    return is_proven
 
 
 def is_confirmed_member(consensus: Consensus) -> bool:

@@ -20,7 +20,7 @@ from node.rpc.peer_report import PeerReport, encode_report
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.storage.cluster_store import MemberFile
 from tests.node.peers.test_join import FakeSwarm, line, serve
-from tests.node.world import PEERS, World, a_world
+from tests.node.world import FIVE_PEERS, PEERS, World, a_world
 
 
 class Pods:
@@ -29,8 +29,6 @@ class Pods:
     def __init__(self, world: World, nursery: trio.Nursery) -> None:
         self.world = world
         self.told: list[str] = []
-        self.full_disks: set[PeerID] = set()
-        """The peers that report a full disk."""
         self._nursery = nursery
 
     def note(self, peer: PeerID) -> AbsenceNote:
@@ -45,11 +43,10 @@ class Pods:
 
     async def start(self, peer: PeerID, first: list[PeerID] | None = None) -> None:
         async def report(_caller: PeerID, _argument: bytes) -> bytes:
-            links = link_report(self.world.peers[peer].status())
+            status = self.world.peers[peer].status()
+            is_full, links = status.is_disk_full, link_report(status)
             return encode_report(
-                PeerReport(
-                    has_ipfs=True, is_disk_full=peer in self.full_disks, leader=None, links=links
-                )
+                PeerReport(has_ipfs=True, is_disk_full=is_full, leader=None, links=links)
             )
 
         async def run(task_status: trio.TaskStatus[None]) -> None:
@@ -109,7 +106,7 @@ class Pods:
 @asynccontextmanager
 async def running(*members: PeerID) -> AsyncIterator[Pods]:
     with single_error():
-        async with a_world() as world, trio.open_nursery() as nursery:
+        async with a_world(FIVE_PEERS) as world, trio.open_nursery() as nursery:
             pods = Pods(world, nursery)
             for peer in members:
                 world.disks[peer].sync_directory("/")

@@ -11,6 +11,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus import Consensus
 from node.consensus.component import SHUTDOWN_STEP_S
 from node.peers.absence_note import Absence, AbsenceNote
 from node.peers.leaving import LEAVE_S, Departure, Outcome
@@ -20,7 +21,7 @@ from raft_over_libp2p.storage.filesystem import replace_file
 from raft_over_libp2p.types import Suffrage
 from tests.node.peers.pods import running
 from tests.node.peers.test_join import line, serve
-from tests.node.world import PEERS, pin
+from tests.node.world import FIVE_PEERS, PEERS, pin
 from tests.storage.fake_filesystem import FakeFileSystem
 
 A, B, C = PEERS
@@ -127,7 +128,7 @@ async def test_a_peer_stays_if_the_others_would_have_no_majority(
         departure = await pods.leave(leaving)
 
         assert Outcome.NOT_DONE is departure.outcome
-        assert f"do not list this peer: {down}" in departure.reason
+        assert f"cannot store entries: {down}" in departure.reason
         await pods.world.leader.log_pin(pin("still works"), timeout_s=1)
 
 
@@ -156,7 +157,7 @@ async def test_a_voter_with_a_full_disk_does_not_count_for_the_majority(
 ) -> None:
     async with running(A, B, C) as pods:
         full, leaving = (each.peer_id for each in pods.world.followers)
-        pods.full_disks.add(full)
+        pods.world.disks[full].full_writes = range(2**62)
 
         assert Outcome.NOT_DONE is (await pods.leave(leaving)).outcome
 
@@ -207,7 +208,7 @@ async def test_a_removal_that_a_peer_missed_lasts(
         await trio.sleep(30)
         await pods.start(removed)
 
-        assert "do not list this peer" in (await pods.leave(removed)).reason
+        assert Outcome.NOT_DONE is (await pods.leave(removed)).outcome
         assert not pods.note(removed).exists
 
 
@@ -256,6 +257,78 @@ async def test_a_leader_that_does_not_answer_leaves_the_outcome_unknown(
         assert Outcome.UNKNOWN is (await pods.leave(peer)).outcome
         assert trio.current_time() - started <= LEAVE_S + 1e-6
         assert pods.note(peer).exists
+
+
+@pytest.mark.parametrize("is_done", [False, True])
+async def test_a_removal_of_unknown_outcome_is_repeated_or_confirmed(
+    autojump_clock: trio.abc.Clock, is_done: bool
+) -> None:
+    async def lose_answer(peer: PeerID, **options: object) -> None:
+        leader._membership.remove = remove
+        if is_done:  # The peer does not get the entry, as after a change of the leader.
+            pods.world.network.isolate(str(peer))
+            await remove(peer, **options)
+        raise OutcomeUnknown("leadership was lost")
+
+    async with running(A, B, C) as pods:
+        leader, peer = pods.world.leader, pods.world.followers[0].peer_id
+        remove, leader._membership.remove = leader._membership.remove, lose_answer
+
+        assert Departure(Outcome.DONE) == await pods.leave(peer)
+        assert peer not in leader.peers()
+        assert pods.note(peer).has_left()
+
+
+async def test_a_refusal_after_an_unknown_outcome_keeps_the_note(
+    autojump_clock: trio.abc.Clock,
+) -> None:
+    async def lose_answer(*_arguments: object, **_options: object) -> None:
+        pods.world.cut_off(other)
+        raise OutcomeUnknown("leadership was lost")
+
+    async with running(A, B, C) as pods:
+        peer, other = (each.peer_id for each in pods.world.followers)
+        pods.world.leader._membership.remove = lose_answer
+
+        assert Outcome.UNKNOWN is (await pods.leave(peer)).outcome
+        assert pods.note(peer).exists
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(6))
+async def test_the_remaining_peer_has_a_quorum_after_four_of_five_leave_at_once(
+    autojump_clock: trio.abc.Clock, seed: int
+) -> None:
+    """The first leader that gets a request loses its leadership, and the outcome stays unknown."""
+    rng, outcomes = Random(seed), []
+
+    def interrupt(consensus: Consensus) -> None:
+        async def remove(peer: PeerID, **options: object) -> None:
+            if consensus.raft.is_leader and options["forwarded_by"] and not is_interrupted.is_set():
+                is_interrupted.set()
+                with suppress(RaftError):
+                    await consensus.transfer_leadership(rng.choice(pods.world.followers).peer_id)
+                raise OutcomeUnknown("leadership was lost")
+            await original(peer, **options)
+
+        original, consensus._membership.remove = consensus._membership.remove, remove
+
+    async def leave_and_stop(peer: PeerID) -> None:
+        await trio.sleep(rng.random() / 50)
+        outcomes.append(await pods.leave(peer))
+        await pods.stop(peer)
+
+    async with running(*FIVE_PEERS) as pods:
+        staying, is_interrupted = rng.choice(pods.world.followers), trio.Event()
+        async with trio.open_nursery() as nursery:
+            for consensus in pods.world.peers.values():
+                interrupt(consensus)
+                if consensus is not staying:
+                    nursery.start_soon(leave_and_stop, consensus.peer_id)
+
+        assert is_interrupted.is_set()
+        assert [Departure(Outcome.DONE)] * 4 == outcomes
+        await staying.log_pin(pin("alone"))
 
 
 @pytest.mark.parametrize("seed", range(8))
