@@ -7,7 +7,7 @@ no log, and addresses to join   asks those members to add it
 no log, and no such addresses   founds a cluster, or waits to be added
 a log and the absence note      asks all members that it knows of, or sets its log aside
 a log that it has set aside     asks all members that it knows of
-a log without the note          only connects to the addresses
+a log without the note          asks for nothing
 ==============================  =========================================================
 
 ``node.peers.leaving`` and ``node.peers.returning`` have the invariants.
@@ -15,25 +15,23 @@ a log without the note          only connects to the addresses
 
 from __future__ import annotations
 
-from contextlib import suppress
 from functools import partial
 
 import trio
-from multiaddr import Multiaddr
 
-from keys.peer_id import PeerID
 from node.config.peer_multiaddr import split_peer_addresses
 from node.consensus import Consensus
 from node.embedding.stored_peer import StoredPeer
 from node.errors import ConfigError
 from node.monitoring.events import Events
 from node.peers.absence_note import Absence, AbsenceNote
+from node.peers.configured_peers import connected_peers
 from node.peers.join import Joiner
 from node.peers.leaving import Outcome, is_confirmed_member, leave
 from node.peers.returning import Return
 from node.rpc.client import RpcClient
 from node.swarm.addresses import SwarmAddresses, own_addresses
-from raft_over_libp2p.host import DialFailed, PeerSwarm
+from raft_over_libp2p.host import PeerSwarm
 from raft_over_libp2p.host.endpoint import dnsaddr_name
 
 
@@ -74,8 +72,6 @@ class OwnMembership:
                 await self._join()
             elif self.note.exists:
                 await self._return()
-            else:
-                await self._connect_to_named_members()
 
     async def stop(self) -> None:
         """Cancel this peer's requests to join the cluster. With ``leave_on_shutdown``, also leave it."""
@@ -114,7 +110,8 @@ class OwnMembership:
         joiner = self._joiner(asks_all=True, is_non_voter=self.note.read().is_non_voter)
         if not self._consensus.peers():
             await joiner.join()  # This may return early, on an old entry that lists this peer.
-        await Return(self._consensus, self._client, self.note, joiner).run()
+        connected = partial(connected_peers, self._swarm)
+        await Return(self._consensus, self._client, self.note, joiner, connected).run()
 
     def _joiner(self, *, asks_all: bool, is_non_voter: bool) -> Joiner:
         members = list(self._config.join_multiaddrs)
@@ -130,15 +127,3 @@ class OwnMembership:
             self._consensus.raft.confirm_removal,
             is_non_voter=is_non_voter,
         )
-
-    async def _connect_to_named_members(self) -> None:
-        """Connect to members at their configured addresses, which may be newer than those in the log."""
-        async with trio.open_nursery() as nursery:
-            for peer_id, address in split_peer_addresses(self._config.join_multiaddrs):
-                peer = PeerID.parse(peer_id)
-                if peer in self._consensus.peers() and peer != self._swarm.peer_id:
-                    nursery.start_soon(self._try_to_connect, peer, address)
-
-    async def _try_to_connect(self, member: PeerID, address: str) -> None:
-        with suppress(DialFailed):
-            await self._swarm.connect(member, [Multiaddr(address)], is_remembered=False)

@@ -26,6 +26,7 @@ from node.maintenance.lost_state import member_file_of
 from node.member import Member
 from node.monitoring.events import Events
 from node.peers.absence_note import AbsenceNote
+from node.peers.configured_peers import keep_dialling
 from node.peers.returning import HistoryUnproven, replace_log
 from node.swarm.addresses import SwarmAddresses, own_addresses
 from node.tracker.record import has_entries
@@ -153,6 +154,8 @@ async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> Asyn
             for service, server in running.servers.items():
                 await serving.start(server.run, service.build(backend, config), api_stop)
             background.start_soon(member.run)
+            configured = (*config.join_multiaddrs, *config.cluster.peer_addresses)
+            background.start_soon(keep_dialling, swarm, configured)
             background.start_soon(running.membership.run)
             yield
             backend.watches.close_all()

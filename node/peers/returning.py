@@ -14,12 +14,15 @@ Invariants
 3. Without proof, the peer replaces its log by an empty one, but only if a majority of the voters confirms
    that it is no member. So it forgets no vote and no entry on which the cluster relies.
 4. An empty log has a new ``History.log_id``. So pins that the new pinset lacks become leftovers.
+5. A peer that is only connected, and neither configured nor known as a member, can give the proof. It never
+   makes this peer replace its log.
 """
 
 from __future__ import annotations
 
 import logging
 import shutil
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from pathlib import Path
@@ -81,8 +84,15 @@ class Return:
     """Makes a peer a member again after it has left its cluster, or was stopped while it joined."""
 
     def __init__(
-        self, consensus: Consensus, client: RpcClient, note: AbsenceNote, joiner: Joiner
+        self,
+        consensus: Consensus,
+        client: RpcClient,
+        note: AbsenceNote,
+        joiner: Joiner,
+        connected_peers: Callable[[], Sequence[str]] = tuple,
     ) -> None:
+        """``connected_peers()`` returns multiaddrs. They may be of members that this peer has never known."""
+        self._connected_peers = connected_peers
         self._consensus = consensus
         self._client = client
         self._note = note
@@ -123,7 +133,10 @@ class Return:
         failures: list[str] = []
         unproven: list[PeerDescription] = []
         has_proof = False
-        for member in await self._joiner.members(failures.append):
+        members = await self._joiner.members(failures.append)
+        known = {member.rpartition("/")[2] for member in members}
+        strangers = [one for one in self._connected_peers() if one.rpartition("/")[2] not in known]
+        for member in (*members, *strangers):
             try:
                 cluster = await self._joiner.visit(member)
                 if cluster.id not in cluster.cluster_peers:
@@ -135,7 +148,7 @@ class Return:
                     if self._note.has_left():
                         self._note.write(replace(self._note.read(), has_left=False))
                     await self._joiner.ask(member, cluster)
-                else:
+                elif member not in strangers:
                     unproven.append(cluster)
             except AttemptFailed as error:
                 failures.append(str(error))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import socket
 from pathlib import Path
 
 import pytest
@@ -41,6 +42,34 @@ async def test_a_peer_leaves_only_at_an_orderly_end_and_returns_with_its_content
             await fail()
         assert ([2], {cid(1)}) == (seen, store.cids)
         assert 2 == len(staying.consensus.peers())
+
+
+@pytest.mark.parametrize("setting", ["peer_addresses", "join"])
+async def test_a_peer_that_has_left_is_dialled_and_returns_to_a_voter_that_it_never_knew(
+    tmp_path: Path, setting: str
+) -> None:
+    """Both have new ports, and only the voter knows the address of the other."""
+    async with ClusterPeer.open(tmp_path / "founder", **local(settings=LEAVING)) as founder:
+        joining = {"join": founder.addresses, "secret": founder.secret, "non_voter": True}
+        async with ClusterPeer.open(
+            tmp_path / "left", **local(settings=LEAVING, **joining)
+        ) as left:
+            await founder.pin(cid(1), replication=2, wait=True)
+        async with ClusterPeer.open(tmp_path / "last", **local(**joining)) as last:
+            await founder.promote_peer(last.peer_id)
+            await last.remove_peer(founder.peer_id)
+    with socket.create_server(("127.0.0.1", 0)) as reserved:
+        listen = f"/ip4/127.0.0.1/tcp/{reserved.getsockname()[1]}"
+    known = [f"{listen}/p2p/{left.peer_id}"]
+    named = {"join": known} if setting == "join" else {"settings": {f"cluster.{setting}": known}}
+
+    async with (
+        ClusterPeer.open(tmp_path / "last", **local(**named)) as last,
+        ClusterPeer.open(tmp_path / "left", **local(listen=listen)) as left,
+    ):
+        await left.pin(cid(2), replication=1)
+
+        assert {last.peer_id, left.peer_id} == set(map(str, last.consensus.peers()))
 
 
 @pytest.mark.parametrize("killed_before", [None, "raft.left-*", "raft"])
