@@ -188,7 +188,8 @@ def peers_rm(options: Options, *, peer: str) -> None:
     """Remove the peer with this ID or name from the cluster, whether it runs or not.
 
     Run `raft-node peers drain` first. This command says how many pins no other member stores, but
-    removes the peer all the same.
+    removes the peer all the same. It refuses to remove a voter if the other voters would have no
+    working majority: remove those that are down first.
 
     The peer's folder is not changed. The peer can be added again, with this folder or an empty one.
     If the leader is removed, another peer becomes the leader.

@@ -24,7 +24,7 @@ from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcCli
 from node.rpc.methods import CLUSTER_PEERS, PEER_REPORT
 from node.rpc.peer_description import ask_description, decode_description
 from node.rpc.peer_report import decode_report
-from node.rpc.wire import EMPTY_STRUCT
+from node.rpc.wire import EMPTY_STRUCT, ErrorType
 from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.core.quorum import majority
 from raft_over_libp2p.errors import ChangeConflict, ProposalRefused, RemoteProtocolError
@@ -54,6 +54,7 @@ async def check_successor(
             await trio.sleep(pause_s)
             # A shorter time to answer would hide the reports of missing connections.
             survey = _Survey(raft, client, checked.voters, _ASK_S)
+            survey.with_log |= checked.working
             await survey.ask(checked.voters)
             survey.working |= checked.working  # A program need not serve RPC.
             if survey.can_elect():
@@ -98,6 +99,8 @@ class _Survey:
         self._timeout_s = timeout_s
         self._links: dict[str, Mapping[str, bool]] = {}
         self._reached_by_leader: set[str] = set()
+        self.with_log = {raft.leader()}
+        """The members that are known to have their log."""
         self.working: set[ServerID] = set()
         self.silent: set[ServerID] = set()
 
@@ -128,29 +131,36 @@ class _Survey:
         if member == self._raft.server_id:
             status = self._raft.status()
             self._links[member] = {peer: link.is_connected for peer, link in status.links.items()}
-            is_working = not status.is_disk_full
+            self.silent.discard(member)
+            if not status.is_disk_full:
+                self.working.add(member)
+            return
+        peer = PeerID.parse(member)
+        try:
+            reply = await self._client.call(
+                peer, PEER_REPORT, EMPTY_STRUCT, timeout_s=self._timeout_s
+            )
+            report = decode_report(reply)
+        except (CallNotSent, CallOutcomeUnknown, RemoteProtocolError):
+            return
+        except RemoteError as error:  # A Go peer lacks the method.
+            is_usable = error.error_type is ErrorType.SERVER
         else:
-            peer = PeerID.parse(member)
-            described = await ask_description(self._client, peer, timeout_s=self._timeout_s)
-            if described.error:
-                return
-            # A voter that has lost its log still responds, but lists no members.
-            is_working = member in described.cluster_peers
-            with suppress(*_CALL_FAILED):
-                report = decode_report(
-                    await self._client.call(
-                        peer, PEER_REPORT, EMPTY_STRUCT, timeout_s=self._timeout_s
-                    )
-                )
-                is_working &= not report.is_disk_full
-                if report.leader is not None:
-                    seen = report.leader.members.items()
-                    self._reached_by_leader = {each for each, its in seen if its.is_reachable}
-                if report.links is not None:
-                    self._links[member] = report.links
+            is_usable = not report.is_disk_full
+            if report.leader is not None:
+                seen = report.leader.members.items()
+                self._reached_by_leader = {each for each, its in seen if its.is_reachable}
+            if report.links is not None:
+                self._links[member] = report.links
         self.silent.discard(member)
-        if is_working:
-            self.working.add(member)
+        try:
+            if is_usable and member not in self.with_log:
+                # A voter that has lost its log still responds, but lists no members.
+                described = await ask_description(self._client, peer, timeout_s=self._timeout_s)
+                is_usable = bool(described.error) or member in described.cluster_peers
+        finally:  # A Go peer takes seconds to describe itself while its IPFS daemon is down.
+            if is_usable:
+                self.working.add(member)
 
     async def ask_through(self, leader: PeerID) -> None:
         """Count the silent members that respond to ``leader``. They and this peer may be behind NAT."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
 from random import Random
 
 import pytest
@@ -120,6 +120,24 @@ async def test_voter_with_a_full_disk_does_not_count(leader_kind: str, autojump_
 
         with pytest.raises(ChangeConflict, match=f"cannot store entries: {full.peer_id}"):
             await asked.log_rm_peer(asked.peer_id)
+
+
+@pytest.mark.parametrize("has_log", [False, True])
+async def test_go_voter_counts_unless_it_says_that_it_has_no_log(
+    has_log: bool, autojump_clock
+) -> None:
+    async def cluster_id(_caller: PeerID, _argument: bytes) -> bytes:
+        await trio.sleep(5 if has_log else 0)  # It waits for an IPFS daemon that is down.
+        return encode_description(PeerDescription(id=str(go)))
+
+    async with voters(3, "go") as world:
+        asked, go = world.followers[0], world.followers[1].peer_id
+        world.swarm.host(go).serve(PROTOCOL_ID, RpcServer({"Cluster.ID": cluster_id}, None).handle)
+
+        with nullcontext() if has_log else pytest.raises(ChangeConflict, match=str(go)):
+            await asked.log_rm_peer(asked.peer_id)
+
+        assert has_log == (asked.peer_id not in world.leader.peers())
 
 
 async def test_voter_whose_full_disk_stops_all_writes_is_removed(autojump_clock) -> None:

@@ -92,6 +92,20 @@ async def test_pins_of_a_peer_are_moved_before_its_removal(
     assert [1.5] == consensus.timeouts_s
 
 
+async def test_a_refused_removal_moves_no_pins(tmp_path: Path) -> None:
+    class Refusing(FakeConsensus):
+        async def check_removal(self, peer: PeerID, *, timeout_s: float | None = None) -> None:
+            raise ChangeConflict("writes would stop")
+
+    consensus, duties = Refusing(), FakeDuties()
+    app = build_app(fake_backend(consensus, api_config(tmp_path), duties=duties))
+
+    async with client_of(app) as client:
+        answer = await client.delete(f"/peers/{C}")
+
+    assert (409, [], []) == (answer.status_code, duties.vacated, consensus.changes)
+
+
 @pytest.mark.parametrize(("query", "target"), [("", ""), (f"?to={B}", B)])
 async def test_leadership_is_handed_over(tmp_path: Path, query: str, target: str) -> None:
     consensus = FakeConsensus()
