@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 from dataclasses import dataclass, field
 from functools import lru_cache, total_ordering
-from typing import Final
+from typing import Final, Protocol, TypeAlias, runtime_checkable
 
 import base58
 
@@ -31,10 +31,31 @@ _MAX_SHOWN_CHARS: Final = 128
 _BASE36: Final = "0123456789abcdefghijklmnopqrstuvwxyz"
 
 
+@runtime_checkable
+class Libp2pID(Protocol):
+    """py-libp2p's ``ID``, which this package does not import."""
+
+    def to_base58(self) -> str: ...
+
+
+@runtime_checkable
+class PeerMultiaddr(Protocol):
+    """A ``Multiaddr``, which this package does not import."""
+
+    def get_peer_id(self) -> str | None: ...
+
+
+PeerLike: TypeAlias = "PeerID | Libp2pID | PeerMultiaddr | str"
+"""What :meth:`PeerID.of` takes."""
+
+
 @total_ordering
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class PeerID:
     """A libp2p peer ID. Peer IDs are ordered by their base58 text.
+
+    Like py-libp2p's ``ID``, a peer ID equals that ``ID`` and its base58 text. Only the ``ID`` has the same
+    hash, so convert texts with :meth:`of` before you look them up in a set.
 
     Raises:
         InvalidPeerID: ``multihash`` is not the multihash of a public key.
@@ -77,6 +98,29 @@ class PeerID:
         return PeerID(multihash)
 
     @staticmethod
+    def of(peer: PeerLike) -> PeerID:
+        """Return the ID in a libp2p ``ID``, in a ``Multiaddr`` that ends in one, or in their texts.
+
+        Raises:
+            TypeError: ``peer`` has another type.
+            InvalidPeerID: ``peer`` is malformed, or a multiaddr without a peer ID.
+
+        """
+        if isinstance(peer, PeerID):
+            return peer
+        if not isinstance(peer, str | Libp2pID | PeerMultiaddr):
+            raise TypeError(
+                f"a peer must be a PeerID, a libp2p ID, a Multiaddr or a str, not {type(peer).__name__}"
+            )
+        text = str(peer)
+        if text.startswith("/"):
+            address, _, text = text.rstrip().removesuffix("/").rpartition("/")
+            if not address.endswith(("/p2p", "/ipfs")):
+                shown = str(peer)[:_MAX_SHOWN_CHARS]
+                raise InvalidPeerID(f"{shown!r} has no peer ID: it must end in /p2p/12D3Koo...")
+        return PeerID.parse(text)
+
+    @staticmethod
     def from_bytes(multihash: bytes) -> PeerID:
         """Return the peer ID with this multihash; raises :class:`InvalidPeerID`."""
         return PeerID(bytes(multihash))
@@ -101,6 +145,17 @@ class PeerID:
 
     def __repr__(self) -> str:
         return f"PeerID({self._text})"
+
+    def __eq__(self, other: object) -> bool:
+        if isinstance(other, PeerID):
+            return self.multihash == other.multihash
+        if isinstance(other, str):
+            return self._text == other
+        # Not isinstance(other, Libp2pID), which is slow for each comparison with None.
+        return self._text == str(other) if hasattr(other, "to_base58") else NotImplemented
+
+    def __hash__(self) -> int:
+        return hash(self.multihash)
 
     def __lt__(self, other: PeerID) -> bool:
         return self._text < other._text if isinstance(other, PeerID) else NotImplemented

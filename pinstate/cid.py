@@ -15,6 +15,7 @@ import hashlib
 import re
 import string
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from pinstate import base32, base58_pages
@@ -58,6 +59,25 @@ def parse_cid(text: str) -> bytes:
     except ValueError as error:
         raise InvalidCid(f"{_shown(text)} is not a CID: {error}") from None
     return cid
+
+
+def cid_bytes(cid: object) -> bytes:
+    """Return the bytes of a CID that is given as bytes or as text. Bytes are not checked.
+
+    Raises:
+        TypeError: ``cid`` has another type.
+        InvalidCid: the text is not a CID.
+
+    """
+    if isinstance(cid, str):
+        return parse_cid(cid)
+    if not isinstance(cid, bytes | bytearray | memoryview):
+        raise TypeError(f"a CID must be bytes or a str, not {type(cid).__name__}")
+    data = bytes(cid)
+    if data[:1].isalpha():  # No binary CID begins so. It may be encoded text, as py-cid returns it.
+        with suppress(ValueError):
+            return parse_cid(data.decode())
+    return data
 
 
 def cid_text(cid: bytes) -> str:

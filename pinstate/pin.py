@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from enum import IntEnum
+from types import UnionType
 from typing import Final
 
 from msgspec import Struct, structs
 from rpds import HashTrieMap
 
-from pinstate.cid import check_cid_bytes, cid_text
+from pinstate.cid import check_cid_bytes, check_multihash, cid_bytes, cid_text, decode_multibase
 from pinstate.deprecation import DataclassFields, warn_deprecated
 
 NANOSECONDS_PER_S: Final = 1_000_000_000
@@ -89,30 +90,33 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
 
     @staticmethod
     def of(
-        cid: bytes,
+        cid: bytes | str,
         *,
         name: str = "",
         mode: PinMode = PinMode.RECURSIVE,
         replication_factor_min: int = -1,
         replication_factor_max: int = -1,
-        allocations: Sequence[bytes] = (),
+        allocations: Sequence[object] = (),
         timestamp: int | None = None,
         expire_at: int | None = None,
         metadata: Mapping[str, str] | None = None,
     ) -> Pin:
         """Return a data pin of ``cid``, by default on all peers.
 
+        ``cid`` may be text. ``allocations`` are multihashes, ``PeerID``, libp2p ``ID``, or their texts.
         ``timestamp`` is the current time in nanoseconds since 1970 UTC.
 
         Raises:
             InvalidCid: ``cid`` is not one whole CID.
+            TypeError, ValueError: an allocation is no peer ID.
 
         """
+        cid = cid_bytes(cid)
         check_cid_bytes(cid)
         return Pin(
             cid=cid,
             type=PinType.DATA,
-            allocations=tuple(allocations),
+            allocations=tuple(map(_multihash_of, allocations)),
             max_depth=DEPTH_OF_MODE[mode],
             timestamp=timestamp,
             replication_factor_min=replication_factor_min,
@@ -145,3 +149,46 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
         """Deprecated: use :meth:`replace`."""
         warn_deprecated("Pin.with_timestamp", "pin.replace(timestamp=...)")
         return self.replace(timestamp=timestamp)
+
+
+_TYPE_OF_FIELD: Final[dict[str, type | UnionType]] = {
+    "cid": bytes,
+    "name": str,
+    **dict.fromkeys(("type", "mode", "max_depth", "shard_size"), int),
+    **dict.fromkeys(("replication_factor_min", "replication_factor_max"), int),
+    **dict.fromkeys(("timestamp", "expire_at"), int | None),
+    **dict.fromkeys(("reference", "pin_update"), bytes | None),
+}
+_LIBP2P_KEY_PREFIX: Final = b"\x01\x72"
+
+
+def check_field_types(pin: Pin) -> None:
+    """Raise TypeError if a field of ``pin`` has a wrong type. The constructor does not check that."""
+    for name, kind in _TYPE_OF_FIELD.items():
+        if not isinstance(value := getattr(pin, name), kind):
+            raise TypeError(f"Pin.{name} cannot be of type {type(value).__name__}; see Pin.of")
+    for name in ("allocations", "user_allocations", "origins"):
+        for item in getattr(pin, name) or ():
+            if not isinstance(item, bytes):
+                raise TypeError(f"Pin.{name} must contain bytes, not {type(item).__name__}")
+    for key, value in pin.metadata.items() if pin.metadata else ():
+        if not (isinstance(key, str) and isinstance(value, str)):
+            raise TypeError("the keys and values of Pin.metadata must be of type str")
+
+
+def _multihash_of(peer: object) -> bytes:
+    if isinstance(peer, bytes):
+        return peer
+    if not (isinstance(peer, str) or hasattr(peer, "multihash") or hasattr(peer, "to_base58")):
+        raise TypeError(f"an allocation must be a peer ID, not {type(peer).__name__}")
+    text = str(peer)
+    try:
+        multihash = decode_multibase(f"z{text}" if text.startswith("1") else text)
+        if not text.startswith(("1", "Qm")):
+            if not multihash.startswith(_LIBP2P_KEY_PREFIX):
+                raise ValueError("it is not the CID of a libp2p key")  # noqa: TRY301
+            multihash = multihash.removeprefix(_LIBP2P_KEY_PREFIX)
+        check_multihash(multihash)
+    except ValueError as error:
+        raise ValueError(f"the allocation {text!r:.80} is not a peer ID: {error}") from None
+    return multihash

@@ -10,6 +10,7 @@ from operator import eq
 
 from rpds import HashTrieMap
 
+from pinstate.cid import cid_bytes
 from pinstate.limits import PAGE_PINS, SNAPSHOT_CHUNK_BYTES
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
@@ -54,8 +55,14 @@ class PinState:
                 pins = pins.discard(cid)
         return _state_of(pins)
 
-    def get(self, cid: bytes) -> Pin | None:
-        """Return the pin of ``cid``, or None."""
+    def get(self, cid: bytes | str) -> Pin | None:
+        """Return the pin of ``cid``, or None. Like ``in``, this takes the bytes or the text of a CID.
+
+        Raises:
+            TypeError, InvalidCid: ``cid`` has another type, or is a text that is not a CID.
+
+        """
+        cid = cid_bytes(cid)
         value = self._value(cid)
         return None if value is None else decode_pin(value, cid)
 
@@ -137,7 +144,7 @@ class PinState:
         return _state_of(HashTrieMap(read_records(chunks)))
 
     def __contains__(self, cid: object) -> bool:
-        return isinstance(cid, bytes) and self._value(cid) is not None
+        return self._value(cid_bytes(cid)) is not None
 
     def __len__(self) -> int:
         return len(self._pins)

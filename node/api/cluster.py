@@ -10,7 +10,7 @@ from contextlib import aclosing, contextmanager
 from datetime import date
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from node import limits
 from node.api.errors import (
@@ -25,12 +25,12 @@ from node.api.errors import (
 )
 from node.api.events import Event
 from node.api.pin_query import (
+    checked_address,
     checked_cid,
     checked_path,
     checked_peer_id,
     checked_query,
     checked_seconds,
-    checked_text,
 )
 from node.api.results import PeerInfo, PinStatus, SearchPage
 from node.api.search_query import DEFAULT_HITS, search_query
@@ -38,6 +38,9 @@ from node.api.upload import Upload, part_of_bytes, parts_of_path
 from node.api.waiting import FIRST_POLL_S, LAG_S, PART_TYPES, Waiter
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import Pin, PinMode, PinType
+
+if TYPE_CHECKING:
+    from keys.peer_id import PeerLike, PeerMultiaddr
 
 _T = TypeVar("_T")
 
@@ -66,11 +69,11 @@ class Cluster(ABC):
         *,
         name: str = "",
         replication: int | tuple[int, int] | None = None,
-        holders: Sequence[str] = (),
+        holders: Sequence[PeerLike] = (),
         metadata: Mapping[str, str] | None = None,
         expire_in_s: float | None = None,
         mode: PinMode = PinMode.RECURSIVE,
-        origins: Sequence[str] = (),
+        origins: Sequence[str | PeerMultiaddr] = (),
         wait: bool = False,
         timeout_s: float | None = None,
     ) -> Pin:
@@ -111,7 +114,7 @@ class Cluster(ABC):
         *,
         name: str = "",
         replication: int | tuple[int, int] | None = None,
-        holders: Sequence[str] = (),
+        holders: Sequence[PeerLike] = (),
         metadata: Mapping[str, str] | None = None,
         expire_in_s: float | None = None,
         cid_version: int = 0,
@@ -210,7 +213,7 @@ class Cluster(ABC):
         name_prefix: str | None = None,
         ignore_case: bool = False,
         metadata: Mapping[str, str] | None = None,
-        holder: str | None = None,
+        holder: PeerLike | None = None,
         since: date | str | None = None,
         before: date | str | None = None,
         limit: int = DEFAULT_HITS,
@@ -278,7 +281,7 @@ class Cluster(ABC):
         with _reading():
             return await self._peers(self._call_s(timeout_s))
 
-    async def add_peer(self, address: str, *, timeout_s: float | None = None) -> PeerInfo:
+    async def add_peer(self, address: PeerLike, *, timeout_s: float | None = None) -> PeerInfo:
         """Add a running peer that waits for a cluster, and return when it is a voter.
 
         ``address`` is a multiaddr that ends in the peer ID, or the ID of a peer whose address the
@@ -289,20 +292,22 @@ class Cluster(ABC):
             OutcomeUnknown: the peer has not caught up in time. It may still become a voter.
 
         """
-        if not checked_text("address", address).startswith("/"):
-            address = checked_peer_id(address)
-        return await self._add_peer(address, self._call_s(timeout_s))
+        is_id = not str(address).startswith("/")
+        text = checked_peer_id(address) if is_id else checked_address("address", address)
+        return await self._add_peer(text, self._call_s(timeout_s))
 
-    async def remove_peer(self, peer_id: str, *, timeout_s: float | None = None) -> None:
+    async def remove_peer(self, peer_id: PeerLike, *, timeout_s: float | None = None) -> None:
         """Remove a member, whether it runs or not. Content that only this member stores may be lost.
 
         Raises:
             NotFound: the peer is not a member. A Go daemon reports success instead.
+            NotDone: the other voters would have no majority. A Go daemon checks that only if a Python
+                peer leads.
 
         """
         await self._remove_peer(checked_peer_id(peer_id), self._call_s(timeout_s))
 
-    async def promote_peer(self, peer_id: str, *, timeout_s: float | None = None) -> None:
+    async def promote_peer(self, peer_id: PeerLike, *, timeout_s: float | None = None) -> None:
         """Make a member a voter, once it has caught up.
 
         Raises:
@@ -313,7 +318,7 @@ class Cluster(ABC):
         """
         await self._set_vote(checked_peer_id(peer_id), self._call_s(timeout_s), is_voter=True)
 
-    async def demote_peer(self, peer_id: str, *, timeout_s: float | None = None) -> None:
+    async def demote_peer(self, peer_id: PeerLike, *, timeout_s: float | None = None) -> None:
         """Make a running member a non-voter. It still stores content and accepts writes.
 
         Raises:
@@ -325,7 +330,7 @@ class Cluster(ABC):
         await self._set_vote(checked_peer_id(peer_id), self._call_s(timeout_s), is_voter=False)
 
     async def transfer_leadership(
-        self, peer_id: str | None = None, *, timeout_s: float | None = None
+        self, peer_id: PeerLike | None = None, *, timeout_s: float | None = None
     ) -> str:
         """Make a member the leader, by default the voter with the longest log. Return its peer ID.
 

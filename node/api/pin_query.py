@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 
 from node.api.errors import InvalidRequest
+
+if TYPE_CHECKING:
+    from keys.peer_id import PeerLike
 
 PinFields: TypeAlias = dict[str, Any]
 """A pin in IPFS Cluster's JSON form; fields with their default value may be missing."""
@@ -40,10 +43,10 @@ def query_of(fields: PinFields) -> dict[str, str]:
 def checked_query(
     name: str,
     replication: int | tuple[int, int] | None,
-    holders: Sequence[str],
+    holders: Sequence[object],
     metadata: Mapping[str, str] | None,
     expire_in_s: float | None,
-    origins: Sequence[str] = (),
+    origins: Sequence[object] = (),
 ) -> dict[str, str]:
     """Return the query for the arguments of ``pin`` or ``add``.
 
@@ -58,8 +61,10 @@ def checked_query(
             "replication_factor_min": least,
             "replication_factor_max": most,
             EXPIRE_IN: lifetime_s and f"{lifetime_s:f}s",
-            "user_allocations": [checked_peer_id(each) for each in _texts("holders", holders)],
-            "origins": _texts("origins", origins),
+            "user_allocations": [checked_peer_id(each) for each in _items("holders", holders)],
+            "origins": [
+                checked_address("an item of origins", each) for each in _items("origins", origins)
+            ],
             "metadata": checked_metadata(metadata),
         }
     )
@@ -90,10 +95,10 @@ def _factors(replication: object) -> tuple[int, int]:
     )
 
 
-def _texts(argument: str, items: object) -> list[str]:
+def _items(argument: str, items: object) -> Sequence[object]:
     if isinstance(items, str) or not isinstance(items, Sequence):
         raise InvalidRequest(f"{argument} must be a list of str, not {type(items).__name__}")
-    return [checked_text(f"an item of {argument}", item) for item in items]
+    return items
 
 
 def checked_text(argument: str, value: object) -> str:
@@ -137,11 +142,17 @@ def checked_path(value: object) -> str:
 
 
 def checked_peer_id(value: object) -> str:
-    """Return the peer ID in ``value``, in its usual form."""
+    """Return the usual text of a peer ID, which may be given in any form that ``PeerID.of`` takes."""
     from keys.peer_id import PeerID
 
-    text = checked_text("a peer ID", value)
     try:
-        return str(PeerID.parse(text))
-    except ValueError as error:
-        raise InvalidRequest(f"{text!r:.80} is not a peer ID: {error}") from error
+        return str(PeerID.of(cast("PeerLike", value)))
+    except (TypeError, ValueError) as error:
+        raise InvalidRequest(f"{value!r:.80} is not a peer ID: {error}") from error
+
+
+def checked_address(argument: str, value: object) -> str:
+    """Return ``value`` as text if it is text or a ``Multiaddr``."""
+    from keys.peer_id import PeerMultiaddr
+
+    return checked_text(argument, str(value) if isinstance(value, PeerMultiaddr) else value)

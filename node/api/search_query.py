@@ -9,7 +9,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from node.api.errors import InvalidRequest
-from node.api.pin_query import checked_metadata, checked_text
+from node.api.pin_query import checked_metadata, checked_peer_id, checked_text
 
 SEARCH_PATH: Final = "/raft/search"
 """A route of its own, because a Go daemon or an earlier release would ignore a new option of a list."""
@@ -39,7 +39,7 @@ def search_query(
     name_prefix: str | None,
     ignore_case: bool,
     metadata: Mapping[str, str] | None,
-    holder: str | None,
+    holder: object,
     since: date | str | None,
     before: date | str | None,
     cursor: str | None,
@@ -49,7 +49,7 @@ def search_query(
         "name": name,
         "name_prefix": name_prefix,
         "ignore_case": "true" if ignore_case else None,
-        "holder": holder,
+        "holder": holder if holder is None or isinstance(holder, str) else checked_peer_id(holder),
         "since": _time_text("since", since),
         "before": _time_text("before", before),
         "cursor": cursor,

@@ -24,8 +24,9 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from keys.peer_id import PeerID
+from keys.peer_id import PeerID, PeerLike
 from node.consensus import conditional
+from node.consensus.arguments import checked, checked_pin, founder_multiaddrs, peer_multiaddr
 from node.consensus.bare_member import BareMember
 from node.consensus.forwarding import Forwarder, call_to_commit
 from node.consensus.history import History, history_of
@@ -89,15 +90,18 @@ class Consensus:
 
     An operation that returns was done. ``NoLeader``, ``NotLeader`` and ``ProposalRefused`` mean
     that it was definitely not done, and ``OutcomeUnknown`` that it may be done.
+
+    A peer may be given as a ``PeerID``, a libp2p ``ID``, a ``Multiaddr`` that ends in the ID, or as the
+    text of these. An argument of another kind raises ``TypeError`` or ``ValueError``, and changes nothing.
     """
 
     @classmethod
     @asynccontextmanager
     async def open(
         cls,
-        cluster_peers: Sequence[PeerID] | None,
+        cluster_peers: Sequence[PeerLike] | None,
         host: IHost,
-        data_folder: Path,
+        data_folder: Path | str,
         state: PinState | None = None,
         *,
         config: ConsensusConfig | None = None,
@@ -105,7 +109,7 @@ class Consensus:
         addresses: SwarmAddresses | None = None,
         member_file: MemberFile | None = None,
         serves_rpc: bool = True,
-        database: Path | None = None,
+        database: Path | str | None = None,
     ) -> AsyncIterator[Consensus]:
         """Take part in a cluster with the identity of ``host`` until the block ends.
 
@@ -118,7 +122,8 @@ class Consensus:
         Args:
             cluster_peers: the first voters of a new cluster, this peer included. Give every first
                 voter the same list; an empty one creates a cluster of one. With None this
-                peer waits until a cluster adds it. Ignored if ``data_folder`` has Raft data.
+                peer waits until a cluster adds it. If ``data_folder`` has Raft data, only the
+                addresses in the list are used.
             host: any py-libp2p host.
             data_folder: the folder for the log and the snapshots.
             state: the pinset before the first log entry, by default an empty one.
@@ -139,7 +144,8 @@ class Consensus:
                 If the disk fails later, the block is cancelled and this is raised.
 
         """
-        config = config or ConsensusConfig()
+        config = checked("config", config or ConsensusConfig(), ConsensusConfig)
+        data_folder = Path(data_folder)
         plain_host = PlainHost(host, dial)
         if addresses is None:
             peerstore_file = data_folder / "peerstore"
@@ -158,7 +164,7 @@ class Consensus:
             config=config,
             addresses=addresses,
             member_file=member_file,
-            database=database,
+            database=None if database is None else Path(database),
         ) as consensus:
             consensus.set_client(RpcClient(streams))
             if serves_rpc:
@@ -170,8 +176,8 @@ class Consensus:
     async def open_on(
         cls,
         transport: Transport,
-        cluster_peers: Sequence[PeerID] | None,
-        peer_id: PeerID,
+        cluster_peers: Sequence[PeerLike] | None,
+        peer_id: PeerLike,
         data_folder: Path,
         state: PinState | None = None,
         *,
@@ -186,8 +192,10 @@ class Consensus:
 
         This peer serves no RPC, and has no RPC client before :meth:`set_client`.
         """
-        consensus = cls(peer_id, config or ConsensusConfig(), addresses or NoAddresses())
-        state = state or PinState()
+        founders = None if cluster_peers is None else founder_multiaddrs(cluster_peers)
+        config = checked("config", config or ConsensusConfig(), ConsensusConfig)
+        consensus = cls(PeerID.of(peer_id), config, addresses or NoAddresses())
+        state = checked("state", state or PinState(), PinState)
         if database is not None:
             applied = consensus._membership.apply
             consensus._database = DatabaseFSM(database, state, applied, is_inline=sync_inline)
@@ -200,7 +208,7 @@ class Consensus:
                     partial(
                         consensus._run,
                         transport,
-                        cluster_peers,
+                        founders,
                         data_folder,
                         state,
                         fs=fs,
@@ -238,7 +246,7 @@ class Consensus:
     async def _run(
         self,
         transport: Transport,
-        cluster_peers: Sequence[PeerID] | None,
+        founders: Sequence[str] | None,
         data_folder: Path,
         state: PinState,
         *,
@@ -256,9 +264,10 @@ class Consensus:
                 self._cluster_store = folder.cluster or self._cluster_store
                 covered = [info.meta.index for info in folder.snapshots.list()]
                 self._opened_index = max([folder.log.last_index(), *covered])
-                if folder.is_fresh and cluster_peers is not None:
-                    first = first_configuration(cluster_peers, self.peer_id)
+                if folder.is_fresh and founders is not None:
+                    first = first_configuration(list(map(PeerID.of, founders)), self.peer_id)
                     folder.bootstrap(first, GoConfigurationCodec())
+                self._membership.remember_founders(founders or (), self.peer_id)
                 async with (
                     self._open_oplog(
                         folder, transport, state, sync_inline=sync_inline
@@ -319,9 +328,9 @@ class Consensus:
         """Return the members of the latest configuration, sorted."""
         return sorted(PeerID.parse(i) for i in self._running_oplog().raft.configuration().ids)
 
-    def is_trusted(self, peer: PeerID) -> bool:
+    def is_trusted(self, peer: PeerLike) -> bool:
         """Tell whether ``peer`` may change the cluster: it is a member or in ``trusted_peers``."""
-        server_id = ServerID(str(peer))
+        server_id = ServerID(str(PeerID.of(peer)))
         trusted = self._config.raft.trusted_peers or frozenset()
         return server_id in trusted or self._running_oplog().raft.is_member(server_id)
 
@@ -367,7 +376,7 @@ class Consensus:
 
         """
         raft = self._running_oplog().raft
-        await self._commit(LogOp.pin(pin), timeout_s, forwarded_by)
+        await self._commit(LogOp.pin(checked_pin(pin)), timeout_s, forwarded_by)
         if forwarded_by is None:
             self._unstored_pins.check(pin, raft.configuration().ids)
 
@@ -378,7 +387,7 @@ class Consensus:
 
         Arguments and errors are those of :meth:`log_pin`.
         """
-        await self._commit(LogOp.unpin(pin), timeout_s, forwarded_by)
+        await self._commit(LogOp.unpin(checked_pin(pin)), timeout_s, forwarded_by)
 
     async def log_if_unchanged(
         self, changes: Sequence[tuple[Pin | None, Pin | None]], *, timeout_s: float | None = None
@@ -496,13 +505,13 @@ class Consensus:
         deadline = trio.current_time() + (
             self._forwarder.default_timeout_s if timeout_s is None else timeout_s
         )
-        await roll_back(oplog, state, deadline)
+        await roll_back(oplog, checked("state", state, PinState), deadline)
 
     # -- members
 
     async def log_add_peer(
         self,
-        multiaddr: str,
+        multiaddr: PeerLike,
         *,
         timeout_s: float | None = None,
         forwarded_by: PeerID | None = None,
@@ -520,31 +529,37 @@ class Consensus:
             OutcomeUnknown: the peer may be a member; check :meth:`peers`.
 
         """
-        await self._membership.add(multiaddr, timeout_s=timeout_s, forwarded_by=forwarded_by)
+        await self._membership.add(
+            peer_multiaddr(multiaddr), timeout_s=timeout_s, forwarded_by=forwarded_by
+        )
 
     async def add_non_voter(
-        self, multiaddr: str, *, timeout_s: float | None = None, forwarded_by: PeerID | None = None
+        self,
+        multiaddr: PeerLike,
+        *,
+        timeout_s: float | None = None,
+        forwarded_by: PeerID | None = None,
     ) -> None:
         """As :meth:`log_add_peer`, but a new member gets no vote. A Go leader cannot do this."""
         await self._membership.add_non_voter(
-            multiaddr, timeout_s=timeout_s, forwarded_by=forwarded_by
+            peer_multiaddr(multiaddr), timeout_s=timeout_s, forwarded_by=forwarded_by
         )
 
     async def promote_peer(
-        self, peer: PeerID, *, timeout_s: float | None = None, forwarded_by: PeerID | None = None
+        self, peer: PeerLike, *, timeout_s: float | None = None, forwarded_by: PeerID | None = None
     ) -> None:
         """Make a member a voter once it has caught up. Errors are those of :meth:`log_add_peer`."""
-        await self._voters.promote(peer, timeout_s=timeout_s, forwarded_by=forwarded_by)
+        await self._voters.promote(PeerID.of(peer), timeout_s=timeout_s, forwarded_by=forwarded_by)
 
     async def demote_peer(
-        self, peer: PeerID, *, timeout_s: float | None = None, forwarded_by: PeerID | None = None
+        self, peer: PeerLike, *, timeout_s: float | None = None, forwarded_by: PeerID | None = None
     ) -> None:
         """Make a running Python member a non-voter. Errors are those of :meth:`log_add_peer`."""
-        await self._voters.demote(peer, timeout_s=timeout_s, forwarded_by=forwarded_by)
+        await self._voters.demote(PeerID.of(peer), timeout_s=timeout_s, forwarded_by=forwarded_by)
 
     async def log_rm_peer(
         self,
-        peer: PeerID,
+        peer: PeerLike,
         *,
         timeout_s: float | None = None,
         forwarded_by: PeerID | None = None,
@@ -555,7 +570,7 @@ class Consensus:
         :meth:`log_add_peer`. ``ChangeConflict`` means that the other voters could not go on without it.
         """
         await self._membership.remove(
-            peer, deletes_address=True, timeout_s=timeout_s, forwarded_by=forwarded_by
+            PeerID.of(peer), deletes_address=True, timeout_s=timeout_s, forwarded_by=forwarded_by
         )
 
     async def check_removal(
@@ -569,28 +584,28 @@ class Consensus:
 
     async def add_peer(
         self,
-        peer: PeerID,
+        peer: PeerLike,
         *,
         timeout_s: float | None = None,
         forwarded_by: PeerID | None = None,
     ) -> None:
         """Add ``peer``, whose address the leader knows (IPFS Cluster's ``AddPeer``)."""
-        await self.log_add_peer(f"/p2p/{peer}", timeout_s=timeout_s, forwarded_by=forwarded_by)
+        await self.log_add_peer(peer, timeout_s=timeout_s, forwarded_by=forwarded_by)
 
     async def rm_peer(
         self,
-        peer: PeerID,
+        peer: PeerLike,
         *,
         timeout_s: float | None = None,
         forwarded_by: PeerID | None = None,
     ) -> None:
         """Remove ``peer`` from the configuration (IPFS Cluster's ``RmPeer``)."""
         await self._membership.remove(
-            peer, deletes_address=False, timeout_s=timeout_s, forwarded_by=forwarded_by
+            PeerID.of(peer), deletes_address=False, timeout_s=timeout_s, forwarded_by=forwarded_by
         )
 
     async def transfer_leadership(
-        self, target: PeerID | None = None, *, timeout_s: float | None = None
+        self, target: PeerLike | None = None, *, timeout_s: float | None = None
     ) -> PeerID:
         """Transfer leadership from this peer to ``target``, or to the voter with the longest log.
 
@@ -602,7 +617,7 @@ class Consensus:
 
         """
         timeout_s = self._config.network_timeout_s if timeout_s is None else timeout_s
-        server_id = None if target is None else ServerID(str(target))
+        server_id = None if target is None else ServerID(str(PeerID.of(target)))
         raft = self._running_oplog().raft
         return PeerID.parse(await raft.leadership_transfer(server_id, timeout_s=timeout_s))
 

@@ -32,6 +32,7 @@ import msgspec
 import trio
 
 from keys.peer_id import PeerID
+from node.consensus.arguments import checked_pin
 from node.consensus.forwarding import Forwarder, call_to_commit
 from node.rpc.client import RemoteCall
 from node.rpc.limits import MAX_RPC_MESSAGE_BYTES
@@ -118,6 +119,9 @@ def _digest(stored: Pin | None) -> bytes:
 
 def write_of(expected: Pin | None, new: Pin | None) -> Write:
     """Encode a change. Raises ``ValueError`` if it is malformed."""
+    for pin in (expected, new):
+        if pin is not None:
+            checked_pin(pin)
     subject = new or expected
     if subject is None or not subject.cid or (expected and expected.cid != subject.cid):
         raise ValueError("a change needs an expected pin, a new pin, or both with the same CID")

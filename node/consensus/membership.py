@@ -128,6 +128,13 @@ class ClusterMembership:
             self._logged.discard(peer)
             self._addresses.forget(peer)
 
+    def remember_founders(self, multiaddrs: Sequence[str], own: PeerID) -> None:
+        """Store the addresses that a program has given for the other first voters."""
+        for multiaddr in multiaddrs:
+            _, peer, op = _parse(multiaddr)
+            if op is not None and peer != own:
+                self._addresses.remember(peer, op.multiaddr)
+
     async def log_missing_addresses(self) -> None:
         """While this peer leads, log the known addresses of members that have none in the log.
 
@@ -455,7 +462,7 @@ class ClusterMembership:
     async def _remove_at_go_leader(self, leader: PeerID, peer: PeerID, timeout_s: float) -> None:
         """Have ``leader`` remove ``peer``. A Go leader reports no error if it is not a member."""
         deadline = trio.current_time() + timeout_s
-        described = await self._describe(leader, timeout_s)
+        described = await self._describe(leader, timeout_s / 4)  # It waits for its IPFS daemon.
         if not described.error and str(peer) not in described.cluster_peers:
             raise NotAMember(f"{peer} is not a member of this cluster")
         call = RemoteCall(RM_PEER, encode_bytes(peer.multihash))

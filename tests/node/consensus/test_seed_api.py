@@ -34,6 +34,8 @@ BEYOND_THE_SEED = {
     "add_non_voter",
     "promote_peer",
     "demote_peer",
+    "check_removal",
+    "database",
 }
 """Of ``Consensus``: what the seed had nothing like."""
 
