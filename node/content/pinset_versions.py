@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from node.consensus import Consensus
 
 MAX_WRITTEN_PINS: Final = 50_000
-"""CIDs that a version remembers, at about 120 bytes each. After more writes, a comparison reads all pins."""
+"""Writes that a version remembers, at about 120 bytes each. After more, a comparison reads all pins."""
 LATEST_PINS: Final = 64
 """Latest pins that are remembered, so that one of them is likely to be still in the pinset."""
 _LOOKUP_PINS: Final = 64
@@ -42,6 +42,7 @@ class Version:
     state: PinState
     written: set[bytes] | None = None
     """The CIDs that were pinned or unpinned since; None if they are not known."""
+    writes: int = 0
 
 
 class Versions:
@@ -77,7 +78,8 @@ class Versions:
         for version in self._in_use:
             if version.written is not None:
                 version.written.update(op.subject.cid for op in change.ops or ())
-                if change.ops is None or len(version.written) > MAX_WRITTEN_PINS:
+                version.writes += len(change.ops or ())
+                if change.ops is None or version.writes > MAX_WRITTEN_PINS:
                     version.written = None
 
 

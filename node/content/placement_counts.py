@@ -43,9 +43,14 @@ class PlacementCounts:
             self._last = version, +counts
 
     def forget_outdated(self) -> None:
-        """Let go of a version whose changes are not known. It would only keep old pins alive."""
-        if self._last and self._last[0].written is None:
-            self._last = None
+        """Let go of a version whose changes are not known, or outnumber its pins.
+
+        It saves no work any more, and the database keeps all rows that were replaced since.
+        """
+        if self._last:
+            version = self._last[0]
+            if version.written is None or version.writes > max(len(version.state), PAGE_PINS):
+                self._last = None
 
 
 def _batches(counts: Counter[Placement]) -> Iterator[list[tuple[Placement, int]]]:

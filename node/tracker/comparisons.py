@@ -22,13 +22,14 @@ from functools import partial
 from itertools import chain
 from operator import itemgetter
 from pathlib import Path
-from typing import Final, TypeAlias
+from traceback import clear_frames
+from typing import TypeAlias
 
 import trio
 
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
-from node.tracker.histories import Histories
+from node.tracker.histories import AFTER_ALL_CIDS, Histories
 from node.tracker.interface import TrackerStatus
 from node.tracker.listed_pins import ListedPins
 from node.tracker.queues import Operations
@@ -41,8 +42,6 @@ from raft_over_libp2p.errors import StorageError
 
 logger = logging.getLogger(__name__)
 
-AFTER_ALL_CIDS: Final = b"\xff"
-"""A CID begins with the byte 0x01 or 0x12."""
 _Page: TypeAlias = Sequence[tuple[bytes, bytes]]
 
 
@@ -180,6 +179,8 @@ class Comparisons:
                     self._repaired_doubts = comparison.doubts
                 comparison.ended.set()
         except (IPFSError, StorageError) as error:
+            # Its frames refer to the comparison. That cycle would hold their pinset for a long time.
+            clear_frames(error.__traceback__)
             comparison.error = error
         finally:
             self._running = None

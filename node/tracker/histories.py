@@ -12,7 +12,7 @@ from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -26,6 +26,9 @@ from raft_over_libp2p.errors import NoState, StorageError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
+
+AFTER_ALL_CIDS: Final = b"\xff"
+"""A CID begins with the byte 0x01 or 0x12."""
 
 
 @dataclass(slots=True)
@@ -66,6 +69,8 @@ class Histories:
         self._is_entering = trio.Lock()
         self._first_pinset: PinState | None = None
         """The pinset at the first sync in this history, until the record was compared with it."""
+        self._no_pinset = PinState()
+        """Takes its place after :meth:`release_first_pinset`."""
 
     @asynccontextmanager
     async def open(self, record: Path, *, inline: bool) -> AsyncIterator[None]:
@@ -164,6 +169,24 @@ class Histories:
             if after == last:
                 return
             await trio.lowlevel.checkpoint()
+
+    async def release_first_pinset(self) -> None:
+        """Let the recorded pins of the first pinset join now, because the daemon cannot be compared.
+
+        The database keeps all rows that are replaced while that pinset is held. Entries that
+        :meth:`search` finds later are leftovers if their pins were removed meanwhile.
+        """
+        first, after = self._first_pinset, b""
+        if first is None or first is self._no_pinset:
+            return
+        while page := self.record.outlines(after, AFTER_ALL_CIDS):
+            after = page[-1][0]
+            if pins := [pin for cid, is_plain in page if not is_plain and (pin := first.get(cid))]:
+                entries = self.record.entries([pin.cid for pin in pins])
+                await self._join([pin for pin in pins if self._must_join(entries.get(pin.cid))])
+            await trio.lowlevel.checkpoint()
+        if self._first_pinset is first:
+            self._first_pinset = self._no_pinset
 
     def end_sorting(self, first: PinState | None) -> None:
         """Note that :meth:`sort` has covered all CIDs."""

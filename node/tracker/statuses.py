@@ -19,8 +19,9 @@ from node.errors import IPFSError
 from node.ipfs.daemon import HeldPin, IPFSDaemon, short_question
 from node.rpc.peer_description import IPFSDescription
 from node.tracker import limits
-from node.tracker.comparisons import AFTER_ALL_CIDS, Comparisons
+from node.tracker.comparisons import Comparisons
 from node.tracker.custody import Custody, covers
+from node.tracker.histories import AFTER_ALL_CIDS
 from node.tracker.interface import QUEUED, USUAL, PinInfo, TrackerStatus
 from node.tracker.operations import Operation
 from node.tracker.queues import Operations

@@ -273,6 +273,8 @@ class IPFSTracker:
                 self._resume(with_unpins=True)
             except (IPFSError, StorageError) as error:
                 self._report_outage(error)
+                with suppress(StorageError):  # The next turn tries again.
+                    await self.custody.histories.release_first_pinset()
             await trio.sleep(limits.IPFS_CHECK_INTERVAL_S)
 
     async def _check_daemon(self) -> None:

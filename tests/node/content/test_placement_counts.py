@@ -62,3 +62,22 @@ async def test_counts_follow_random_writes(
             differing = sum(version.state.get(pin.cid) != later.state.get(pin.cid) for pin in PINS)
             assert differing == sum(map(len, changed_pins(version, later)))
         nursery.cancel_scope.cancel()
+
+
+async def test_member_that_stops_counting_lets_go_of_its_last_pinset(autojump_clock) -> None:
+    """The same few pins are written again and again, so the set of written CIDs stays small."""
+    rng, consensus, counts = Random(1), Consensus(), PlacementCounts()
+    versions, held = Versions(consensus), []
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(versions.run)
+        await trio.sleep(1)
+        list(counts.count(versions.now()))
+        for _ in range(3):
+            for _ in range(100):
+                consensus._log(LogOp.pin(rng.choice(PINS)), None)
+            versions.now()
+            counts.forget_outdated()
+            held.append(len(versions._in_use))
+        nursery.cancel_scope.cancel()
+
+    assert held == [1, 1, 0]

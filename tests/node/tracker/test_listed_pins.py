@@ -7,7 +7,8 @@ from random import Random
 import pytest
 
 from node.tracker import limits
-from node.tracker.comparisons import AFTER_ALL_CIDS, _side_by_side
+from node.tracker.comparisons import _side_by_side
+from node.tracker.histories import AFTER_ALL_CIDS
 from node.tracker.listed_pins import ListedPins
 from pinstate.cid import identity_multiaddr_cid, raw_sha256_cid
 from pinstate.pin import Pin, PinMode
