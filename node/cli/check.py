@@ -1,14 +1,18 @@
-"""``raft-node check``: compare the pinsets of all members, and repair what Go peers mixed up.
+"""``raft-node check``: compare the pinsets of all members, and make them equal again.
 
 A Go peer decodes each log entry over the previous one. A field that the entry lacks keeps the value
 of another pin, and this value depends on when the peer was started. So where two members disagree
 about a field of the same entry, the entry had no such field, and the right value is the empty one.
+
+An entry replaces its pin on all members. So writing each pin that differs once more cures any difference.
 """
 
 from __future__ import annotations
 
+import math
+import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -23,6 +27,7 @@ from node.cli.pin_list import send
 from node.cli.status import get_status, time_for_pinset_s
 from node.errors import ExitCode, NodeError
 from node.escaping import json_text
+from pinstate.pin_json import pin_from_json
 
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
@@ -36,16 +41,22 @@ _ONLY_KNOWN_OF_PYTHON_PEERS: Final = "expire_at"
 
 @click.command("check")
 @click.option("--repair", is_flag=True, help="Write pins again that have fields of other pins.")
+@click.option("--merge", is_flag=True, help="Give all members the pins that any Python member has.")
 @api_options
-def check_command(options: Options, *, repair: bool) -> None:
+def check_command(options: Options, *, repair: bool, merge: bool) -> None:
     """Compare the contacted peer's pinset with those of all other members.
 
     A Go peer may give a pin the name, the metadata or the expiry of another pin. --repair removes such
     values where members disagree about them. It skips pins that change meanwhile.
 
+    --merge writes each pin that differs between Python members again, in its newest version. It removes no
+    pin, so a removed pin that one member has kept returns.
+
     Go peers do not tell all fields of their pins. Exit code 1 if pinsets differ, or if a member could
     not be compared.
     """
+    if repair and merge:
+        raise click.UsageError("give --repair first, and --merge in a second run")
     with options.client() as client, open_differences() as found:
         members = _compare(client, found)
         if found.count_pins():
@@ -55,11 +66,17 @@ def check_command(options: Options, *, repair: bool) -> None:
             members = _compare(client, found)
         _print(members, found, is_json=options.is_json)
         left, mixed_up = found.count_pins(), sum(1 for _ in _corrected(found))
+        mergeable = sum(1 for lines in found.by_pin() if _of_python_members(lines, members))
         if repair and mixed_up:
-            _repair(client, members, found, mixed_up)
+            _write(client, _corrected(found, _python_leader(client, members)), mixed_up)
             left -= mixed_up
+        elif merge and mergeable:
+            _write(client, _merged(found, members, _python_leader(client, members)), mergeable)
+            left -= mergeable
         elif mixed_up and not options.is_json:
             click.echo(f"`raft-node check --repair` can correct {mixed_up} of them", err=True)
+        elif mergeable and not options.is_json:
+            click.echo(f"`raft-node check --merge` can write {mergeable} of them again", err=True)
     if left or any(member["error"] for member in members.values()):
         click.get_current_context().exit(ExitCode.NOT_DONE)
 
@@ -97,13 +114,32 @@ def _corrected(found: Differences, leader: str = "") -> Iterator[PinFields]:
             yield pin
 
 
-def _repair(client: JSONClient, members: _Members, found: Differences, count: int) -> None:
-    """Write the ``count`` mixed-up pins among ``found`` again.
+def _merged(found: Differences, members: _Members, leader: str = "") -> Iterator[PinFields]:
+    """Yield the version to keep of each pin that differs between Python members.
 
-    Raises:
-        NodeError: the leader is a Go peer, which would mix up fields again; or a pin was refused.
-
+    Each one names the pin that it is to replace, as the ``leader`` has it.
     """
+    for lines in found.by_pin():
+        if there := _of_python_members(lines, members):
+            here = lines[0]["here"]
+            pin = max(filter(None, (here, *there.values())), key=_precedence)
+            yield pin | {"expected": there.get(leader, here), "is_exact": True}
+
+
+def _of_python_members(lines: Sequence[Mapping[str, Any]], members: _Members) -> dict[str, Any]:
+    """Return the pins in ``lines`` by member. Those of Go members are incomplete, and are left out."""
+    return {line["peer"]: line["there"] for line in lines if _is_python(members[line["peer"]])}
+
+
+def _precedence(pin: Mapping[str, Any]) -> tuple[bool, int, float, int]:
+    """Prefer a recursive pin, then the newest one, and then the one that keeps more content."""
+    version = pin_from_json(pin)
+    holders = sys.maxsize if version.is_everywhere else len(version.allocations or ())
+    return bool(version.max_depth), version.timestamp or 0, version.expire_at or math.inf, holders
+
+
+def _python_leader(client: JSONClient, members: _Members) -> str:
+    """Return the leader's ID. Raises ``NodeError`` for a Go peer, which would mix up fields again."""
     status = get_status(client)
     leader_id = (status["leader"] or "") if status else ""
     leader = members.get(leader_id)
@@ -112,9 +148,14 @@ def _repair(client: JSONClient, members: _Members, found: Differences, count: in
             "the leader is a Go peer, which would write wrong fields again. Run this command while a "
             "Python peer leads: see `raft-node status`"
         )
-    refused, rest = 0, _corrected(found, leader_id)
+    return leader_id
+
+
+def _write(client: JSONClient, pins: Iterator[PinFields], count: int) -> None:
+    """Write ``count`` pins again. Raises ``NodeError`` if one was refused."""
+    refused = 0
     with progress_bar(count) as advance:
-        while batch := list(islice(rest, limits.MAX_CLIENT_LIST_PINS)):
+        while batch := list(islice(pins, limits.MAX_CLIENT_LIST_PINS)):
             refused += send(client, "POST", batch)
             advance(len(batch))
     if refused:

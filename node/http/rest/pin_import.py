@@ -2,7 +2,8 @@
 
 A CID that is pinned already keeps the options that neither its line nor the URL names. A line with a
 ``type`` is a whole pin, and replaces all options. A line with ``"expected": PIN`` is written only if the
-leader still has exactly that pin, and keeps its holders.
+leader still has exactly that pin, and keeps its holders. With ``"is_exact": true`` too, the pin is written as
+it is, of any type, and ``expected`` is null if the leader must lack the pin.
 """
 
 from __future__ import annotations
@@ -35,6 +36,9 @@ class PinImport:
     async def add(self, fields: JSONObject, timeout_s: float) -> None:
         """Add the pin of one line."""
         self._pins.check_may_write()
+        if fields.get("is_exact") is True:
+            await self._write_exact(fields, timeout_s)
+            return
         deadline = trio.current_time() + timeout_s
         pin = pin_of_json(fields, self._options, now_ns=time.time_ns())
         if self._keeps_options(fields):
@@ -62,5 +66,20 @@ class PinImport:
         if old.is_everywhere != pin.is_everywhere:
             raise APIError(409, "the pin would need other holders; add it again with its options")
         new = pin.replace(allocations=() if pin.is_everywhere else old.allocations)
+        await self._write_over(old, new, timeout_s)
+
+    async def _write_exact(self, fields: JSONObject, timeout_s: float) -> None:
+        if "expected" not in fields or not fields.get("type"):
+            raise APIError(400, "a line with is_exact needs a whole pin, and the field expected")
+        with bad_request("error decoding the pin or the expected pin"):
+            new = pin_from_json(fields)
+            old = None if fields["expected"] is None else pin_from_json(fields["expected"])
+        if not new.cid or (old and old.cid != new.cid):
+            raise APIError(400, "the pin needs a CID, and the expected pin must have the same one")
+        if old and old.max_depth and not new.max_depth:
+            raise APIError(409, "a recursive pin cannot become a direct one; unpin it first")
+        await self._write_over(old, new, timeout_s)
+
+    async def _write_over(self, old: Pin | None, new: Pin, timeout_s: float) -> None:
         if not all(await self._consensus.log_if_unchanged([(old, new)], timeout_s=timeout_s)):
             raise APIError(409, "the pin was written or removed meanwhile, and stays as it is now")

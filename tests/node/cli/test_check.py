@@ -108,7 +108,9 @@ def test_member_that_cannot_be_compared_makes_the_check_fail(run: Run, daemon: F
     assert "not compared: connection refused" in ran.out
 
 
-def repair(run: Run, daemon: FakeDaemon, *lines: object, leader: str = A) -> tuple[int, str]:
+def repair(
+    run: Run, daemon: FakeDaemon, *lines: object, leader: str = A, flag: str = "--repair"
+) -> tuple[int, str]:
     def accept(request: Request) -> Answer:
         return ndjson(*({"cid": "", "error": ""} for _ in request.body.splitlines()))
 
@@ -117,7 +119,7 @@ def repair(run: Run, daemon: FakeDaemon, *lines: object, leader: str = A) -> tup
         "GET /raft/status": ndjson({"leader": leader}),
         "POST /pins": accept,
     }
-    ran = run("--host", daemon.url, "check", "--repair")
+    ran = run("--host", daemon.url, "check", flag)
     return ran.code, ran.err
 
 
@@ -168,3 +170,34 @@ def test_repair_expects_the_pin_as_the_leader_has_it(
     repair(run, daemon, member(B, ALL), change, leader=leader)
 
     assert [pin(CID_V0, name=name)] == [found["expected"] for found in written(daemon)]
+
+
+OLD, NEW = (pin(CID_V0, timestamp=f"{year}-01-01T00:00:00Z") for year in (2025, 2026))
+
+
+@pytest.mark.parametrize(
+    ("here", "there", "kept"),
+    [
+        (OLD, None, OLD),
+        (None, OLD, OLD),
+        (OLD, NEW, NEW),
+        (NEW, OLD, NEW),
+        (OLD, NEW | {"max_depth": 0}, OLD),
+        (OLD | {"max_depth": 0}, OLD, OLD),
+    ],
+)
+@pytest.mark.parametrize("leader", [A, B])
+def test_merge_writes_the_version_that_loses_no_content(
+    run: Run, daemon: FakeDaemon, here: Any, there: Any, kept: Any, leader: str
+) -> None:
+    lines = member(B, ALL), differing(B, here, there)
+    code, _ = repair(run, daemon, *lines, leader=leader, flag="--merge")
+
+    expected = here if leader == A else there
+    assert (0, [kept | {"expected": expected, "is_exact": True}]) == (code, written(daemon))
+
+
+def test_merge_writes_no_pin_of_a_go_member(run: Run, daemon: FakeDaemon) -> None:
+    code, _ = repair(run, daemon, member(C, OF_GO), differing(C, None, OLD), flag="--merge")
+
+    assert (1, []) == (code, written(daemon))

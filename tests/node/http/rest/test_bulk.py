@@ -274,6 +274,41 @@ async def test_correction_does_not_undo_a_later_write(tmp_path: Path, stored: Pi
     assert _as_stored(stored if error else _STORED.replace(name="")) == pin
 
 
+@pytest.mark.parametrize("stored", [None, _STORED])
+@pytest.mark.parametrize("expected", [None, _STORED])
+async def test_exact_line_is_written_as_it_is_over_the_expected_pin(
+    tmp_path: Path, stored: Pin | None, expected: Pin | None
+) -> None:
+    shard = _STORED.replace(type=PinType.SHARD, max_depth=1, allocations=(THIRD.multihash,))
+    fields = {"expected": expected and pin_to_json(expected), "is_exact": True}
+
+    error, pin = await _import_over(stored, tmp_path, pin_to_json(shard) | fields)
+
+    assert (stored != expected) == ("meanwhile" in error)
+    assert _as_stored(stored if error else shard) == pin
+
+
+@pytest.mark.parametrize(
+    ("changes", "named"),
+    [
+        ({"type": None}, "needs a whole pin"),
+        ({"cid": CID_V1}, "must have the same one"),
+        ({"expected": 5}, "error decoding"),
+        ({"max_depth": 0}, "cannot become a direct one"),
+    ],
+)
+async def test_malformed_exact_line_changes_nothing(
+    tmp_path: Path, changes: dict[str, object], named: str
+) -> None:
+    seen = pin_to_json(_STORED)
+
+    error, pin = await _import_over(
+        _STORED, tmp_path, seen | {"expected": seen, "is_exact": True} | changes
+    )
+
+    assert (True, _as_stored(_STORED)) == (named in error, pin)
+
+
 async def test_bare_cid_keeps_a_pin_that_this_peer_has_not_applied_yet(tmp_path: Path) -> None:
     consensus = Consensus(unseen=PinState([_STORED]))
 
