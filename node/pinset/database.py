@@ -87,6 +87,8 @@ class Head(msgspec.Struct, frozen=True):
     crc_sum: int
     last_created_ms: int
     position: Position
+    digest: bytes = b""
+    """See :mod:`node.pinset.digest`. Empty if 0.3 wrote this head."""
 
 
 class Database:

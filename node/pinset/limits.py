@@ -35,3 +35,9 @@ PROGRESS_INTERVAL_S: Final = 10.0
 """Between two lines in the log while a database is built."""
 MAX_AHEAD_MS: Final = 24 * 3600 * 1000
 """A later timestamp does not count for ``created``. All pins after it would otherwise have its date."""
+CHECKPOINT_ENTRIES: Final = 128
+"""Entries between two checkpoints that all members make. Releases must agree on this number."""
+SHARED_CHECKPOINTS: Final = 256
+"""Two busy members can be compared while they are at most 32 768 entries apart."""
+LAST_CHECKPOINTS: Final = 32
+"""Checkpoints of the latest batches. With few writes, members apply the same batches."""

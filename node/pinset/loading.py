@@ -12,6 +12,7 @@ import sqlite3
 import time
 from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
+from itertools import starmap
 from pathlib import Path
 from secrets import token_hex
 from typing import Final
@@ -29,6 +30,7 @@ from node.pinset.database import (
     storage_error,
     write_head,
 )
+from node.pinset.digest import digest_of, pin_hash
 from node.pinset.terms import terms_of
 from node.pinset.writer import latest_believed_ms
 from pinstate import pin_pb2
@@ -88,15 +90,15 @@ def load(
     """
     path = folder / f"{token_hex(8)}{SUFFIX}"
     unsorted = path.with_suffix(".unsorted")
-    progress = _Progress(check)
+    progress = _Progress(check, "building the database of the pinset")
     try:
         folder.mkdir(mode=0o700, exist_ok=True)
         with closing(sqlite3.connect(path, isolation_level=None)) as connection:
             connection.execute("ATTACH ? AS unsorted", (str(unsorted),))
             connection.executescript(_SETUP)
-            _store_unsorted(connection, pins, progress)
+            hash_sum = _store_unsorted(connection, pins, progress)
             connection.set_progress_handler(progress.report, _STEPS_BETWEEN_CHECKS)
-            head = _sort(connection, progress)
+            head = _sort(connection, hash_sum, progress)
             connection.execute("COMMIT")
         with path.open("rb") as file:
             os.fsync(file.fileno())
@@ -117,9 +119,20 @@ def load(
             unsorted.unlink()
 
 
+def read_digest(database: Database, check: Callable[[], None]) -> bytes:
+    """Compute the digest from all rows. ``check`` is as in :func:`load`. Raises ``StorageError``."""
+    progress, hash_sum = _Progress(check, "computing the digest of the pinset"), 0
+    for page in database.newest().pages():
+        hash_sum += sum(starmap(pin_hash, page))
+        progress.pins += len(page)
+        progress.report()
+    return digest_of(hash_sum)
+
+
 def _store_unsorted(
     connection: sqlite3.Connection, pins: Iterable[tuple[bytes, bytes]], progress: _Progress
-) -> None:
+) -> int:
+    """Return the sum of the pins' hashes."""
     records: list[tuple[object, ...]] = []
     terms: list[tuple[object, ...]] = []
     parse = pin_pb2.Pin.FromString
@@ -132,7 +145,7 @@ def _store_unsorted(
         records.clear()
         terms.clear()
 
-    size_bytes = 0
+    size_bytes = hash_sum = 0
     for n, (cid, value) in enumerate(pins):
         message = parse(value)
         second = message.timestamp
@@ -142,14 +155,16 @@ def _store_unsorted(
         records.append((n, second, bytearray(cid), crc32(cid + value), bytearray(value)))
         for term in terms_of(message):
             terms.append((n, bytearray(term)))  # noqa: PERF401 - a comprehension is slower
+        hash_sum += pin_hash(cid, value)
         size_bytes += len(value)
         if len(records) == _BATCH_PINS or size_bytes > limits.PAGE_BYTES:
             store()
             size_bytes = 0
     store()
+    return hash_sum
 
 
-def _sort(connection: sqlite3.Connection, progress: _Progress) -> Head:
+def _sort(connection: sqlite3.Connection, hash_sum: int, progress: _Progress) -> Head:
     progress.is_sorting = True
     parameters = {"latest_s": latest_believed_ms() // 1000}
     try:
@@ -158,17 +173,19 @@ def _sort(connection: sqlite3.Connection, progress: _Progress) -> Head:
     except sqlite3.IntegrityError:  # No peer writes a CID twice, so this is not checked first.
         for statement in (_DROP_REPEATED, *_SORTS):
             connection.execute(statement, parameters)
+        hash_sum = sum(starmap(pin_hash, connection.execute("SELECT cid, value FROM pins")))
     count, crc_sum, last_created_ms = connection.execute(
         "SELECT count(*), ifnull(sum(crc), 0), ifnull(max(created), 0) FROM pins"
     ).fetchone()
-    return Head(FORMAT, 0, count, crc_sum, last_created_ms, Position())
+    return Head(FORMAT, 0, count, crc_sum, last_created_ms, Position(), digest_of(hash_sum))
 
 
 class _Progress:
-    """Tells the operator about a load that takes long."""
+    """Tells the operator about work that takes long."""
 
-    def __init__(self, check: Callable[[], None]) -> None:
+    def __init__(self, check: Callable[[], None], work: str) -> None:
         self.pins = 0
+        self._work = work
         self.is_sorting = False
         self._check = check
         self._began = self._reported = time.monotonic()
@@ -178,7 +195,7 @@ class _Progress:
         if (now := time.monotonic()) - self._reported >= limits.PROGRESS_INTERVAL_S:
             self._reported = now
             step = "sorting %d pins" if self.is_sorting else "%d pins are read"
-            logger.info("building the database of the pinset: %s", step % self.pins)
+            logger.info("%s: %s", self._work, step % self.pins)
 
     def end(self) -> None:
         if self.pins:

@@ -17,7 +17,6 @@ Invariants:
 from __future__ import annotations
 
 import logging
-from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from functools import partial
@@ -26,6 +25,7 @@ from pathlib import Path
 from typing import TypeVar, cast
 
 import trio
+from msgspec import structs
 
 from node.pinset import limits
 from node.pinset.database import (
@@ -36,8 +36,9 @@ from node.pinset.database import (
     delete,
     storage_error,
 )
+from node.pinset.digest import Checkpoint, is_shared
 from node.pinset.index import DatabaseIndex
-from node.pinset.loading import SUFFIX, load
+from node.pinset.loading import SUFFIX, load, read_digest
 from node.pinset.stored_state import StoredPinState
 from node.pinset.writer import Unwritten, Writer
 from pinstate.log_op import LogOp, OpCodec
@@ -51,7 +52,7 @@ from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.interface import LogStore
 from raft_over_libp2p.storage.recovery import load_initial_state
 from raft_over_libp2p.transport.interface import Transport
-from raft_over_libp2p.types import Index, Term
+from raft_over_libp2p.types import Index, LogEntry, Term
 from raft_over_libp2p.wire.configuration import GoConfigurationCodec
 
 logger = logging.getLogger(__name__)
@@ -83,6 +84,21 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
         self._write_error: StorageError | None = None
         self._is_due = trio.Event()
         self._one_writer = trio.CapacityLimiter(1)
+
+    @property
+    def checkpoints(self) -> Sequence[Checkpoint]:
+        """Recent digests of the stored pins, oldest first. An inconsistent pinset has none."""
+        return self._writer.checkpoints if self.inconsistent_since is None else ()
+
+    @property
+    def is_disk_full(self) -> bool:
+        """Whether the latest transaction failed for lack of space. Its changes wait in memory."""
+        return isinstance(self._write_error, DiskFull)
+
+    @property
+    def path(self) -> Path:
+        """The file of the current pinset."""
+        return self._writer.database.path
 
     # -- starting and stopping
 
@@ -150,6 +166,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
                     try:
                         database = on_error.enter_context(closing(Database(path)))
                         _check(database, self._log_id, stores.log, start)
+                        _check_digest(database, self._check_cancelled)
                     except DatabaseDamaged as error:
                         logger.warning("%s. It is only a cache, and is deleted", error)
                         on_error.close()
@@ -225,7 +242,23 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
             return work()
         return await trio.to_thread.run_sync(work, limiter=self._one_writer)
 
+    def _check_cancelled(self) -> None:
+        if not self._is_inline:
+            trio.from_thread.check_cancelled()
+
     # -- entries
+
+    def apply(self, entries: Sequence[LogEntry]) -> Sequence[PinState]:
+        """Apply ``entries``, and end a step at each checkpoint that the members share."""
+        start = 0
+        for end, entry in enumerate(entries, 1):
+            if is_shared(entry.index):
+                super().apply(entries[start:end])
+                self.reached(entry.index, entry.term)
+                start = end
+        if start < len(entries):
+            super().apply(entries[start:])
+        return [self.state] * len(entries)
 
     def reached(self, index: Index, term: Term) -> None:
         is_consistent = self.inconsistent_since is None
@@ -265,9 +298,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
         return self._load(read_records(chunks))
 
     def _load(self, pins: Iterable[tuple[bytes, bytes]]) -> PinState:
-        if self._is_inline:
-            return self._state_of(load(self._folder, pins))
-        return self._state_of(load(self._folder, pins, trio.from_thread.check_cancelled))
+        return self._state_of(load(self._folder, pins, self._check_cancelled))
 
     def _state_of(self, database: Database) -> PinState:
         state = StoredPinState(database.newest())  # First: a file without a state is deleted.
@@ -310,7 +341,7 @@ def _stored(state: PinState) -> StoredPinState:
 
 
 def _check(database: Database, log_id: str, log: LogStore, start: tuple[Index, Term]) -> None:
-    """Check invariant 1, and a small database as a whole. ``start`` is the end of the newest snapshot."""
+    """Check invariant 1, and the structure of a small database. ``start`` ends the newest snapshot."""
     position = database.head.position
     index = Index(position.index)
     if position.log_id != log_id:
@@ -321,10 +352,27 @@ def _check(database: Database, log_id: str, log: LogStore, start: tuple[Index, T
         raise database.damaged(f"its entry {index} does not follow the snapshot in this log")
     if not position.is_consistent:  # This release may know the entry.
         raise database.damaged("an entry could not be applied to it")
-    if database.path.stat().st_size <= limits.MAX_VERIFIED_BYTES:
-        if (report := database.read("PRAGMA quick_check(1)")[0][0]) != "ok":
-            raise database.damaged(" ".join(report.split()))
-        deque(database.newest().pages(), maxlen=0)
+    if _is_small(database) and (report := database.read("PRAGMA quick_check(1)")[0][0]) != "ok":
+        raise database.damaged(" ".join(report.split()))
+
+
+def _check_digest(database: Database, check_cancelled: Callable[[], None]) -> None:
+    """Read all pins of a small database, and of one without a digest, which gets one."""
+    stored = database.head.digest
+    if not stored:
+        digest = read_digest(database, check_cancelled)
+        database.head = structs.replace(database.head, digest=digest)
+        with (
+            suppress(DiskFull),
+            closing(Writer(database)) as writer,
+        ):  # The next write stores it, too.
+            writer.write(0, is_durable=True)
+    elif _is_small(database) and stored != read_digest(database, check_cancelled):
+        raise database.damaged("its pins do not match its digest")
+
+
+def _is_small(database: Database) -> bool:
+    return database.path.stat().st_size <= limits.MAX_VERIFIED_BYTES
 
 
 def _discard(writer: Writer) -> None:

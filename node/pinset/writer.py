@@ -5,7 +5,7 @@ Invariants:
 1. A transaction holds whole steps in their order, and the position of the last one. So after any crash
    the database is the pinset at its position.
 2. A step leaves the queue only when it is written. After an error, the next call repeats it.
-3. ``created`` depends on the order of the changes, and not on how they are divided into transactions.
+3. ``created`` and the digest do not depend on how the changes are divided into transactions.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import sqlite3
 import threading
 import time
 from collections import deque
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 from zlib import crc32
@@ -23,6 +23,7 @@ from msgspec import structs
 
 from node.pinset import limits
 from node.pinset.database import Database, Head, Position, Version, execute_rows, write_head
+from node.pinset.digest import Checkpoint, digest_of, latest_checkpoints, pin_hash
 from node.pinset.search import Hit
 from node.pinset.terms import terms_of
 from pinstate import pin_pb2
@@ -80,6 +81,10 @@ class Writer:
 
     def __init__(self, database: Database) -> None:
         self.database = database
+        position, digest = database.head.position, database.head.digest
+        self.checkpoints: Sequence[Checkpoint] = ()
+        """The digests after some of the written steps, oldest first."""
+        self._publish([Checkpoint(position.index, position.term, digest)])
         self.added_steps = self.written_steps = 0
         self._added_bytes = self._written_bytes = 0
         self._steps: deque[_Step] = deque()
@@ -114,7 +119,7 @@ class Writer:
                 while self.written_steps < steps:
                     self._write_batch()
                 if is_durable:
-                    self._transact([], self.database.head.position, synchronous="FULL")
+                    self._transact([_Step((), self.database.head.position, 0)], synchronous="FULL")
             except sqlite3.Error as error:
                 raise self.database.error_of(error) from error
 
@@ -122,7 +127,7 @@ class Writer:
         """Return what the queue would change, without writing it. Raises ``StorageError``."""
         database = self.database
         with self._is_writing:
-            changes = [change for step in self._steps.copy() for change in step.changes]
+            changes = _changes_of(self._steps.copy())
             old, cids = dict[bytes, _Row](), {change.cid for change in changes}
             for cid in cids:
                 old |= self._rows_of(database.read("SELECT * FROM pins WHERE cid = ?", cid))
@@ -152,17 +157,16 @@ class Writer:
             steps.append(self._steps[place])
             if steps[-1].total_bytes - self._written_bytes >= limits.WRITE_BATCH_BYTES:
                 break
-        changes = [change for step in steps for change in step.changes]
-        self._transact(changes, steps[-1].position, synchronous="NORMAL")
-        if changes:
+        self._transact(steps, synchronous="NORMAL")
+        if changes := _changes_of(steps):
             self._written.append((self.database.newest(), changes))
         for _ in steps:
             self._steps.popleft()
         self._written_bytes = steps[-1].total_bytes
         self.written_steps += len(steps)
 
-    def _transact(self, changes: Sequence[Change], position: Position, *, synchronous: str) -> None:
-        database = self.database
+    def _transact(self, steps: Sequence[_Step], *, synchronous: str) -> None:
+        database, changes = self.database, _changes_of(steps)
         if self._is_closed:
             raise StorageError(f"{database.path} cannot be written, because its peer has stopped")
         if self._connection is None:
@@ -172,12 +176,14 @@ class Writer:
         connection.executescript(f"PRAGMA synchronous = {synchronous}; BEGIN IMMEDIATE")
         try:
             head = structs.replace(
-                database.head, version=database.head.version + 1, position=position
+                database.head, version=database.head.version + 1, position=steps[-1].position
             )
             oldest = database.oldest_in_use()
             purged = head.version if oldest is None else oldest, len(changes) + _PURGE_ROWS
             connection.execute(_PURGE, purged)
-            head = self._change(connection, changes, head)
+            head, old = self._change(connection, changes, head)
+            checkpoints = _checkpoints_after(old, steps, head.digest)
+            head = structs.replace(head, digest=checkpoints[-1].digest)
             write_head(connection, head)
             connection.execute("COMMIT")
         except BaseException:
@@ -185,10 +191,17 @@ class Writer:
                 connection.execute("ROLLBACK")
             raise
         database.head = head
+        self._publish(checkpoints)
+
+    def _publish(self, checkpoints: Sequence[Checkpoint]) -> None:
+        # A file that was built from a snapshot has index 0 until it learns its position.
+        placed = [each for each in checkpoints if each.log_index]
+        self.checkpoints = latest_checkpoints(self.checkpoints, placed)
 
     def _change(
         self, connection: sqlite3.Connection, changes: Sequence[Change], head: Head
-    ) -> Head:
+    ) -> tuple[Head, Mapping[bytes, _Row]]:
+        """Write ``changes``. Return the new head, and the rows that were replaced."""
         cids = [(cid,) for cid in {change.cid for change in changes}]
         found = execute_rows(connection, "SELECT * FROM pins WHERE cid IN ({})", cids)
         old = self._rows_of(found)
@@ -210,18 +223,38 @@ class Writer:
             ("INSERT INTO terms {}", sorted(new_terms - old_terms)),
         ):
             execute_rows(connection, statement, rows)
-        return structs.replace(
+        head = structs.replace(
             head,
             count=head.count + len(new) - len(old),
             crc_sum=head.crc_sum + sum(row[3] for row in pins) - sum(row[3] for row in found),
             last_created_ms=last_created_ms,
         )
+        return head, old
 
 
 _parse: Final = pin_pb2.Pin.FromString
 # Directly after IN, a list of pairs would make SQLite scan the table.
 _DELETE_TERMS: Final = "DELETE FROM terms WHERE (term, created) IN (SELECT * FROM ({}))"
 _DELETE_TIMES: Final = "DELETE FROM times WHERE created IN (SELECT column1 FROM ({}))"
+
+
+def _changes_of(steps: Iterable[_Step]) -> list[Change]:
+    return [change for step in steps for change in step.changes]
+
+
+def _checkpoints_after(
+    old: Mapping[bytes, _Row], steps: Sequence[_Step], digest: bytes
+) -> list[Checkpoint]:
+    """Return a checkpoint for each step. ``old`` and ``digest`` are of the file before the first one."""
+    hashes = {cid: pin_hash(cid, row.value) for cid, row in old.items()}
+    hash_sum, checkpoints = int.from_bytes(digest), []
+    for changes, position, _ in steps:
+        for cid, value, _ in changes:
+            new = 0 if value is None else pin_hash(cid, value)
+            hash_sum += new - hashes.get(cid, 0)
+            hashes[cid] = new
+        checkpoints.append(Checkpoint(position.index, position.term, digest_of(hash_sum)))
+    return checkpoints
 
 
 def _rows_after(
