@@ -37,13 +37,30 @@ groups:
           summary: "{{ $labels.peer }} in {{ $labels.job }} lags by {{ $value | humanizeDuration }}"
           description: "It is down, its disk is full or slow, or it receives a snapshot. `raft-node status` tells why."
 
+      - alert: RaftPinsetsDiffer
+        expr: raft_pinset_differs == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "The pinsets of {{ $labels.instance }} and {{ $labels.peer }} differ"
+          description: "`raft-node check` shows the pins, and `raft-node check --merge` makes them equal."
+
+      - alert: RaftDiskLow
+        expr: raft_disk_is_low == 1 unless raft_disk_is_full == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is nearly full"
+          description: "Free some space. The next snapshot may not fit."
+
       - alert: RaftDiskFull
         expr: raft_disk_is_full == 1
         labels:
           severity: critical
         annotations:
           summary: "The disk of {{ $labels.instance }} is full"
-          description: "The peer neither leads nor accepts entries. Free some space; it continues by itself."
+          description: "The peer stops leading and accepting entries. Free some space; it continues by itself."
 
       - alert: RaftSlowDisk
         expr: >-

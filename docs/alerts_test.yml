@@ -14,6 +14,8 @@ tests:
       - {series: 'raft_voters_reachable{job="raft-node", instance="a"}', values: "3x80"}
       - {series: 'raft_peer_lag_seconds{job="raft-node", instance="a", peer="B"}', values: "0.01x80"}
       - {series: 'raft_disk_is_full{job="raft-node", instance="a"}', values: "0x80"}
+      - {series: 'raft_disk_is_low{job="raft-node", instance="a"}', values: "0x80"}
+      - {series: 'raft_pinset_differs{job="raft-node", instance="a", peer="B"}', values: "0x80"}
       - {series: 'ipfscluster_pins_pin_error{job="raft-node", instance="a"}', values: "0x80"}
       - {series: 'raft_writes_seconds_bucket{job="raft-node", instance="a", le="0.1"}', values: "0+10x80"}
       - {series: 'raft_writes_seconds_bucket{job="raft-node", instance="a", le="+Inf"}', values: "0+10x80"}
@@ -33,6 +35,8 @@ tests:
       - {eval_time: 19m, alertname: RaftNoLeader}
       - {eval_time: 19m, alertname: RaftNoQuorumMargin}
       - {eval_time: 19m, alertname: RaftMemberLags}
+      - {eval_time: 19m, alertname: RaftPinsetsDiffer}
+      - {eval_time: 19m, alertname: RaftDiskLow}
       - {eval_time: 19m, alertname: RaftDiskFull}
       - {eval_time: 19m, alertname: RaftSlowDisk}
       - {eval_time: 19m, alertname: PinsFailed}
@@ -120,6 +124,37 @@ tests:
               summary: B in raft-node lags by 2m 0s
               description: It is down, its disk is full or slow, or it receives a snapshot. `raft-node status` tells why.
 
+  - name: two pinsets differ, and are merged
+    interval: 15s
+    input_series:
+      - {series: 'raft_pinset_differs{job="raft-node", instance="a", peer="B"}', values: "0x8"}
+      - {series: 'raft_pinset_differs{job="raft-node", instance="a", peer="C"}', values: "0 1x3 0x3"}
+    alert_rule_test:
+      - eval_time: 15s
+        alertname: RaftPinsetsDiffer
+        exp_alerts:
+          - exp_labels: {job: raft-node, instance: a, peer: C, severity: critical}
+            exp_annotations:
+              summary: The pinsets of a and C differ
+              description: "`raft-node check` shows the pins, and `raft-node check --merge` makes them equal."
+      - {eval_time: 90s, alertname: RaftPinsetsDiffer}
+
+  - name: a disk is nearly full, and then full
+    interval: 1m
+    input_series:
+      - {series: 'raft_disk_is_low{job="raft-node", instance="a"}', values: "1x10"}
+      - {series: 'raft_disk_is_full{job="raft-node", instance="a"}', values: "0x7 1x2"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: RaftDiskLow}
+      - eval_time: 6m
+        alertname: RaftDiskLow
+        exp_alerts:
+          - exp_labels: {job: raft-node, instance: a, severity: warning}
+            exp_annotations:
+              summary: The disk of a is nearly full
+              description: Free some space. The next snapshot may not fit.
+      - {eval_time: 9m, alertname: RaftDiskLow}
+
   - name: a disk is full
     interval: 15s
     input_series:
@@ -131,7 +166,7 @@ tests:
           - exp_labels: {job: raft-node, instance: a, severity: critical}
             exp_annotations:
               summary: The disk of a is full
-              description: The peer neither leads nor accepts entries. Free some space; it continues by itself.
+              description: The peer stops leading and accepting entries. Free some space; it continues by itself.
 
   - name: two of a hundred writes take longer than 0.25 s
     interval: 15s

@@ -11,6 +11,7 @@ from keys.peer_id import PeerID
 from node.api.allocator import Allocator
 from node.config import NodeConfig
 from node.consensus import Consensus
+from node.consensus.digests import digests_method
 from node.consensus.policy import policy_of
 from node.consensus.services import VERSION, member_methods, member_streams
 from node.content.census import Census
@@ -30,6 +31,8 @@ from node.http.server.server import APIServer
 from node.ipfs.daemon import IPFSDaemon
 from node.monitoring.condition_monitor import ConditionMonitor
 from node.monitoring.content_overview import ContentSources
+from node.monitoring.digest_check import DigestCheck
+from node.monitoring.disk_space import DiskSpace
 from node.monitoring.events import Events
 from node.monitoring.ipfs_space import DISK_FULL, IPFSSpace
 from node.monitoring.overview import Overview
@@ -141,6 +144,8 @@ class Member:
             is_follower=config.cluster.follower_mode,
         )
         absence = AbsenceNote(RealFileSystem(), config.data_folder)
+        self._disk = DiskSpace(consensus, (config.folder.path, config.data_folder))
+        self._digests = DigestCheck(consensus, self.client, events, self._directory.name_of)
         self._condition_monitor = ConditionMonitor(
             consensus,
             addresses,
@@ -149,6 +154,7 @@ class Member:
             is_removed=lambda: self._raft_monitor.is_removed,
             outage=lambda: self._tracker.outage,
             is_joining=lambda: absence.exists,
+            disk=self._disk.report,
         )
         self._duties = Duties(
             consensus,
@@ -170,6 +176,8 @@ class Member:
             events=events,
             has_ipfs=ipfs.is_configured,
             is_joining=lambda: absence.exists,
+            disk=self._disk.report,
+            pinsets=self._digests.reports,
             content=ContentSources(
                 counts=lambda: self._census.counts,
                 leftovers=lambda: custody.leftover_count if custody else None,
@@ -219,6 +227,7 @@ class Member:
             | self._intake.methods()
             | self._overview.methods()
             | self._census.methods()
+            | digests_method(backend.consensus)
         )
         server = RpcServer(
             methods,
@@ -262,6 +271,8 @@ class Member:
             nursery.start_soon(self.backend.watches.run)
             nursery.start_soon(self._census.run)
             nursery.start_soon(self._space.run)
+            nursery.start_soon(self._disk.run)
+            nursery.start_soon(self._digests.run)
             nursery.start_soon(self._duties.run)
             nursery.start_soon(self._raft_monitor.run, self._consensus.raft)
             nursery.start_soon(self._condition_monitor.run)

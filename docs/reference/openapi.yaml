@@ -2,7 +2,7 @@
 openapi: 3.1.0
 info:
   title: HTTP API
-  version: 0.1.0
+  version: 0.4.0
   license: {name: MIT, identifier: MIT}
   description: |
     A daemon serves this API at `http://127.0.0.1:9094` unless `api.restapi` in its settings says otherwise. The paths
@@ -662,7 +662,9 @@ paths:
       operationId: removePeer
       tags: [Members]
       summary: Remove a member
-      description: The member need not run. Drain it first, because its content is moved only if `disable_repinning` is false.
+      description: >-
+        The member need not run. Drain it first, because its content is moved only if `disable_repinning` is false.
+        The answer is 409, and no pins are moved, if a majority of the remaining voters does not store a new entry.
       parameters:
         - {$ref: "#/components/parameters/peer"}
         - {$ref: "#/components/parameters/timeout"}
@@ -1449,8 +1451,15 @@ components:
         origins: {type: [array, "null"], items: {type: string}}
         shard_size: {type: integer}
         expected:
-          $ref: "#/components/schemas/Pin"
-          description: The line is written only if the leader still has exactly this pin. The pin keeps its holders.
+          anyOf: [{$ref: "#/components/schemas/Pin"}, {type: "null"}]
+          description: >-
+            The line is written only if the leader still has exactly this pin. The pin keeps its holders.
+            With `is_exact`, null means that the leader must lack the pin.
+        is_exact:
+          type: boolean
+          description: >-
+            Write the line as it is, with its type, holders and timestamp. This needs a whole pin and `expected`.
+            `raft-node check --merge` uses it.
     LineResult:
       description: The result of one line of `POST /pins` or `DELETE /pins`.
       type: object
@@ -1769,7 +1778,8 @@ components:
       description: One member in the [Overview](#overview). A Go member does not tell all values.
       type: object
       required: [id, name, role, is_self, is_reachable, lag_entries, lag_s, disk, ipfs, ipfs_id, leftovers,
-        is_draining, clock_offset_s, problem, last_failure, last_failure_s]
+        is_draining, clock_offset_s, problem, last_failure, last_failure_s, is_disk_low, disk_free_bytes,
+        implementation, version, pinset]
       properties:
         id: {type: string}
         name: {type: string, description: It includes the end of the ID if the name is not known or not unique.}
@@ -1780,7 +1790,21 @@ components:
           description: Whether it responds to the leader, or to this peer if the leader does not answer.
         lag_entries: {type: [integer, "null"], description: Log entries that it has not acknowledged.}
         lag_s: {type: [number, "null"], description: The age of the oldest of them.}
-        disk: {enum: [ok, full, null], description: "With a full disk, it stores no new entries."}
+        disk: {enum: [ok, full, null], description: "With a full disk, it stores no new entries, or will stop soon."}
+        is_disk_low: {type: [boolean, "null"], description: Whether its disk is full or nearly full.}
+        disk_free_bytes: {type: [integer, "null"]}
+        implementation: {enum: [python, go, null]}
+        version:
+          type: [string, "null"]
+          description: "For example `0.4.0`, or `1.1.6` for Go. Earlier releases appear as `0.3 or older`."
+        pinset:
+          description: How the digest of its pinset compares with the others. It is null if the member is not compared.
+          type: [object, "null"]
+          required: [verdict, differs_from, age_s]
+          properties:
+            verdict: {enum: [equal, differs], description: A member of the majority counts as equal.}
+            differs_from: {type: array, items: {type: string}, description: The IDs of the members with another pinset.}
+            age_s: {type: number, description: The time since its latest comparison.}
         ipfs: {enum: [ok, none, down, full, null], description: "The state of its IPFS daemon, up to 15 s old."}
         ipfs_id: {type: [string, "null"], description: The peer ID of its IPFS daemon.}
         leftovers: {type: [integer, "null"]}

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 _DEFAULT_SIZE: Final = (80, 24)
 """The columns and lines of a terminal, and of output that goes to a file."""
+_COLUMNS: Final = ("member", "role", "reached", "lag", "disk", "ipfs", "version")
+_MIN_NAME: Final = 8
 _MAX_NAME: Final = 28
 _LABEL: Final = len("leader  ")
 
@@ -33,6 +35,8 @@ def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
     if body["voters"]:
         fields["quorum"] = _quorum(body)
     fields["pins"] = _pins(body)
+    if pinsets := _pinsets(body):
+        fields["pinset"] = pinsets
     if copies := body.get("copies"):
         fields["copies"] = f"{copies['verdict']}: {copies['reason']}"
         if copies["age_s"] is not None and body["pins"]["total"]:
@@ -40,11 +44,17 @@ def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
     print_fields({name: _cut(value, width - _LABEL) for name, value in fields.items()})
     if body["members"]:
         click.echo()
+    rows = [_row(member) for member in body["members"]]
+    others = sum(
+        max(map(len, column)) + len("  ") for column in [*zip(_COLUMNS, *rows, strict=True)][1:]
+    )
+    name_width = max(_MIN_NAME, min(_MAX_NAME, width - others))
     print_table(
-        ("member", "role", "reached", "lag", "disk", "ipfs"),
-        [_row(member) for member in body["members"]],
+        _COLUMNS,
+        [(_cut(name, name_width), *cells) for name, *cells in rows],
         styles={
-            "leader": "green", "learner": "yellow", "no": "red", "full": "red", "down": "red"
+            "leader": "green", "learner": "yellow", "low": "yellow",
+            "no": "red", "full": "red", "down": "red",
         },
     )  # fmt: skip
     if body["problems"]:
@@ -101,6 +111,29 @@ def _pins(body: OverviewBody) -> str:
     return f"{text}; on {body['peername']}: {', '.join(counts)}" if counts else text
 
 
+def members_with_pinset(body: OverviewBody, verdict: str | None) -> list[str]:
+    """Return the names of the members with this verdict. None stands for those that are not compared."""
+    return [
+        member["name"]
+        for member in body["members"]
+        if (view["verdict"] if (view := member.get("pinset")) else None) == verdict
+    ]
+
+
+def _pinsets(body: OverviewBody) -> str:
+    """Return the result of the comparisons; nothing for a single peer, or from an earlier release."""
+    if sum("pinset" in member for member in body["members"]) <= 1:
+        return ""
+    if differing := members_with_pinset(body, "differs"):
+        return f"error: differs on {', '.join(differing)}"
+    ages_s = [view["age_s"] for member in body["members"] if (view := member.get("pinset"))]
+    if not ages_s:
+        return "not compared"
+    text = f"equal on {len(ages_s)} members {_duration(max(ages_s))} ago"
+    others = members_with_pinset(body, None)
+    return f"{text}; not compared: {', '.join(others)}" if others else text
+
+
 def _counts(copies: CopiesView) -> str:
     text = "{complete} complete, {too_few} too few, {none} none, {unknown} unknown".format(**copies)
     return f"{text}, {copies['new']} new" if copies["new"] else text
@@ -112,12 +145,13 @@ def _row(member: MemberView) -> tuple[str, ...]:
     if entries and seconds:
         lag += f" ({_duration(seconds)})"
     return (
-        _cut(member["name"], _MAX_NAME),
+        member["name"],
         member["role"] + (", draining" if member.get("is_draining") else ""),
         "yes" if member["is_reachable"] else "no",
         lag,
-        member["disk"] or "-",
+        "low" if member["disk"] == "ok" and member.get("is_disk_low") else member["disk"] or "-",
         member["ipfs"] or "-",
+        ("Go " if member.get("implementation") == "go" else "") + (member.get("version") or "-"),
     )
 
 

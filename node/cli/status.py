@@ -14,7 +14,7 @@ from node import limits
 from node.api.errors import ClusterError
 from node.cli.console import print_fields, print_json, print_table, warn
 from node.cli.options import Options, api_options
-from node.cli.overview import print_overview
+from node.cli.overview import members_with_pinset, print_overview
 from node.errors import ExitCode, NodeError
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ _MIB: Final = 1024 * 1024
 def status_command(options: Options, *, verbose: bool, watch: bool, digest: bool) -> None:
     """Show the leader and why it leads, how many voters may still fail, which members lag, and all problems.
 
-    Any member can be asked. Exit code 4 if it knows no leader.
+    Any member can be asked. Exit code 4 if it knows no leader, and 1 if the pinsets of members differ.
     """
     with options.client() as client:
         if watch:
@@ -58,6 +58,8 @@ def status_command(options: Options, *, verbose: bool, watch: bool, digest: bool
         _print(client, body, options, is_verbose=verbose, has_digest=digest)
     if body["leader"] is None:
         click.get_current_context().exit(ExitCode.NO_LEADER)
+    if members_with_pinset(body, "differs"):
+        click.get_current_context().exit(ExitCode.NOT_DONE)
 
 
 def _watch(client: JSONClient, options: Options, *, is_verbose: bool, has_digest: bool) -> None:

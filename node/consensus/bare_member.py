@@ -16,6 +16,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus.digests import digests_method
 from node.consensus.interface import ServedConsensus, pinset_of
 from node.consensus.lineage import catch_up, lineage_of
 from node.consensus.policy import policy_of
@@ -85,6 +86,7 @@ class BareMember:
         }
         return RpcServer(
             member_methods(consensus, self._host, self._addresses, self._describe)
+            | digests_method(consensus)
             | {str(name): method for name, method in calls.items()},
             # A program may run on a public host, where anybody could otherwise become a voter.
             policy_of(consensus, may_join=self._host.is_private),
@@ -122,6 +124,7 @@ class BareMember:
                 is_disk_full=self._consensus.raft.is_disk_full,
                 leader=None,
                 content=ContentReport(why_full="", leftovers=None, is_draining=False),
+                version=VERSION,
             )
         )
 

@@ -7,6 +7,7 @@ from typing import Protocol, TypeVar
 
 from keys.peer_id import PeerID
 from node.consensus.history import History
+from node.pinset.machine import DatabaseFSM
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoState
@@ -30,6 +31,8 @@ class ServedConsensus(Protocol):
 
     @property
     def raft(self) -> Raft[bytes, PinState]: ...
+    @property
+    def database(self) -> DatabaseFSM | None: ...
     @property
     def log_pin(self) -> Operation[Pin]: ...
     @property

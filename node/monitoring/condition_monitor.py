@@ -8,8 +8,10 @@ from typing import TYPE_CHECKING, Final, Literal
 import trio
 
 from keys.peer_id import PeerID
+from node.monitoring.disk_space import describe_low
 from node.monitoring.events import Events
 from node.monitoring.reachability import is_reachable
+from node.rpc.peer_report import DiskReport
 from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.types import ServerID
 
@@ -38,6 +40,7 @@ class ConditionMonitor:
         is_removed: Callable[[], bool],
         outage: Callable[[], str],
         is_joining: Callable[[], bool] = lambda: False,
+        disk: Callable[[], DiskReport] = lambda: DiskReport(is_full=False),
     ) -> None:
         """``outage`` returns why no content can be pinned at the moment, or an empty text."""
         self._consensus = consensus
@@ -47,7 +50,8 @@ class ConditionMonitor:
         self._is_removed = is_removed
         self._outage = outage
         self._is_joining = is_joining
-        self._was_disk_full = False
+        self._disk = disk
+        self._was_disk_full = self._was_disk_low = self._was_refusing = False
         self._had_lost_state = False
         self._had_ipfs = True
         self._silent_since: dict[ServerID, float] = {}
@@ -71,18 +75,24 @@ class ConditionMonitor:
             await trio.sleep(_CHECK_EVERY_S)
 
     def _check_disk(self, status: RaftStatus) -> None:
-        if status.is_disk_full == self._was_disk_full:
-            return
-        self._was_disk_full = status.is_disk_full
-        if status.is_disk_full:
+        disk = self._disk()
+        is_full = disk.is_full or status.is_disk_full
+        if status.is_disk_full and not self._was_refusing:
             self._events.add(
                 "error",
                 "disk",
                 "the disk is full: this peer neither leads nor accepts entries. Free some space; it "
                 "continues by itself",
             )
-        else:
+        elif is_full and not self._was_disk_full:
+            text = "the disk is full: this peer will soon stop accepting entries. Free some space"
+            self._events.add("error", "disk", text)
+        elif not is_full and (self._was_disk_full or self._was_disk_low > disk.is_low):
             self._events.add("info", "disk", "the disk has space again")
+        elif not is_full and disk.is_low > self._was_disk_low:
+            self._events.add("warning", "disk", describe_low(disk.free_bytes))
+        self._was_disk_full, self._was_disk_low = is_full, disk.is_low
+        self._was_refusing = status.is_disk_full
 
     def _check_ipfs(self) -> None:
         outage = self._outage()

@@ -16,9 +16,12 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import pinset_of
+from node.consensus.services import VERSION
 from node.monitoring.condition_monitor import IS_JOINING
 from node.monitoring.content_overview import ContentSources, content_problems, copies_view
+from node.monitoring.disk_space import describe_low
 from node.monitoring.events import Event, Events
+from node.monitoring.member_version import MemberVersion, version_of
 from node.monitoring.overview_body import (
     EventView,
     LeaderView,
@@ -29,6 +32,7 @@ from node.monitoring.overview_body import (
     WritesView,
 )
 from node.monitoring.peer_report import longest_round_trip_s, member_reports
+from node.monitoring.pinset_overview import pinset_problems, pinset_views
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.recent_latency import RecentLatency
 from node.monitoring.timeout_advice import timeout_advice
@@ -42,8 +46,10 @@ from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcCli
 from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_report import (
     ContentReport,
+    DiskReport,
     LeaderReport,
     PeerReport,
+    PinsetReport,
     decode_report,
     encode_report,
 )
@@ -55,7 +61,7 @@ from pinstate.pin import NANOSECONDS_PER_S
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import InconsistentState, RemoteProtocolError
 from raft_over_libp2p.raft.status import RaftStatus
-from raft_over_libp2p.types import Server, ServerID, Suffrage
+from raft_over_libp2p.types import Configuration, Server, ServerID, Suffrage
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -87,8 +93,12 @@ class Overview:
         has_ipfs: bool,
         content: ContentSources | None = None,
         is_joining: Callable[[], bool] = lambda: False,
+        disk: Callable[[], DiskReport] | None = None,
+        pinsets: Callable[[], Mapping[str, PinsetReport]] = dict,
     ) -> None:
-        """``is_joining`` tells whether this peer asks to be added."""
+        """``is_joining`` tells whether this peer asks to be added. Without ``disk``, Raft alone tells."""
+        self.disk = disk or (lambda: DiskReport(is_full=consensus.status().is_disk_full))
+        self.pinsets = pinsets
         self._is_joining = is_joining
         self.content = content or ContentSources()
         self._consensus = consensus
@@ -136,6 +146,9 @@ class Overview:
             leader=leader,
             content=content,
             links=link_report(status),
+            version=VERSION,
+            disk=self.disk(),
+            pinsets=self.pinsets(),
         )
 
     async def gather(self) -> OverviewBody:
@@ -148,11 +161,7 @@ class Overview:
         report = answers.get(leader) if leader else None
         led = report.leader if report else None
         members = [self._member(each, status, answers, led) for each in core.configuration.servers]
-        working = sum(
-            member["is_reachable"] and member["disk"] != "full"
-            for member in members
-            if core.configuration.is_voter(ServerID(member["id"]))
-        )
+        _add_pinsets(members, answers)
         links = {
             str(peer): each.links
             for peer, each in answers.items()
@@ -165,7 +174,7 @@ class Overview:
             leader=None,
             voters=len(core.configuration.voters),
             quorum=core.configuration.quorum(),
-            may_fail=max(working - core.configuration.quorum(), -1),
+            may_fail=_may_fail(core.configuration, members, answers),
             members=members,
             unconnected=unconnected_pairs(core.configuration.ids, links, reached_by_go),
             pins=pins,
@@ -276,19 +285,22 @@ class Overview:
         # Members report nothing to a removed peer.
         is_told = is_reachable and status.core.configuration.has(status.core.server_id)
         ipfs, ipfs_error = self._ipfs(peer, report) if is_told else (None, "")
+        disk = (report.disk or DiskReport(is_full=report.is_disk_full)) if report else None
         if unusable:
             problem = f"{unusable}; {_advice(status)}"
         elif not is_reachable:
             link = status.peers.get(server.id)
             cause = f": {link.last_error}" if link and link.last_error else ""
             problem = seen.problem if seen else f"does not respond{cause}"
-        elif report and report.is_disk_full:
+        elif disk and disk.is_full:
             problem = "the disk is full; free some space, and it continues by itself"
         elif seen and seen.problem:
             problem = seen.problem
         else:
             problem = ipfs_error
         content = report.content if report else None
+        described = self._directory.latest(peer).version
+        version = version_of(report, described) if peer in answers else MemberVersion()
         return MemberView(
             id=server.id,
             name=self._directory.name_of(peer),
@@ -297,7 +309,7 @@ class Overview:
             is_reachable=is_reachable,
             lag_entries=seen.lag_entries if seen else 0 if is_leader and led else None,
             lag_s=seen.lag_s if seen else 0.0 if is_leader and led else None,
-            disk=None if report is None else "full" if report.is_disk_full else "ok",
+            disk=None if disk is None else "full" if disk.is_full else "ok",
             ipfs=ipfs,
             ipfs_id=self._directory.latest(peer).ipfs.id or None,
             problem=problem,
@@ -306,6 +318,10 @@ class Overview:
             leftovers=content.leftovers if content else None,
             is_draining=content.is_draining if content else None,
             clock_offset_s=self.content.clock_offsets_s().get(peer),
+            is_disk_low=report.disk.is_low if report and report.disk else None,
+            disk_free_bytes=disk.free_bytes if disk else None,
+            implementation=version.implementation,
+            version=version.version,
         )
 
     def _ipfs(
@@ -345,6 +361,30 @@ class Overview:
         )
 
 
+def _add_pinsets(members: Sequence[MemberView], answers: _Answers) -> None:
+    ids = {member["id"] for member in members}
+    views = pinset_views(
+        {
+            str(peer): {other: each for other, each in report.pinsets.items() if other in ids}
+            for peer, report in answers.items()
+            if report and str(peer) in ids
+        }
+    )
+    for member in members:
+        member["pinset"] = views.get(member["id"])
+
+
+def _may_fail(
+    configuration: Configuration, members: Sequence[MemberView], answers: _Answers
+) -> int:
+    """Count no voter with a full disk as a spare one. It makes up the quorum until it refuses entries."""
+    voters = [m for m in members if m["is_reachable"] and configuration.is_voter(ServerID(m["id"]))]
+    refusing = {str(peer) for peer, report in answers.items() if report and report.is_disk_full}
+    if sum(voter["id"] not in refusing for voter in voters) < configuration.quorum():
+        return -1
+    return max(sum(voter["disk"] != "full" for voter in voters) - configuration.quorum(), 0)
+
+
 def _advice(status: RaftStatus) -> str:
     """Return what to do about a member with a lost or a wrong folder."""
     configuration = status.core.configuration
@@ -371,7 +411,7 @@ def problems_of(body: OverviewBody, *, is_removed: bool, is_excluded: bool) -> l
         ]
     members = [each for each in body["members"] if each["problem"]]
     members.sort(key=lambda each: (each["is_reachable"], each["disk"] != "full"))
-    problems = [f"{each['name']}: {each['problem']}" for each in members]
+    problems = [*pinset_problems(body), *(f"{each['name']}: {each['problem']}" for each in members)]
     names = {each["id"]: each["name"] for each in body["members"]}
     problems += unconnected_problems(body.get("unconnected", []), names)
     if body["leader"] is None:
@@ -382,6 +422,11 @@ def problems_of(body: OverviewBody, *, is_removed: bool, is_excluded: bool) -> l
             else f"no leader: {body['quorum']} voters must reach each other. Check the network and "
             "their daemons"
         )
+    problems += [
+        f"{each['name']}: {describe_low(each.get('disk_free_bytes'))}"
+        for each in body["members"]
+        if each.get("is_disk_low") and each["disk"] != "full"
+    ]
     pins = body["pins"]
     if pins["total"] is None:
         problems.append("the pinset of this peer is inconsistent; see `raft-node status --verbose`")

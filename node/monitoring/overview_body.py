@@ -17,13 +17,28 @@ class LeaderView(TypedDict):
     reason: str | None
 
 
+class PinsetView(TypedDict):
+    """How the pinset of a member compares with the others.
+
+    ``verdict`` is ``differs`` unless the member is in the majority. ``differs_from`` has the IDs of the
+    members with another pinset. ``age_s`` is the time since the latest comparison.
+    """
+
+    verdict: Literal["equal", "differs"]
+    differs_from: list[str]
+    age_s: float
+
+
 class MemberView(TypedDict):
     """One member.
 
     - ``name``: with the end of the ID if the name is not known or not unique.
     - ``is_reachable``: whether it responds to the leader, or to this peer if the leader did not answer.
     - ``lag_entries`` and ``lag_s``: entries that it has not acknowledged, and the age of the oldest.
-    - ``disk``: ``full`` if it stores no new entries.
+    - ``disk``: ``full`` if it stores no new entries, or will stop soon.
+    - ``is_disk_low``: whether its disk is full or nearly full.
+    - ``version``: ``0.3 or older`` for the releases that do not tell theirs.
+    - ``pinset``: null if it is not compared.
     - ``last_failure``: the latest failure that the leader noticed, even if the member works again.
     - ``ipfs``: ``none`` if it has no IPFS daemon, ``down`` if that does not answer; up to 15 s old.
     - ``leftovers``: pins of an earlier history that are still on its IPFS daemon.
@@ -46,6 +61,11 @@ class MemberView(TypedDict):
     leftovers: NotRequired[int | None]
     is_draining: NotRequired[bool | None]
     clock_offset_s: NotRequired[float | None]
+    is_disk_low: NotRequired[bool | None]
+    disk_free_bytes: NotRequired[int | None]
+    implementation: NotRequired[Literal["python", "go"] | None]
+    version: NotRequired[str | None]
+    pinset: NotRequired[PinsetView | None]
 
 
 class CopiesView(TypedDict):

@@ -62,21 +62,6 @@ def unconnected_pairs(
     ]
 
 
-def is_only_link(
-    peer: str, voters: Collection[str], reachable: Collection[str], pairs: Sequence[Sequence[str]]
-) -> bool:
-    """Tell whether the other ``voters`` need the running member ``peer`` to elect a leader.
-
-    ``pairs`` are the members that cannot connect to each other. A member counts as running if it is
-    ``reachable`` or in a pair. The answer is False if the other voters lack a majority because some are down.
-    """
-    apart = set(map(frozenset, pairs))
-    running = set(reachable).union(*apart)
-    working, half = running.intersection(voters), len(voters) / 2
-    can_elect = any(sum({one, other} not in apart for other in working) > half for one in working)
-    return peer in running and len(working) > half and not can_elect
-
-
 def unconnected_problems(pairs: Sequence[Sequence[str]], names: Mapping[str, str]) -> list[str]:
     """Return a sentence for each of the first pairs, and one that counts the others."""
     problems = [

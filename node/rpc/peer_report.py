@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from datetime import datetime
+from typing import Annotated
 
 import msgspec
 
@@ -53,16 +54,41 @@ class ContentReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class DiskReport:
+    """The disks of a peer's folders."""
+
+    is_full: bool
+    """Raft may still store entries for a while."""
+    is_low: bool = False
+    """Whether space will run out soon, or has run out."""
+    free_bytes: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PinsetReport:
+    """The latest comparison of the peer's pinset with that of one member."""
+
+    is_equal: bool
+    age_s: Annotated[float, msgspec.Meta(ge=0, le=1e9)]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class PeerReport:
     """The answer of one peer. ``leader`` is None unless the peer leads."""
 
     has_ipfs: bool
     is_disk_full: bool
+    """Whether Raft refuses entries for lack of space."""
     leader: LeaderReport | None
     content: ContentReport | None = None
     """None from a peer of an earlier release."""
     links: Mapping[str, bool] | None = None
     """Whether the peer is connected to each member, keyed by ID. None if the peer runs an earlier release."""
+    version: str = ""
+    """Empty from 0.3 and older releases."""
+    disk: DiskReport | None = None
+    pinsets: Mapping[str, PinsetReport] = field(default_factory=dict)
+    """By the IDs of the members that it has compared."""
 
 
 def encode_report(report: PeerReport) -> bytes:

@@ -61,6 +61,19 @@ async def test_page_shows_the_overview(tmp_path: Path) -> None:
         assert text in shown
 
 
+async def test_page_shows_versions_a_low_disk_and_a_pinset_that_differs(tmp_path: Path) -> None:
+    members = [
+        member(1, is_self=True, is_disk_low=True, version="0.4.0", pinset={"verdict": "differs"}),
+        member(2, role="leader", implementation="go", version="1.1.6", pinset=None),
+    ]
+    async with _page(tmp_path, members=members) as (browser, _):
+        headline, table = await browser.text("#headline .error"), await browser.text("#members")
+
+    assert headline == "The pinsets of the members differ."
+    assert "node-1 voter, this peer responds none low ok differs 0.4.0" in table
+    assert "node-2 leader responds none ok ok not compared Go 1.1.6" in table
+
+
 async def _lines(browser: Browser, series: str) -> list[str]:
     """Return the paths of a series. A chart is 300 wide and 100 high, with the origin at its top left."""
     return await browser.evaluate(

@@ -30,6 +30,14 @@ async def check_all(cluster: Cluster) -> None:
     for machine in cluster.python_machines:
         await _check_status(cluster, machine)
         _check_counts(cluster, machine)
+        _check_digests(cluster, machine)
+
+
+def _check_digests(cluster: Cluster, asked: Machine) -> None:
+    others = {str(machine.peer) for machine in cluster.python_machines if machine is not asked}
+    compared = asked.backend.overview.pinsets().keys()
+    if cluster.profile.has_database and not others <= compared:
+        violated("progress", f"{asked} has not compared its pinset with {others - compared}")
 
 
 def _check_pinset(cluster: Cluster) -> None:

@@ -63,6 +63,13 @@ class _JournalHandler(logging.Handler):
             self._journal.note(process.machine, "logs", record.getMessage())
 
 
+def _report_difference(_check: object, name: str, index: int, **_: object) -> None:
+    process = CURRENT.get()
+    if not process.has_crashed:
+        text = f"the digests of {process.machine} and {name} differ at {index}"
+        process.machine.cluster.journal.fail("no false alarm", text)
+
+
 def _time_ns() -> int:
     process = CURRENT.get()
     return wall_clock() + (int(process.machine.clock_offset_s * 1e9) if process else 0)
@@ -112,6 +119,9 @@ def replaced(rng: Random, journal: Journal, *, has_tiny_limits: bool) -> Iterato
         "node.member.AddressSync": _Idle,
         "node.member.MemberFinder": _Idle,
         "node.monitoring.condition_monitor.ConditionMonitor.run": _Idle.run,
+        "node.monitoring.disk_space.DiskSpace.run": _Idle.run,
+        "node.monitoring.digest_check.DigestCheck._report": _report_difference,
+        "node.monitoring.digest_check.INTERVAL_S": 15,
         "node.content.moves.Moves.commit": commit_late,
         "node.member.DHT": _Idle,
         "raft_over_libp2p.oplog.OpFSM._apply": apply_and_report,

@@ -16,15 +16,25 @@ export function problems({ problems: all }) {
 }
 
 /** Return the level (ok, warning or error) of the cluster's condition, and a sentence. */
-export function condition({ leader, may_fail: mayFail, members, voters, problems, copies: found }) {
+export function condition({ leader, may_fail: mayFail, members, voters, quorum, problems, copies: found }) {
   if (!members.some((member) => member.is_self)) return ["warning", "This peer is not a member of a cluster."];
   if (mayFail < 0) return ["error", "The cluster has no quorum and accepts no writes."];
   if (leader === null) return ["error", "The cluster has no leader. Writes wait for an election."];
+  if (members.some(({ pinset }) => pinset?.verdict === "differs")) return ["error", "The pinsets of the members differ."];
+  if (workingVoters(members) < quorum) return ["error", "Writes will stop soon, because a disk is full."];
   if (found?.verdict === "missing") return ["error", "Writes work, but some content has no copy."];
   if (mayFail === 0 && voters > 2) return ["warning", "Writes work, but stop if one more voter fails."];
   if (problems.length) return ["warning", "Writes work, but something needs attention."];
   if (found?.verdict === "unknown") return ["warning", "Writes work, but it is not known whether all copies exist."];
   return ["ok", "The cluster works normally."];
+}
+
+function isVoter({ role }) {
+  return role === "leader" || role === "voter";
+}
+
+function workingVoters(all) {
+  return all.filter((member) => isVoter(member) && member.is_reachable && member.disk !== "full").length;
 }
 
 const VERDICTS = {
@@ -83,8 +93,8 @@ function since(start, now) {
 
 /** Return how many voters may still fail before writes stop. */
 export function tolerance({ members, voters, quorum, may_fail: mayFail }) {
-  const all = members.filter(({ role }) => role === "leader" || role === "voter");
-  const working = all.filter((member) => member.is_reachable && member.disk !== "full").length;
+  const all = members.filter(isVoter);
+  const working = workingVoters(members);
   const marks = Array.from({ length: all.length }, (_, index) =>
     element("i", { class: index < working ? "works" : "fails" }));
   return [
@@ -101,7 +111,7 @@ export function tolerance({ members, voters, quorum, may_fail: mayFail }) {
 /** Return the table of members. */
 export function members({ members: all }) {
   // On a phone, the stylesheet turns rows into blocks. The roles keep the table for screen readers.
-  const titles = ["Member", "State", "Lag", "Disk", "IPFS", "Last problem"];
+  const titles = ["Member", "State", "Lag", "Disk", "IPFS", "Pinset", "Version", "Last problem"];
   const head = titles.map((title) => element("th", { role: "columnheader", scope: "col" }, title));
   return [
     element("table", { role: "table", "aria-labelledby": "members-title" },
@@ -124,10 +134,19 @@ function memberRow(member) {
       element("span", { class: "quiet" }, roles.filter(Boolean).join(", "))),
     member.is_reachable ? cell("State", "responds", "state ok") : cell("State", "no response", "state error"),
     cell("Lag", lag(member), member.lag_s > 1 ? "warning" : undefined),
-    cell("Disk", member.disk, member.disk === "full" ? "error" : undefined),
+    cell("Disk", ...disk(member)),
     cell("IPFS", member.ipfs, ["down", "full"].includes(member.ipfs) ? "error" : undefined),
+    cell("Pinset", member.pinset?.verdict ?? "not compared", PINSET_LEVELS[member.pinset?.verdict ?? "none"]),
+    cell("Version", member.implementation === "go" ? `Go ${member.version}` : member.version),
     problem(member),
   );
+}
+
+const PINSET_LEVELS = { differs: "error", none: "quiet" };
+
+function disk({ disk: state, is_disk_low: isLow }) {
+  if (state === "full") return [state, "error"];
+  return isLow ? ["low", "warning"] : [state];
 }
 
 function problem({ problem: current, last_failure: earlier, last_failure_s: agoS }) {

@@ -44,7 +44,9 @@ class HealthHandlers:
 
     async def _ready(self, _: Request) -> Response:
         obstacle = await find_obstacle(
-            self._backend.consensus, is_removed=self._backend.is_removed()
+            self._backend.consensus,
+            is_removed=self._backend.is_removed(),
+            is_disk_full=self._backend.overview.disk().is_full,
         )
         if obstacle is None:
             return JSONResponse({"ready": True})

@@ -28,6 +28,7 @@ from keys.peer_id import PeerID
 from node.http.backend import Backend
 from node.monitoring.content_overview import ContentSources
 from node.monitoring.reachability import is_reachable, reachable_voters
+from node.rpc.peer_report import DiskReport, PinsetReport
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import InconsistentState, NoState
 from raft_over_libp2p.raft.metrics import BOUNDS_S, Durations, RaftMetrics
@@ -62,7 +63,7 @@ class MetricsHandlers:
     def __init__(self, backend: Backend) -> None:
         self._consensus = backend.consensus
         self._tracker = backend.tracker
-        self._content = backend.overview.content
+        self._overview = backend.overview
         self._process = ProcessCollector(registry=None)
 
     def routes(self) -> list[Route]:
@@ -83,7 +84,9 @@ class MetricsHandlers:
                 *_server(status),
                 *_peers(status),
                 *pins,
-                *_content(self._content, self._consensus.peer_id),
+                *_disk(self._overview.disk()),
+                *_pinsets(self._overview.pinsets()),
+                *_content(self._overview.content, self._consensus.peer_id),
                 *self._process.collect(),
             ]
         )
@@ -133,9 +136,35 @@ def _server(status: RaftStatus) -> Iterator[Metric]:
         ("voters", "Members that vote.", len(core.configuration.voters)),
         ("quorum", "Voters that must work so that writes succeed.", core.configuration.quorum()),
         ("voters_reachable", "Voters that this peer reaches, itself included.", reachable_voters(status)),
-        ("disk_is_full", "1 if the disk is full, so that this peer stores nothing.", status.is_disk_full),
     ):  # fmt: skip
         yield GaugeMetricFamily(f"raft_{name}", text, float(value))
+
+
+def _disk(disk: DiskReport) -> Iterator[Metric]:
+    for name, text, value in (
+        ("is_full", "1 if the disk is full, so that this peer stops storing entries.", disk.is_full),
+        ("is_low", "1 if the disk is full or nearly full.", disk.is_low),
+        ("free_bytes", "Free space on the fullest disk of this peer's folders.", disk.free_bytes),
+    ):  # fmt: skip
+        if value is not None:
+            yield GaugeMetricFamily(f"raft_disk_{name}", text, float(value))
+
+
+def _pinsets(reports: Mapping[str, PinsetReport]) -> Iterator[Metric]:
+    differs = GaugeMetricFamily(
+        "raft_pinset_differs",
+        "1 if the member's pinset differs from this peer's. Absent if the member is not compared.",
+        labels=["peer"],
+    )
+    age = GaugeMetricFamily(
+        "raft_pinset_comparison_age_seconds",
+        "Time since this peer compared its pinset with the member's.",
+        labels=["peer"],
+    )
+    for peer, report in reports.items():
+        differs.add_metric([peer], not report.is_equal)
+        age.add_metric([peer], report.age_s)
+    yield from (differs, age)
 
 
 def _peers(status: RaftStatus) -> Iterator[Metric]:

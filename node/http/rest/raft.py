@@ -5,6 +5,8 @@ IPFS Cluster has no such paths.
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import trio
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
@@ -49,7 +51,7 @@ class RaftHandlers:
         except InconsistentState as error:
             problem = str(error)
         body = status_body(
-            self._consensus.status(),
+            replace(self._consensus.status(), is_disk_full=self._overview.disk().is_full),
             peername=own.peername,
             is_removed=self._is_removed(),
             pins=pins,

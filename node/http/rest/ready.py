@@ -23,9 +23,13 @@ class Obstacle(NamedTuple):
     """One sentence for the operator."""
 
 
-async def find_obstacle(consensus: Consensus, *, is_removed: bool) -> Obstacle | None:
+async def find_obstacle(
+    consensus: Consensus, *, is_removed: bool, is_disk_full: bool
+) -> Obstacle | None:
     """Return why this peer is not ready, or None if it is. Takes at most ``READY_PROBE_S``."""
-    obstacle = _current_obstacle(consensus.status(), is_removed=is_removed)
+    obstacle = _current_obstacle(
+        consensus.status(), is_removed=is_removed, is_disk_full=is_disk_full
+    )
     if obstacle is None:
         try:
             await consensus.ready(timeout_s=limits.READY_PROBE_S)
@@ -34,7 +38,9 @@ async def find_obstacle(consensus: Consensus, *, is_removed: bool) -> Obstacle |
     return obstacle
 
 
-def _current_obstacle(status: RaftStatus, *, is_removed: bool) -> Obstacle | None:
+def _current_obstacle(
+    status: RaftStatus, *, is_removed: bool, is_disk_full: bool
+) -> Obstacle | None:
     core = status.core
     configuration = core.configuration
     if status.has_lost_state:
@@ -47,7 +53,7 @@ def _current_obstacle(status: RaftStatus, *, is_removed: bool) -> Obstacle | Non
             "not-a-member",
             "this peer is not a member of a cluster; run `raft-node peers add` on a member",
         )
-    if status.is_disk_full:
+    if is_disk_full:
         return Obstacle("disk-full", "the disk is full; free some space, and this peer continues")
     if core.leader is not None:
         return None

@@ -44,7 +44,7 @@ def test_status_tells_who_leads_why_and_how_many_may_fail(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     members = (
-        _member("node-1", role="leader"),
+        _member("node-1", role="leader", implementation="python", version="0.4.0"),
         _member("node-2", is_reachable=False, lag_entries=7, lag_s=4.2, disk=None, ipfs=None),
     )
     body = _body(*members, problems=["node-2: does not respond: Connection refused"])
@@ -57,9 +57,9 @@ def test_status_tells_who_leads_why_and_how_many_may_fail(
         "quorum  2 of 3 voters must work; 1 more may fail\n"
         "pins    12\n"
         "\n"
-        "MEMBER  ROLE    REACHED  LAG      DISK  IPFS\n"
-        "node-1  leader  yes      0        ok    ok\n"
-        "node-2  voter   no       7 (4 s)  -     -\n"
+        "MEMBER  ROLE    REACHED  LAG      DISK  IPFS  VERSION\n"
+        "node-1  leader  yes      0        ok    ok    0.4.0\n"
+        "node-2  voter   no       7 (4 s)  -     -     -\n"
         "\n"
         "! node-2: does not respond: Connection refused\n"
     )
@@ -69,7 +69,7 @@ def test_no_line_of_status_is_longer_than_the_terminal(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COLUMNS", "80")
-    member = _member(LONG, role="nonvoter", lag_entries=10**9, lag_s=10**6)
+    member = _member(LONG, role="nonvoter", lag_entries=10**9, lag_s=10**6, version="0.3 or older")
     leader = LeaderView(id=A, name=LONG, term=3, since=None, reason=LONG)
 
     print_overview(_body(member, leader=leader, peername=LONG, problems=[LONG]), is_verbose=False)
@@ -104,6 +104,40 @@ def test_status_without_a_leader_exits_with_code_4(
 
     assert ran.code == 4
     assert ran.out.startswith("leader  none\n")
+
+
+def _compared(name: str, verdict: str) -> MemberView:
+    return _member(name, pinset={"verdict": verdict, "differs_from": [], "age_s": 40.0})
+
+
+def test_status_shows_versions_low_disks_and_members_that_are_not_compared(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    members = (
+        _compared("node-1", "equal") | {"is_disk_low": True, "version": "0.4.0"},
+        _compared("node-2", "equal"),
+        _member("node-3", pinset=None, implementation="go", version="1.1.6"),
+    )
+
+    print_overview(_body(*members), is_verbose=False)
+
+    lines = capsys.readouterr().out.splitlines()
+    assert "pinset  equal on 2 members 40 s ago; not compared: node-3" in lines
+    assert "node-1  voter  yes      0    low   ok    0.4.0" in lines
+    assert "node-3  voter  yes      0    ok    ok    Go 1.1.6" in lines
+
+
+@pytest.mark.parametrize("flags", [(), ("--json",)])
+def test_status_with_pinsets_that_differ_exits_with_code_1(
+    run: Run, daemon: FakeDaemon, flags: tuple[str, ...]
+) -> None:
+    body = _body(_compared("node-1", "equal"), _compared("node-2", "differs"))
+    daemon.answers["GET /raft/overview"] = ndjson(body)
+
+    ran = run("--host", daemon.url, "status", *flags)
+
+    assert ran.code == 1
+    assert flags or "pinset  error: differs on node-2" in ran.out.splitlines()
 
 
 def test_json_status_has_the_documented_fields(run: Run, url: str) -> None:

@@ -20,7 +20,7 @@ from node.monitoring.raft_monitor import RaftMonitor
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_description import PeerDescription, encode_description
-from node.rpc.peer_report import PeerReport, decode_report, encode_report
+from node.rpc.peer_report import DiskReport, PeerReport, decode_report, encode_report
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ErrorType, encode_bytes
 from raft_over_libp2p.core.ready import Role
@@ -90,6 +90,20 @@ async def test_follower_tells_who_leads_and_how_far_each_member_lags(autojump_cl
     assert [0, 0, 0] == [member["lag_entries"] for member in body["members"]]
     assert (3, 2, 1) == (body["voters"], body["quorum"], body["may_fail"])
     assert [] == body["problems"]
+
+
+async def test_voters_with_full_disks_are_no_reserve_but_still_make_a_quorum(
+    autojump_clock,
+) -> None:
+    async with gathering() as overviews:
+        asked, may_fail = overviews.world.leader.peer_id, []
+        for peer in PEERS:
+            overviews.by_peer[peer].disk = lambda: DiskReport(is_full=True, is_low=True)
+            body = await overviews.by_peer[asked].gather()
+            may_fail.append(body["may_fail"])
+
+    assert [0, 0, 0] == may_fail
+    assert ["the disk is full"] * 3 == [text[8:24] for text in body["problems"]]
 
 
 @pytest.mark.parametrize("is_joining", [True, False])

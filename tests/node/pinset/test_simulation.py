@@ -1,11 +1,13 @@
 """Three peers with databases, under crashes, full disks and damaged files. Each seed gives one run.
 
 The model is a ``PinState`` in memory that applies the committed entries. Each peer's pinset must equal the
-model at the peer's index, and so must every state that the peer handed out earlier.
+model at the peer's index, and so must every state that the peer handed out earlier. Each of its
+checkpoints must have the digest of the model, and the peers must compare their digests without an alarm.
 """
 
 from __future__ import annotations
 
+import inspect
 import shutil
 from contextlib import suppress
 from pathlib import Path
@@ -15,13 +17,16 @@ import pytest
 import trio
 
 from node.consensus.interface import pinset_of
-from node.pinset import limits, machine, writer
+from node.monitoring import digest_check
+from node.monitoring.events import Events
+from node.pinset import limits, loading, machine, writer
 from node.pinset.search import PinSearch
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.state import PinState
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.errors import DiskFull, RaftError
-from raft_over_libp2p.oplog import OpFSM
+from tests.node.monitoring.digest_rig import serve_digests
+from tests.node.pinset.digests import digest_of_state, rewrite_head
 from tests.node.pinset.random_pins import CIDS, random_op
 from tests.node.world import PEERS, a_world
 
@@ -41,19 +46,23 @@ class Run:
         self.held = {peer: [] for peer in PEERS}
         self.full = set()
         self.created = {peer: {} for peer in PEERS}
+        self.checks = {}
+        self.events = Events()
+        self.digests = {}
         self._watch(monkeypatch)
 
     def _watch(self, monkeypatch: pytest.MonkeyPatch) -> None:
         load, write_head = machine.load, writer.write_head
+        apply_entries = machine.DatabaseFSM.apply
 
         def apply(fsm, entries):
             self.entries.update((entry.index, entry.data) for entry in entries)
-            return OpFSM.apply(fsm, entries)
+            return apply_entries(fsm, entries)
 
-        def load_unless_full(folder, pins):
+        def load_unless_full(folder, pins, check):
             if folder in self.full:
                 raise DiskFull("no space for a database")
-            return load(folder, pins)
+            return load(folder, pins, check)
 
         def write_head_unless_full(connection, head):
             if Path(connection.execute("PRAGMA database_list").fetchone()[2]).parent in self.full:
@@ -70,6 +79,9 @@ class Run:
         monkeypatch.setattr(limits, "WRITE_BATCH_BYTES", self.rng.choice([1, 3000]))
         monkeypatch.setattr(limits, "MAX_UNWRITTEN_BYTES", self.rng.choice([4000, 100_000]))
         monkeypatch.setattr(limits, "PAGE_BYTES", self.rng.choice([1, 1000, 100_000]))
+        monkeypatch.setattr(limits, "CHECKPOINT_ENTRIES", self.rng.choice([3, 16]))
+        monkeypatch.setattr(digest_check, "INTERVAL_S", 0)
+        monkeypatch.setattr(digest_check, "RETRY_S", 0.7)
 
     async def run(self) -> None:
         async with a_world() as self.world, trio.open_nursery() as self.nursery:
@@ -86,7 +98,10 @@ class Run:
 
     async def _serve(self, peer, *, task_status) -> None:
         stop, ended = trio.Event(), trio.Event()
-        async with self.world.peer(peer, database=self.folders[peer], raft=CONFIG):
+        async with (
+            self.world.peer(peer, database=self.folders[peer], raft=CONFIG),
+            serve_digests(self.world, peer, self.events) as self.checks[peer],
+        ):
             if kept := self.must_keep.pop(peer, None):
                 assert list(self.folders[peer].glob("*.sqlite")) == kept
             self.running[peer] = stop, ended
@@ -128,11 +143,14 @@ class Run:
         self.world.swarm.down.clear()
         self.world.disks[peer], self.held[peer] = image, []
         shutil.rmtree(folder)
-        fate = self.rng.choice(["killed"] * 4 + ["missing", "older or foreign", "damaged"])
+        fate = self.rng.choice(["killed"] * 3 + ["0.3", "missing", "older or foreign", "damaged"])
         if fate != "missing":
             copy = self.rng.choice(self.copies) if fate == "older or foreign" else self.copies[-1]
             shutil.copytree(copy, folder)
-        if fate != "killed":
+        if fate == "0.3":
+            for path in sorted(folder.glob("*.sqlite")):
+                rewrite_head(path, digest=None)
+        if fate not in {"killed", "0.3"}:
             self.created[peer] = {}
         elif has_position and len(files) == 1:  # No snapshot was being installed.
             self.must_keep[peer] = files
@@ -158,6 +176,11 @@ class Run:
                 assert state.get(cid) == model.get(cid)
         if len(held) > 2:
             del held[self.rng.choice([0, 1, 1, 1])]
+        for index, _, digest in consensus.database.checkpoints:
+            if index not in self.digests:
+                self.digests[index] = digest_of_state(self._model(index))
+            assert digest == self.digests[index], "a checkpoint is wrong"
+        assert not self.events.latest(), "a false alarm"
 
     async def _check_index(self, peer) -> None:
         """Check the index against the pinset, and that a pin that did not change has kept ``created``."""
@@ -187,6 +210,7 @@ class Run:
             assert self.world.peers[peer].raft.applied_index >= max(self.entries)
             self._check(peer)
             await self._check_index(peer)
+            assert [each.age_s < 2 for each in self.checks[peer].reports().values()] == [True, True]
         self.held.clear()
         await trio.sleep(3)
         assert [len(list(f.glob("*.sqlite"))) for f in self.folders.values()] == [1, 1, 1]
@@ -197,3 +221,31 @@ class Run:
 )
 async def test_each_pinset_equals_the_log(seed, tmp_path, monkeypatch, autojump_clock) -> None:
     await Run(seed, tmp_path, monkeypatch).run()
+
+
+FAULTS = {
+    "a replaced row stays in the sum": (writer, "_checkpoints_after", " - hashes.get(cid, 0)", ""),
+    "the sum depends on the transactions": (writer, "_checkpoints_after", "hashes[cid] = new", ""),
+    "a snapshot starts from zero": (loading, "_sort", "digest_of(hash_sum)", "digest_of(0)"),
+    "a file of 0.3 gets no digest": (machine, "_check_digest", "digest=digest", "digest=stored"),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", FAULTS.values(), ids=FAULTS)
+async def test_simulation_catches_a_seeded_fault_in_the_digest(
+    fault, tmp_path, monkeypatch, autojump_clock
+) -> None:
+    module, name, old, new = fault
+    source, faulty = inspect.getsource(getattr(module, name)), {}
+    assert old in source
+    exec(source.replace(old, new), vars(module), faulty)  # noqa: S102 - the project's own code
+    monkeypatch.setattr(module, name, faulty[name])
+
+    with pytest.raises(ExceptionGroup) as caught:  # noqa: PT012 - any seed may catch it
+        for seed in range(12):
+            (folder := tmp_path / str(seed)).mkdir()
+            with monkeypatch.context() as patches:
+                await Run(seed, folder, patches).run()
+
+    assert caught.group_contains(AssertionError, match="a checkpoint is wrong|a false alarm")

@@ -1,0 +1,28 @@
+"""Tells other members the recent digests of this peer's pinset (``node.monitoring.digest_check``)."""
+
+from __future__ import annotations
+
+from keys.peer_id import PeerID
+from node.consensus.interface import ServedConsensus
+from node.rpc.pinset_digests import PINSET_DIGESTS, PinsetDigests, encode_digests
+from node.rpc.server import Method
+
+
+def digests_method(consensus: ServedConsensus) -> dict[str, Method]:
+    """Return the RPC method, or none for a pinset in memory, which has no digest."""
+
+    async def digests(_caller: PeerID, _argument: bytes) -> bytes:
+        return encode_digests(own_digests(consensus))
+
+    return {str(PINSET_DIGESTS): digests} if consensus.database else {}
+
+
+def own_digests(consensus: ServedConsensus) -> PinsetDigests:
+    """Return the digests after entries of the current leader's term; none without a leader."""
+    leader, term = consensus.raft.leader(), consensus.raft.current_term
+    checkpoints = consensus.database.checkpoints if consensus.database and leader else ()
+    return PinsetDigests(
+        leader=leader or "",
+        term=term,
+        by_index={each.log_index: each.digest for each in checkpoints if each.term == term},
+    )

@@ -1,0 +1,46 @@
+"""What members tell each other about their disks, versions and pinsets."""
+
+from __future__ import annotations
+
+from node.monitoring.member_version import version_of
+from node.monitoring.pinset_overview import pinset_views
+from node.rpc.peer_report import DiskReport, PeerReport, PinsetReport, decode_report, encode_report
+from node.rpc.pinset_digests import PinsetDigests, decode_digests, encode_digests
+from node.rpc.wire import decode_bytes, encode_bytes
+from raft_over_libp2p.errors import MalformedMessage
+from tests.fuzz.target import Target
+
+
+def pinset_digests(data: bytes) -> None:
+    digests = decode_digests(encode_bytes(data))
+    assert decode_digests(encode_digests(digests)) == digests
+
+
+def member_report(data: bytes) -> None:
+    report = decode_report(encode_bytes(data))
+    assert version_of(report, "").version
+    for view in pinset_views({"a": report.pinsets}).values():
+        assert view["verdict"] == "equal" or view["differs_from"]
+
+
+def _digests() -> list[bytes]:
+    digests = PinsetDigests(leader="a", term=3, by_index={128: bytes(16), 131: b"\xff" * 16})
+    return [decode_bytes(encode_digests(digests))]
+
+
+def _reports() -> list[bytes]:
+    report = PeerReport(
+        has_ipfs=True,
+        is_disk_full=False,
+        leader=None,
+        version="0.4.0",
+        disk=DiskReport(is_full=False, is_low=True, free_bytes=5),
+        pinsets={name: PinsetReport(is_equal=name == "b", age_s=1.5) for name in "bc"},
+    )
+    return [decode_bytes(encode_report(report))]
+
+
+TARGETS = (
+    Target("rpc-pinset-digests", pinset_digests, _digests, (MalformedMessage,)),
+    Target("rpc-member-report", member_report, _reports, (MalformedMessage,)),
+)

@@ -1,0 +1,66 @@
+"""When a disk counts as low or as full."""
+
+from __future__ import annotations
+
+import shutil
+from types import SimpleNamespace
+
+import pytest
+
+from node.monitoring.disk_space import DiskSpace
+
+MIB = 2**20
+
+
+@pytest.fixture
+def disks(monkeypatch) -> dict:
+    """The size and the free space of each folder's disk, in MiB."""
+    sizes = {}
+
+    def disk_usage(folder):
+        if folder not in sizes:
+            raise FileNotFoundError(folder)
+        total, free = (size * MIB for size in sizes[folder])
+        return SimpleNamespace(total=total, used=total - free, free=free)
+
+    monkeypatch.setattr(shutil, "disk_usage", disk_usage)
+    return sizes
+
+
+@pytest.mark.parametrize(
+    ("total", "free", "database", "state"),
+    [
+        (10**6, 1100, 0, "ok"), (10**6, 1000, 0, "low"),
+        (2000, 210, 0, "ok"), (2000, 190, 0, "low"),
+        (200, 70, 0, "ok"), (200, 60, 0, "low"),
+        (10**6, 5000, 5000, "low"), (200, 0, 0, "full"), (0, 0, 0, "ok"),
+    ],
+)  # fmt: skip
+def test_fullest_disk_of_a_peer_decides(tmp_path, disks, total, free, database, state) -> None:
+    disks |= {"roomy": (10**7, 10**6), tmp_path: (total, free)}
+    with (tmp_path / "pinset.sqlite").open("wb") as file:
+        file.truncate(database * MIB)
+
+    disk = DiskSpace(None, ["roomy", "missing"])._measure(tmp_path / "pinset.sqlite")
+
+    assert ("full" if disk.is_full else "low" if disk.is_low else "ok") == state
+    assert disk.free_bytes == (free if total else 10**6) * MIB
+
+
+def test_disk_at_the_limit_stays_low(disks) -> None:
+    space, lows = DiskSpace(None, ["folder"]), []
+    for free in (201, 199, 201, 230):
+        disks["folder"] = 2000, free
+        space._measured = space._measure(None)
+        lows.append(space._measured.is_low)
+
+    assert lows == [False, True, True, False]
+
+
+@pytest.mark.parametrize(("log", "database"), [(True, False), (False, True), (False, False)])
+def test_failed_write_means_full_although_the_disk_shows_space(log, database) -> None:
+    consensus = SimpleNamespace(
+        raft=SimpleNamespace(is_disk_full=log), database=SimpleNamespace(is_disk_full=database)
+    )
+
+    assert DiskSpace(consensus, []).report().is_full == (log or database)
