@@ -26,8 +26,8 @@ def recover_cluster_command(options: Options, *, peers_json: str, dry_run: bool)
     Use this only if most voters are permanently lost. Acknowledged writes may be lost with them.
 
     Stop all remaining peers. Run this command in the folder of each one with the same file. Then
-    start them. The file has the format of hashicorp/raft: [{"id": "12D3...", "address":
-    "12D3..."}, ...].
+    start them in any order. They wait until all voters run, and elect the one with the newest log.
+    The file has the format of hashicorp/raft: [{"id": "12D3...", "address": "12D3..."}, ...].
     """
     from node.maintenance.recover import recover
 

@@ -78,7 +78,7 @@ def recover(folder: Folder, peers_json: str, *, is_rehearsal: bool) -> Recovery:
         configuration = read_peers_json(peers_json)
         _check_peer_ids(configuration)
         if configuration.has(peer_id) and not configuration.is_voter(peer_id):
-            # No election asks a non-voter, so the voters could use its term again for other entries.
+            # No election asks a non-voter, so the recovery would silently discard its newer pins.
             raise FolderError(
                 "the file makes this peer a non-voter, and its log may be newer than that of the "
                 f"voters. Nothing was changed. Recover only the voters. Then move {config.data_folder} "

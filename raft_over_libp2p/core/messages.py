@@ -194,6 +194,8 @@ class Greeting:
     """Set in the response of a leader that was confirmed within ``uptime_s`` of the request."""
     takes_you_as_new: bool = field(default=False, compare=False)
     """Whether that leader relies on no entry and no vote of the receiver."""
+    last_entry: LogPosition | None = field(default=None, compare=False)
+    """The end of the sender's log. Release 0.3 does not state it."""
 
 
 GoRequest: TypeAlias = (

@@ -213,8 +213,7 @@ class SnapshotPolicy:
 
     def _is_wanted_from_leader(self, request: InstallSnapshotRequest) -> bool:
         state = self._state
-        if request.last_log_index <= state.log.snapshot_index:
-            state.check_snapshot(request.last_log_index, request.last_log_term)
+        state.check_snapshot(request.last_log_index, request.last_log_term)
         return request.last_log_index > state.commit_index or state.is_disputed
 
     def _replaces_disputed(self, request: InstallSnapshotRequest) -> bool:

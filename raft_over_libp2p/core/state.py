@@ -257,15 +257,17 @@ class State:
     def check_snapshot(self, index: Index, term: Term) -> None:
         """Dispute our snapshot if the leader's entry ``index`` of ``term`` contradicts it (rule 11).
 
-        The entry contradicts the snapshot's last one if it has another term at that index, or a
-        later term at a lower index: terms never decrease along a log.
+        The entry contradicts the snapshot's last one if it has another term at that index, a later
+        term at a lower index, or an earlier term at a higher index: terms never decrease along a log.
 
         A user's restore in hashicorp/raft installs a snapshot before a majority has it. When that
         leader fails, the servers that installed the snapshot hold a state that was never committed.
-        Until they install another snapshot, they accept no entries and do not campaign.
+        So may servers after ``recover_cluster``. Until they install another snapshot, they accept no
+        entries and do not campaign.
         """
         at, ours = self.log.snapshot_index, self.log.snapshot_term
-        if (index == at and term != ours) or (index < at and term > ours):
+        is_out_of_order = (index < at and term > ours) or (index > at and term < ours)
+        if (index == at and term != ours) or is_out_of_order:
             self.is_disputed = True
             self.alarm(
                 None,

@@ -148,7 +148,7 @@ class Gate:
     def _passes(self, message: _Held) -> bool:
         """Return whether ``message`` needs no check. Otherwise keep it until its peer was greeted."""
         if message.peer in self._open and (
-            type(message.request) not in _VOTES or self._standing.is_caught_up
+            type(message.request) not in _VOTES or self._standing.votes_freely
         ):
             return True
         if self._nursery is not None:

@@ -1,6 +1,6 @@
 """What one server knows about its cluster and its peers, and which requests it allows therefore.
 
-The rules are in ``identity`` and ``admission``. This module keeps their state.
+The rules are in ``identity``, ``admission`` and ``survivors``. This module keeps their state.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import DiskFull, TooManyOpenFiles
 from raft_over_libp2p.gate import admission, identity
 from raft_over_libp2p.gate.admission import FIRST_ENTRY, LeaderRequest, VoteRequest, log_end
+from raft_over_libp2p.gate.survivors import Survivors, is_recovering
 from raft_over_libp2p.storage.cluster_store import (
     FOUNDER,
     NO_FLOOR,
@@ -85,6 +86,7 @@ class Standing:
         )
         self._is_stopping = False
         self._has_refused_vote = False
+        self._survivors = Survivors(self.mismatch)
         self._reported: dict[ServerID | None, str] = {}
 
     def load(self, *, is_founder: bool = False) -> None:
@@ -112,9 +114,14 @@ class Standing:
 
     @property
     def is_caught_up(self) -> bool:
-        """Whether the log reaches the floor, so that the rules of Raft alone are enough."""
+        """Whether the log reaches the floor."""
         floor = self.record.floor
         return floor is not None and log_end(self._server.core_status()) >= floor
+
+    @property
+    def votes_freely(self) -> bool:
+        """Whether the rules of Raft alone are enough for elections."""
+        return self.is_caught_up and not is_recovering(self._server.core_status())
 
     @property
     def loss(self) -> str:
@@ -126,7 +133,8 @@ class Standing:
     @property
     def obstacle(self) -> str:
         """Why this server keeps its cluster from electing a leader, or an empty text."""
-        return self.loss or (_BEHIND if self._has_refused_vote and not self.is_caught_up else "")
+        behind = _BEHIND if self._has_refused_vote and not self.is_caught_up else ""
+        return self.loss or behind or self._survivors.obstacle(self._server.core_status())
 
     def unusable_members(self) -> dict[ServerID, str]:
         """Return the members whose latest greeting shows a lost or a wrong folder, with the reasons."""
@@ -203,6 +211,7 @@ class Standing:
             counts_your_vote=core.configuration.is_voter(peer) and log_end(core) > FIRST_ENTRY,
             log_end=log_end(core) if admits else None,
             takes_you_as_new=admits and self.is_new(peer),
+            last_entry=log_end(core),
         )
 
     def _is_second_voter(self, peer: ServerID, core: CoreStatus) -> bool:
@@ -235,6 +244,8 @@ class Standing:
             self._unsupported_at[peer] = trio.current_time()
         else:
             self.greetings[peer] = greeting
+            if greeting.last_entry is not None:
+                self._survivors.hear(self._server.core_status(), peer, greeting.last_entry)
 
     def is_greeting_due(self, peer: ServerID) -> bool:
         """Return whether the member ``peer`` was not greeted yet, or may have another ID."""
@@ -270,6 +281,9 @@ class Standing:
         # founded cluster for the one that wrote its log.
         if self.is_admitted and not (self.record.is_settled or self._store.member_file.has_left()):
             await self._update(self._agreed)
+        core = self._server.core_status()
+        if core.role is Role.CANDIDATE and (waiting := self._survivors.obstacle(core)):
+            self._report(None, waiting)
 
     def _agreed(self, record: ClusterRecord) -> ClusterRecord:
         for peer in sorted(self.members & self.greetings.keys()):
@@ -347,7 +361,10 @@ class Standing:
             await self._stop(peer)
         refusal = ""
         if isinstance(request, VoteRequest):
-            refusal = await self._check_candidate(peer, request)
+            core, end = self._server.core_status(), _end_of(request)
+            self._survivors.hear(core, peer, end)
+            waiting = self._survivors.refusal(core, end, core.server_id)
+            refusal = waiting or await self._check_candidate(peer, request)
         elif isinstance(request, LeaderRequest) and not self.is_admitted:
             refusal = await self._check_leader(peer, request)
         return self._check_cluster(peer) or refusal
@@ -357,7 +374,8 @@ class Standing:
         if mismatch := self._check_cluster(peer):
             return mismatch
         if isinstance(request, VoteRequest):
-            return "" if self._may_elect(request) else _BEHIND
+            waiting = self._survivors.refusal(self._server.core_status(), _end_of(request), peer)
+            return waiting or ("" if self._may_elect(request) else _BEHIND)
         if isinstance(request, LeaderRequest):  # Without admission, it has won the first election.
             return await self._admit(FOUNDER)
         return ""
@@ -371,7 +389,7 @@ class Standing:
         return self._report(peer, mismatch) if mismatch and self._is_trusted(peer) else mismatch
 
     def _may_elect(self, request: VoteRequest) -> bool:
-        end = LogPosition(request.last_log_term, request.last_log_index)
+        end = _end_of(request)
         if self.record.floor is not None:
             return end >= self.record.floor
         has_run = self._store.record.floor is not None or any(
@@ -427,3 +445,7 @@ class Standing:
         """Record that the cluster counts on this server, which has no log."""
         self._has_lost = True
         return self.loss
+
+
+def _end_of(request: VoteRequest) -> LogPosition:
+    return LogPosition(request.last_log_term, request.last_log_index)

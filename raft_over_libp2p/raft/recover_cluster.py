@@ -18,8 +18,9 @@ from raft_over_libp2p import limits
 from raft_over_libp2p.cluster_id import NONCE_BYTES, new_cluster_id, recovered_id
 from raft_over_libp2p.core.interfaces import ConfigurationCodec
 from raft_over_libp2p.core.membership_change import check_configuration
-from raft_over_libp2p.core.ready import SnapshotMeta
+from raft_over_libp2p.core.ready import HardState, SnapshotMeta
 from raft_over_libp2p.errors import DiskFull, ProposalRefused, StorageError
+from raft_over_libp2p.gate.survivors import CONFIGURATION_INDEX, TERM_GAP
 from raft_over_libp2p.raft.snapshots import decode_snapshot, write_snapshot
 from raft_over_libp2p.raft.state_machine import FSM, GuardedFSM
 from raft_over_libp2p.storage.bootstrap import get_configuration, has_existing_state
@@ -27,12 +28,10 @@ from raft_over_libp2p.storage.cluster_store import NO_FLOOR, ClusterRecord, clus
 from raft_over_libp2p.storage.interface import Stores
 from raft_over_libp2p.storage.progress import Progress
 from raft_over_libp2p.storage.recovery import load_initial_state
-from raft_over_libp2p.types import NO_TERM, Configuration, Index, LogType
+from raft_over_libp2p.types import NO_TERM, Configuration, Index, LogType, Term
 from raft_over_libp2p.wire.configuration import GoConfigurationCodec
 
 _CODEC: Final = GoConfigurationCodec()
-_CONFIGURATION_INDEX: Final = Index(1)
-"""The index that hashicorp/raft gives the configuration of a recovered cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,8 +60,12 @@ def recover_cluster(
     snapshot and all entries after it, including entries that were never committed. Operations that
     only the lost servers stored are lost, even if they were acknowledged.
 
-    Recover every remaining server with the same configuration before you start any of them. The
-    server with the newest log will become the leader. The term and the vote do not change. The cluster
+    Stop all remaining servers, recover each with the same configuration, and start them in any order.
+    They wait until all voters run, and elect the voter with the newest log. Its state replaces that of
+    the others, also the newer state of a non-voter. ``Raft.status().obstacle`` names the voters that are
+    missing. If one never comes, recover the others again without it.
+
+    The term rises by a million, so that the new cluster repeats no term of the old one. The cluster
     gets a new ID, so it refuses a lost server that returns with its folder.
 
     ``fsm`` must be new and unused. This function rebuilds the state in it, and writes a snapshot of
@@ -112,7 +115,7 @@ def recover_cluster(
         )
     _apply(stores, guarded, Index(initial.applied_index + 1))
     meta = SnapshotMeta(
-        index=last, term=term, configuration=configuration, configuration_index=_CONFIGURATION_INDEX
+        index=last, term=term, configuration=configuration, configuration_index=CONFIGURATION_INDEX
     )
     try:
         chunks = fsm.snapshot()  # No entry follows, so the guard need not copy the chunks.
@@ -121,6 +124,8 @@ def recover_cluster(
             f"cannot write a snapshot of the state in {stores.path}: {error}"
         ) from error
     if not is_rehearsal:
+        # The term comes first: with the old one, the server would not wait for the other survivors.
+        stores.stable.save(HardState(Term(initial.hard_state.term + TERM_GAP)))
         _replace_log(stores, meta, chunks)
         _record_recovery(stores, configuration)
     return RecoveredCluster(
@@ -161,7 +166,7 @@ def restore_chunks(stores: Stores, chunks: Iterable[bytes], restored: SnapshotMe
         index=restored.index,
         term=restored.term,
         configuration=Configuration.of_voters(stores.server_id),
-        configuration_index=_CONFIGURATION_INDEX,
+        configuration_index=CONFIGURATION_INDEX,
     )
     if (cluster := cluster_store_of(stores)) is not None:
         cluster.begin_history()
@@ -184,7 +189,7 @@ def _replace_log(stores: Stores, meta: SnapshotMeta, chunks: Iterator[bytes]) ->
 
 
 def _record_recovery(stores: Stores, configuration: Configuration) -> None:
-    if (cluster := cluster_store_of(stores)) is not None and cluster.record.floor:
+    if (cluster := cluster_store_of(stores)) is not None:
         old = cluster.record
         # A sole survivor has to agree with nobody, so each of its recoveries can have a new ID.
         salt = token_bytes(NONCE_BYTES).hex() if len(configuration.ids) == 1 else ""

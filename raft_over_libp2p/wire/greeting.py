@@ -50,9 +50,9 @@ def _read_greeting(data: bytes, position: int) -> tuple[Greeting, int]:
         raise MalformedMessage(f"invalid greeting: {error}") from error
     if not re.match(cluster_id.PATTERN, greeting.cluster_id):
         raise MalformedMessage("invalid greeting: the cluster ID is malformed")
-    log_end = greeting.log_end
-    if log_end is not None and not (log_end.term in _UINT64 and log_end.index in _UINT64):
-        raise MalformedMessage("invalid greeting: the end of the log is out of range")
+    for last in (greeting.log_end, greeting.last_entry):
+        if last is not None and not (last.term in _UINT64 and last.index in _UINT64):
+            raise MalformedMessage("invalid greeting: the end of the log is out of range")
     return greeting, end + 1
 
 

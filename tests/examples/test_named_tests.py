@@ -107,7 +107,7 @@ def test_every_test_that_is_named_exists(document: str) -> None:
 
 
 def test_the_rules_are_numbered_in_order_without_the_numbers_given_up() -> None:
-    assert [n for n in range(1, 26) if n not in _GIVEN_UP] == list(sections())
+    assert [n for n in range(1, 27) if n not in _GIVEN_UP] == list(sections())
 
 
 @pytest.mark.parametrize("number", sections())

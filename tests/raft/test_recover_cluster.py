@@ -90,7 +90,7 @@ def test_snapshot_and_log_become_one_snapshot_with_the_new_members(stores: Store
     assert (3, IDS[:4]) == (recovered.entries_applied, recovered.previous.ids)
     assert ([b"snapshot", b"five", b"seven"], ALONE, 7) == start_of(stores)
     assert (8, 7) == (stores.log.first_index(), stores.log.last_index())
-    assert HardState(Term(2), OTHER) == stores.stable.load()
+    assert HardState(Term(1_000_002)) == stores.stable.load()
 
 
 def test_recovering_again_changes_the_members_once_more(stores: Stores) -> None:
@@ -178,15 +178,15 @@ def test_recovery_is_done_when_the_disk_is_full_for_the_empty_log() -> None:
     fs = new_disk()
     folder = open_folder(fs)
     fill(folder)
-    fs.full_writes = {fs.writes + 4}
+    fs.full_writes = {fs.writes + 5}
 
     recover_cluster(folder, ListFSM(), ALONE)
 
-    assert fs.writes in fs.full_writes
+    assert 1 == folder.log.first_index()
     assert ALONE == start_of(folder)[1]
 
 
-@pytest.mark.parametrize("write", [1, 2, 3])
+@pytest.mark.parametrize("write", [1, 2, 3, 4])
 def test_a_full_disk_changes_nothing(write: int) -> None:
     fs = new_disk()
     folder = open_folder(fs)

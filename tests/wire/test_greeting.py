@@ -19,7 +19,7 @@ GREETING = Greeting(cluster_id="ab" * 16, lists_you=True, uptime_s=1.5, log_end=
 LINE = (
     b'{"cluster_id":"abababababababababababababababab","is_settled":false,"is_founder":false,'
     b'"has_lost_state":false,"lists_you":true,"lists_only_you":false,"counts_your_vote":false,'
-    b'"uptime_s":1.5,"log_end":{"term":2,"index":7},"takes_you_as_new":false}\n'
+    b'"uptime_s":1.5,"log_end":{"term":2,"index":7},"takes_you_as_new":false,"last_entry":null}\n'
 )
 
 
@@ -46,6 +46,7 @@ def test_keys_of_a_later_release_are_ignored() -> None:
         b'{"cluster_id": "\xff"}\n',
         b'{"cluster_id": "\\u001b[2J"}\n',
         b'{"log_end": {"term": -1, "index": 1}}\n',
+        b'{"last_entry": {"term": 1, "index": -1}}\n',
         pytest.param(b'{"x":' + b"[" * 1010 + b"\n", id="deep"),
         pytest.param(b" " * 1024, id="long"),
     ],
