@@ -91,7 +91,7 @@ class Administrator:
         is_foreign = server.is_foreign and leader.raft.status().unusable.get(server.id) == _FOREIGN
         if server.refusal or (is_foreign and not (is_voter and _must_stop(server, leader))):
             if await self._remove(leader, server):
-                self._empty(server)
+                self.empty(server)
         elif server.id in self._cluster.non_voters and not (is_voter and _has_lost_state(server)):
             await self._take_vote(leader, server)
         elif not is_voter:
@@ -115,7 +115,7 @@ class Administrator:
         ) is not Suffrage.NONVOTER and self._cluster.has_majority(voters):
             await self._change(leader, "demote_voter", server, voters)
 
-    def _empty(self, server: Server) -> None:
+    def empty(self, server: Server) -> None:
         self._journal.note("operator", "empties the folder", server.id)
         server.founders = [each for each in self._cluster.ids if each != server.id]
         server.wipe(keeps_member_file=True)
@@ -138,7 +138,7 @@ class Administrator:
         if isinstance(outcome, PeerNotAdded) and _FOREIGN in str(outcome):
             self._check_mismatch(leader, server, begun)
             if server.is_foreign or _is_estranged(server, leader):
-                self._empty(server)
+                self.empty(server)
         elif isinstance(outcome, int) and name == "join" and was_foreign:
             self._journal.check(not server.is_foreign, "clusters stay apart", f"{server.id} joined")
 

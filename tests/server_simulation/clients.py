@@ -41,7 +41,7 @@ async def call(
     taken_s = trio.current_time() - begun
     shown = [arg for arg in args if not callable(arg)]
     result = type(outcome).__name__ if isinstance(outcome, Exception) else "done"
-    journal.note(server.id, f"{name} {result}", f"{shown} after {taken_s:.3f} s: {outcome}")
+    journal.note(server.id, f"{name} {result}", f"{shown} after {taken_s:.3f} s: {outcome!s:.400}")
     message = f"{name} on {server.id} took {taken_s:.3f} s of {timeout_s} s"
     journal.check(taken_s <= timeout_s + _SLACK_S, "every call ends", message)
     _check_ends_with_server(process, name, begun)
@@ -66,10 +66,11 @@ async def write(process: Process, name: str = "propose", **limits: float) -> boo
 
 async def read(process: Process, **limits: float) -> bool:
     known = len(process.history.order)
-    seen = await call(process, "read", lambda: len(process.ledger.values), **limits)
-    if isinstance(seen, int):
-        _check_fresh(process, "reads are linearisable", seen, known)
-    return isinstance(seen, int)
+    seen = await call(process, "read", lambda: process.ledger.values, **limits)
+    if isinstance(seen, tuple):
+        _check_fresh(process, "reads are linearisable", len(seen), known)
+        process.history.applied(process.server.id, seen)
+    return isinstance(seen, tuple)
 
 
 async def sync(process: Process, **limits: float) -> None:

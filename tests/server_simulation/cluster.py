@@ -9,11 +9,15 @@ import trio
 
 from raft_over_libp2p import Configuration, ServerID
 from raft_over_libp2p.core.membership import PlacedConfiguration
+from tests.raft.timeouts import draw_timeouts
 from tests.server_simulation.history import History
 from tests.server_simulation.journal import Journal
 from tests.server_simulation.profiles import Profile
 from tests.server_simulation.seams import Network
 from tests.server_simulation.server import Server
+
+_SHORTEST_TIMEOUT_S = 0.3
+"""More than the slowest disk needs for a write."""
 
 
 class Cluster:
@@ -39,8 +43,25 @@ class Cluster:
         self.non_voters: set[ServerID] = set()
         """The servers that the operator wants as members without a vote."""
         self._committed = PlacedConfiguration(1, Configuration.of_voters(*founders))
+        if profile.timeout_spread:
+            # Without pre-votes, a candidate that lags ends each term whose election outlasts its timeout.
+            round_trips = 4 if profile.raft.pre_vote_disabled else 1
+            floor_s = max(_SHORTEST_TIMEOUT_S, round_trips * 2 * profile.delay_s)
+            bases = [profile.raft] * len(ids)
+            configs = draw_timeouts(rng, bases, floor_s, spread=profile.timeout_spread)
+            for server, config in zip(self.servers, configs, strict=True):
+                server.config = config
         for server in self.servers:
-            server.start()
+            if not profile.founding_s:
+                server.start()
+                continue
+            server.start_after(rng.uniform(0, profile.founding_s))
+            if rng.random() < 0.5:
+                server.crash_after_changes(rng.randint(1, 60))
+
+    def begin_history(self, history: History, members: Configuration) -> None:
+        """Continue as the cluster that a recovery has made."""
+        self.history, self._committed = history, PlacedConfiguration(1, members)
 
     def running(self) -> list[Server]:
         return [server for server in self.servers if server.raft and not server.is_foreign]

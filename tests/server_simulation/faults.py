@@ -21,6 +21,7 @@ def _world(*moves: str, **fields: object) -> dict[str, object]:
 
 
 _KEY_ONLY = {"member_file_survives": 0}
+_RECOVERED = {"size": 5, "faults_s": 0, "recoveries": 1}
 _SLOW_CATCH_UP = {
     "delay_s": 0.025,
     "raft": RaftConfig(max_append_entries=1, max_inflight_appends=1),
@@ -234,6 +235,65 @@ FAULTS = (
         "pass",
         "progress",
         world=_world("fill_disk"),
+    ),
+    _fault(
+        "heartbeats are spaced by the heartbeat timeout alone",
+        "core.leader:heartbeat_interval_s",
+        "return min(",
+        "return config.heartbeat_timeout_s / 10 or min(",
+        "a healthy cluster keeps its leader",
+        world=_world("crash", faults_s=0, timeout_spread=12),
+    ),
+    _fault(
+        "the round trip shortens the lease",
+        "core.leader:Leader._counts",
+        "peer.contact = state.now",
+        "peer.contact = max(peer.contact, sent_at)",
+        "a healthy cluster keeps its leader",
+        "progress",
+        world=_world("crash", faults_s=0, timeout_spread=1.5, delay_s=0.15),
+    ),
+    _fault(
+        "a recovery keeps the term",
+        "raft.recover_cluster:recover_cluster",
+        " + TERM_GAP",
+        "",
+        *_LOST,
+        world=_world("crash", **_RECOVERED),
+    ),
+    _fault(
+        "a majority of the survivors elects a leader",
+        "gate.survivors:Survivors._absent",
+        "if not absent:",
+        "if True:",
+        *_LOST,
+        world=_world("crash", **_RECOVERED),
+    ),
+    _fault(
+        "survivors elect a log that is not the newest",
+        "gate.survivors:Survivors.refusal",
+        "if is_newest else",
+        "if True else",
+        *_LOST,
+        world=_world("crash", **_RECOVERED),
+    ),
+    _fault(
+        "a survivor keeps a snapshot that the cluster contradicts",
+        "core.state:State.check_snapshot",
+        "self.is_disputed = True",
+        "pass",
+        *_LOST,
+        "progress",
+        world=_world("crash", **_RECOVERED),
+    ),
+    fault_of(
+        "a running voter is removed although the others are no majority",
+        "majority_rule:check_change",
+        "if len(working) < majority(len(voters)):",
+        "if False:",
+        "writes go on",
+        package="node.consensus",
+        world=_world("crash", faults_s=0, shrinks=True),
     ),
 )
 

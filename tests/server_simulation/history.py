@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Iterator
+from itertools import takewhile
 
 from tests.server_simulation.journal import Journal
 
@@ -53,6 +54,15 @@ class History:
             check(value not in self.order, "no write is doubled", f"{server} has {value} twice")
             check(value not in self._refused, "not done is true", f"{server} applied {value}")
             self.order.append(value)
+
+    def recovered(self, states: Iterable[tuple[int, ...]]) -> History:
+        """Return the history after a recovery. It keeps each applied write that one of ``states`` has."""
+        history = History(self._journal)
+        history.proposed = set(self.proposed)
+        for state in states:
+            pairs = takewhile(lambda pair: pair[0] == pair[1], zip(self.order, state, strict=False))
+            history.order = max(history.order, [value for value, _ in pairs], key=len)
+        return history
 
     def acknowledged(self, value: int, position: int) -> None:
         is_there = self.order[position - 1 : position] == [value]

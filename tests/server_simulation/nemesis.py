@@ -14,6 +14,7 @@ from tests.server_simulation.clients import write
 from tests.server_simulation.cluster import Cluster
 from tests.server_simulation.history import History
 from tests.server_simulation.journal import IDS
+from tests.server_simulation.profiles import Profile
 from tests.server_simulation.server import FOLDER, MEMBER_FILE, STOPS, Server
 
 
@@ -26,9 +27,9 @@ class Nemesis:
         self._twin: History | None = None
         """The latest other cluster that has members in common with this one."""
 
-    async def run(self) -> None:
-        """Cause faults for the time that the profile gives, and then end them all."""
-        cluster, rng, profile = self._cluster, self._rng, self._cluster.profile
+    async def run(self, profile: Profile) -> None:
+        """Cause faults for the time that ``profile`` gives, and then end them all."""
+        cluster, rng = self._cluster, self._rng
         if profile.has_non_voters:
             self._choose_non_voters()
         await trio.sleep(profile.calm_s)
@@ -57,8 +58,7 @@ class Nemesis:
             server.crash()
 
     async def crash_while_writing(self, victim: Server) -> None:
-        changes = iter(range(self._rng.randint(1, 30), -1, -1))
-        victim.files.after_change = lambda: next(changes) or victim.crash()
+        victim.crash_after_changes(self._rng.randint(1, 30))
 
     async def crash_new_leader(self, victim: Server) -> None:
         """Crash ``victim`` soon after its next election, when it may just have created an ID."""
@@ -222,10 +222,13 @@ class Nemesis:
 
     async def _member_of_new_cluster(self, ids: list[str], victim: Server) -> Server:
         """Run a cluster of ``ids`` in a network of its own, and return its server of ``victim``."""
+        cluster = self._cluster
         quick = RaftConfig(heartbeat_timeout_s=0.3, leader_lease_timeout_s=0.3)
-        profile = replace(self._cluster.profile, founders=1, delay_s=0, raft=quick)
+        profile = replace(
+            cluster.profile, founders=1, delay_s=0, raft=quick, founding_s=0, timeout_spread=0
+        )
         async with trio.open_nursery() as nursery:
-            other = Cluster(nursery, self._rng, self._cluster.journal, profile, ids)
+            other = Cluster(nursery, self._rng, cluster.journal, profile, ids)
             nursery.start_soon(Administrator(other).run)
             for server in other.servers:
                 while not (server.raft and await write(server.process)):  # noqa: ASYNC110

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 
 from raft_over_libp2p import RaftConfig
@@ -49,6 +49,29 @@ class Profile:
     raft: RaftConfig
     has_non_voters: bool = False
     """Whether the operator adds non-voters, and promotes and demotes members during the faults."""
+    founding_s: float = 0
+    """The time within which the servers start for the first time. Some crash in their first writes."""
+    timeout_spread: float = 0
+    """If set, each server has timeouts of its own, up to this multiple of the shortest possible."""
+    recoveries: int = 0
+    """How often the cluster loses servers for good after the faults, and is recovered."""
+    shrinks: bool = False
+    """Whether the operator removes voters at the end, while others are dead."""
+
+    def with_operations(self, rng: Random) -> Profile:
+        """Return this profile with some of the things that operators do to a cluster."""
+        has_own_timeouts = rng.random() < 0.4
+        return replace(
+            self,
+            size=max(self.size, rng.choice([2, 3, 5])),
+            faults_s=rng.choice([2, 6]),
+            delay_s=rng.choice([self.delay_s, 0.15 if has_own_timeouts else self.delay_s]),
+            has_non_voters=rng.random() < 0.4,
+            founding_s=rng.choice([0, 0, 0.3, 4]),
+            timeout_spread=rng.choice([1.5, 4, 12]) if has_own_timeouts else 0,
+            recoveries=rng.choice([0, 1, 1, 2, 3]),
+            shrinks=rng.random() < 0.4,
+        )
 
     @staticmethod
     def draw(rng: Random) -> Profile:

@@ -145,6 +145,12 @@ class _JournalHandler(logging.Handler):
         self._journal.note(host.server_id, "logs", record.getMessage())
 
 
+def open_data_folder(files: FakeFileSystem, path, server_id: ServerID, rng: Random) -> DataFolder:
+    return DataFolder.open(
+        path, server_id, fs=files, segment_bytes=_SEGMENT_BYTES, entropy=rng.randbytes
+    )
+
+
 @contextmanager
 def replaced(rng: Random, profile: Profile, journal: Journal) -> Iterator[None]:
     """Make every server of the block depend on ``rng`` alone."""
@@ -156,10 +162,7 @@ def replaced(rng: Random, profile: Profile, journal: Journal) -> Iterator[None]:
         return int((1.7e9 + trio.current_time()) * 1e9)
 
     def open_folder(path, server_id):
-        files = CURRENT_HOST.get().files
-        return DataFolder.open(
-            path, server_id, fs=files, segment_bytes=_SEGMENT_BYTES, entropy=rng.randbytes
-        )
+        return open_data_folder(CURRENT_HOST.get().files, path, server_id, rng)
 
     async def run_sync(work, *, limiter=None, abandon_on_cancel=False):
         async with limiter or nullcontext():
@@ -180,6 +183,8 @@ def replaced(rng: Random, profile: Profile, journal: Journal) -> Iterator[None]:
         "raft.snapshots.time": SimpleNamespace(time_ns=time_ns),
         "raft.request_ids.secrets": SimpleNamespace(token_bytes=rng.randbytes),
         "gate.standing.token_bytes": rng.randbytes,
+        "raft.recover_cluster.time": SimpleNamespace(time_ns=time_ns),
+        "raft.recover_cluster.token_bytes": rng.randbytes,
     }
     with ExitStack() as stack:
         for name, stand_in in in_library.items():

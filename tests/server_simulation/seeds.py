@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from random import Random
 
@@ -14,18 +16,26 @@ from tests.server_simulation.cluster import Cluster
 from tests.server_simulation.journal import IDS, Journal
 from tests.server_simulation.nemesis import Nemesis
 from tests.server_simulation.profiles import Profile
+from tests.server_simulation.recoveries import let_logs_differ, recover
 from tests.server_simulation.server import STOPS, Server
+from tests.server_simulation.shrinking import shrink
 from tests.simulation.violation import Violation
 
 _RECOVERY_S = 90
-NON_VOTER_SEEDS = 1_000_000
-"""The seeds from this one on have non-voters."""
+_IDLE_S = 6
+_AFTER_RECOVERY = ("crash", "crash_while_writing", "crash_new_leader", "partition", "fill_disk")
+"""The faults that hit survivors. A survivor that loses its folder takes its writes with it."""
 
 
 def run_seed(seed: int, *, has_messages: bool = False, **fixed: object) -> Journal:
-    """Return the journal of ``seed``. ``fixed`` replaces fields of its profile."""
+    """Return the journal of ``seed``.
+
+    ``fixed`` replaces fields of its profile. Without that, odd seeds draw operations, too.
+    """
     rng, journal = Random(seed), Journal(has_messages=has_messages)
-    profile = replace(Profile.draw(rng), **{"has_non_voters": seed >= NON_VOTER_SEEDS} | fixed)
+    profile = replace(Profile.draw(rng), **fixed)
+    if seed % 2 and not fixed:
+        profile = profile.with_operations(rng)
     with seams.replaced(rng, profile, journal):
         trio.run(_run, rng, journal, profile, clock=trio.testing.MockClock(autojump_threshold=0))
     return journal
@@ -45,21 +55,57 @@ async def _run(rng: Random, journal: Journal, profile: Profile) -> None:
         async with trio.open_nursery() as nursery:
             cluster = Cluster(nursery, rng, journal, profile, IDS[: profile.size])
             operator = Administrator(cluster)
-            nursery.start_soon(operator.run)
-            async with trio.open_nursery() as callers:
-                callers.start_soon(clients.keep_calling, cluster)
-                await Nemesis(cluster, operator).run()
-                callers.cancel_scope.cancel()
-            await _await_recovery(cluster)
+            async with _running(operator.run):
+                await _cause_faults(cluster, operator)
+                await _await_recovery(cluster)
+            if profile.timeout_spread:
+                await _check_leader_stays(cluster)
+            if profile.shrinks:
+                await shrink(cluster)
+                async with _running(operator.run):
+                    await _await_recovery(cluster)
             async with trio.open_nursery() as stopping:
                 for server in cluster.running():
                     stopping.start_soon(server.process.stop, rng.choice(STOPS))
             journal.scope.cancel()
 
 
+@asynccontextmanager
+async def _running(task: Callable[..., Awaitable[None]], *args: object) -> AsyncIterator[None]:
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(task, *args)
+        yield
+        nursery.cancel_scope.cancel()
+
+
+async def _cause_faults(cluster: Cluster, operator: Administrator) -> None:
+    profile, rng = cluster.profile, cluster.rng
+    async with _running(clients.keep_calling, cluster):
+        await Nemesis(cluster, operator).run(profile)
+        for number in range(profile.recoveries):
+            if number == 0 or rng.random() < 0.5:
+                await let_logs_differ(cluster)
+            recover(cluster, operator, is_first=number == 0)
+            calm_s, faults_s = rng.choice([0, 3, 12]), rng.choice([0, 4])
+            later = replace(profile, moves=_AFTER_RECOVERY, calm_s=calm_s, faults_s=faults_s)
+            await Nemesis(cluster, operator).run(later)
+
+
+async def _check_leader_stays(cluster: Cluster) -> None:
+    def leaders() -> list[object]:
+        return [(server.raft.leader(), server.raft.current_term) for server in cluster.running()]
+
+    await trio.sleep(max(server.config.election_timeout_s for server in cluster.servers))
+    before = leaders()
+    await trio.sleep(_IDLE_S)
+    cluster.journal.note("cluster", "was idle")
+    message = f"{before} became {leaders()}"
+    cluster.journal.check(before == leaders(), "a healthy cluster keeps its leader", message)
+
+
 async def _break_shields(main: trio.lowlevel.Task, journal: Journal) -> None:
     """End a run whose servers do not stop. ``Raft.serve`` shields them from cancellation."""
-    await trio.sleep(3 * _RECOVERY_S)
+    await trio.sleep(6 * _RECOVERY_S)
     journal.violation = journal.violation or Violation("every call ends", "a server never stops")
     journal.scope.cancel()
     while True:

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 FOLDER = "/raft"
 MEMBER_FILE = f"{FOLDER}.member"
 STOPS = ("shutdown", "cancel", "leave")
-_STOP_S = 3.0
-"""Enough for the transfer of leadership, and for the last writes."""
+_STOP_S = 2.0
+"""Enough for the last writes. A transfer of leadership may take an election timeout before them."""
 
 
 class Process:
@@ -44,7 +44,7 @@ class Process:
         self._ended = trio.Event()
 
     def _on_state(self, values: tuple[int, ...]) -> None:
-        if not self.has_crashed:
+        if not self.has_crashed and values != self.server.recovered_values:
             self.history.applied(self.server.id, values)
 
     async def run(self) -> None:
@@ -84,7 +84,7 @@ class Process:
 
     async def stop(self, how: str) -> None:
         self._journal.note(self.server.id, f"stops by {how}")
-        with trio.move_on_after(_STOP_S):
+        with trio.move_on_after(_STOP_S + self.server.config.election_timeout_s):
             if how == "cancel":
                 self.scope.cancel()
             elif how == "shutdown" and self.raft:
@@ -116,6 +116,8 @@ class Server:
         """Whether it lost a folder, and has acknowledged no write of its cluster since."""
         self.is_whole = server_id in founders
         """Whether the cluster can count on its vote: it is a founder, or has caught up."""
+        self.recovered_values: tuple[int, ...] | None = None
+        """The state that a recovery gave it. The cluster may continue with that of another survivor."""
         self._configuration = PlacedConfiguration(0, Configuration())
 
     @property
@@ -139,7 +141,9 @@ class Server:
 
     def forget_process(self) -> None:
         self._configuration, self.process = self.configuration(), None
-        down_s = self.cluster.rng.choice([0.01, 0.01, 0.3, 1.0, 3.0])
+        self.start_after(self.cluster.rng.choice([0.01, 0.01, 0.3, 1.0, 3.0]))
+
+    def start_after(self, down_s: float) -> None:
         self.down_until = trio.current_time() + down_s
         self.cluster.nursery.start_soon(self._start_later)
 
@@ -159,6 +163,21 @@ class Server:
             self.process.host.unplug()
             self.process.scope.cancel()
         self.forget_process()
+
+    def crash_after_changes(self, count: int) -> None:
+        changes = iter(range(count, -1, -1))
+        self.files.after_change = lambda: next(changes) or self.crash()
+
+    def survive(self, values: tuple[int, ...], members: Configuration) -> None:
+        """Record that the folder was recovered."""
+        self.recovered_values, self.is_whole, self.has_lost = values, True, False
+        self._configuration = PlacedConfiguration(1, members)
+        self._belong_to(self.cluster.history)
+
+    def miss_recovery(self) -> None:
+        """Record that the folder belongs to the cluster from before a recovery."""
+        self.has_lost, self.is_whole = True, False
+        self._belong_to(self.history)
 
     def replace_folder(
         self, files: FakeFileSystem, history: History, *, keeps_member_file: bool

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.server_simulation.seeds import NON_VOTER_SEEDS, run_seed, try_seed
+from tests.server_simulation.seeds import run_seed, try_seed
 
 
 @pytest.mark.parametrize("seed", range(14))
@@ -20,9 +20,9 @@ def test_whole_servers_pass_all_checks(seed: int) -> None:
 
 def test_servers_with_non_voters_pass_all_checks() -> None:
     events: Counter[str] = Counter()
-    for seed in range(NON_VOTER_SEEDS, NON_VOTER_SEEDS + 5):
-        journal = run_seed(seed)
-        assert journal.violation is None, try_seed(seed)
+    for seed in range(1_000_000, 1_000_005):
+        journal = run_seed(seed, has_non_voters=True)
+        assert journal.violation is None, seed
         events += journal.events
 
     assert {"add_nonvoter done", "demote_voter done"} <= set(events)
@@ -49,6 +49,16 @@ def test_more_seeds_pass_and_reach_every_kind_of_fault() -> None:
         "brings back folders of the earlier release",
         "join PeerNotAdded",
         "propose OutcomeUnknown",
+        "was idle",
+        "end in different terms",
+        "have conflicting writes",
+        "gets a vote by the recovery",
+        "crashes in its recovery",
+        "is recovered twice",
+        "returns with its old folder",
+        "takes the vote of a dead voter",
+        "takes the vote of a running voter",
+        "cannot take the vote of a running voter",
     }
     assert set() == expected - set(events)
 
