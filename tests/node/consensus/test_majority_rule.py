@@ -11,6 +11,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.consensus import Consensus
+from node.consensus.majority_rule import CheckedChange, change_voters
 from node.consensus.membership import CHECK_REMOVAL
 from node.consensus.services import consensus_methods
 from node.monitoring.unconnected import link_report
@@ -20,6 +21,7 @@ from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.peer_report import PeerReport, encode_report
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ServiceID, decode_bytes, encode_bytes
+from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.errors import ChangeConflict, RaftError
 from tests.node.world import FIVE_PEERS, World, a_world, pin
 
@@ -79,6 +81,7 @@ def separate(world: World, one: Consensus, two: Consensus) -> None:
     world.network.cut(two.raft.server_id, one.raft.server_id)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leader_kind", ["new", "0.3", "go"])
 async def test_running_voter_stays_and_dead_voter_is_removed(
     leader_kind: str, autojump_clock
@@ -165,6 +168,24 @@ async def test_dead_voter_is_replaced_in_either_order(autojump_clock) -> None:
             assert 4 == len(world.leader.raft.configuration().voters)
 
 
+async def test_check_is_repeated_if_another_change_is_committed_after_it(autojump_clock) -> None:
+    async def remove_other(_checked: CheckedChange) -> None:
+        await raft.remove_server(other.raft.server_id)
+
+    async with voters(4) as world:
+        raft, (member, other, dead) = world.leader.raft, world.followers
+        world.cut_off(dead.peer_id)
+
+        with pytest.raises(ChangeConflict, match="only 1 of the 2 voters"):
+            await change_voters(
+                raft,
+                ChangeKind.REMOVE_SERVER,
+                member.raft.server_id,
+                timeout_s=10,
+                before_change=remove_other,
+            )
+
+
 async def test_simultaneous_removals_are_checked_one_after_the_other(autojump_clock) -> None:
     async with voters(5) as world:
         leader, (one, two, three, dead) = world.leader, world.followers
@@ -215,6 +236,7 @@ async def test_hub_stays_if_the_leader_reaches_no_other_voter(autojump_clock) ->
             await hub.log_rm_peer(hub.peer_id)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "apart_s"), [(3, 0.5), (4, 3)])
 async def test_leader_is_removed_if_enough_others_connect(
     count: int, apart_s: float, autojump_clock
