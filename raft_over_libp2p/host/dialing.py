@@ -9,11 +9,12 @@ counts as open for a while (16).
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager
 from typing import Final, cast
 
 import trio
-from libp2p.abc import ITransport
+from libp2p.abc import IRawConnection, ITransport
 from libp2p.exceptions import BaseLibp2pError
 from libp2p.network.swarm import Swarm
 from libp2p.peer.id import ID
@@ -129,6 +130,23 @@ class Dialler:
             raise _dial_failed(failures)
         raise DialFailed(f"{address}: no answer within {timeout_s:g} s")
 
+    async def identify(self, address: Multiaddr, *, timeout_s: float) -> ID:
+        """Return the peer that proves its identity at ``address``, which may be this one. Keep no connection.
+
+        Raises:
+            DialFailed: no peer of this network answers there.
+
+        """
+        with trio.move_on_after(timeout_s):
+            try:
+                async with self._raw_connection(address) as raw:
+                    # py-libp2p's upgrader needs the ID in advance, but its Noise handshake does not.
+                    security = self._swarm.upgrader.security_multistream
+                    return (await security.secure_outbound(raw, cast("ID", None))).get_remote_peer()
+            except (BaseLibp2pError, ValueError) as error:
+                raise DialFailed(_root_cause(error)) from error
+        raise DialFailed(f"no answer within {timeout_s:g} s")
+
     async def resolve(self, name: str, peer: ID | None = None) -> list[str]:
         """Return the addresses behind ``/dnsaddr/<name>`` of ``peer`` or of all peers, with their IDs.
 
@@ -215,10 +233,15 @@ class Dialler:
         await self._swarm.dial_addr(address, peer)
 
     async def _shake_hands(self, peer: ID, address: Multiaddr) -> None:
+        async with self._raw_connection(address) as raw:
+            await self._swarm.upgrader.upgrade_security(raw, is_initiator=True, peer_id=peer)
+
+    @asynccontextmanager
+    async def _raw_connection(self, address: Multiaddr) -> AsyncIterator[IRawConnection]:
         transport = cast("ITransport", self._swarm.transport_manager.transport_for_dialing(address))
         raw = await transport.dial(address)
         try:
-            await self._swarm.upgrader.upgrade_security(raw, is_initiator=True, peer_id=peer)
+            yield raw
         finally:
             with trio.CancelScope(shield=True):
                 await raw.close()

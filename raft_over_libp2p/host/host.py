@@ -209,6 +209,16 @@ class PeerSwarm:
         peer_id = ID.from_base58(str(peer))
         await self.dialler.check_address(peer_id, address, timeout_s=timeout_s)
 
+    async def identify(self, address: Multiaddr, *, timeout_s: float = 3.0) -> PeerID:
+        """Return the peer that answers at ``address``, which may be this one.
+
+        Raises:
+            DialFailed: no peer of this network answers there.
+
+        """
+        found = await self.dialler.identify(address, timeout_s=timeout_s)
+        return PeerID.from_bytes(found.to_bytes())
+
     async def dial(self, peer: ServerID, timeout_s: float) -> None:
         """Connect for the Raft transport (``raft_over_libp2p.transport.streams.Dial``)."""
         await self.host.dial(peer, timeout_s)
