@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import textwrap
 from datetime import datetime
 from typing import TYPE_CHECKING, Final
 
@@ -20,13 +21,15 @@ _DEFAULT_SIZE: Final = (80, 24)
 _COLUMNS: Final = ("member", "role", "reached", "lag", "disk", "ipfs", "version")
 _MIN_NAME: Final = 8
 _MAX_NAME: Final = 28
+_MIN_PROBLEM_WIDTH: Final = 20
+_PROBLEM_LINES: Final = 8
 _LABEL: Final = len("leader  ")
 
 
 def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
     """Print who leads, how many members may fail, the members and the problems.
 
-    Longer lines are cut unless ``is_verbose``.
+    Unless ``is_verbose``, a long field is cut, and a long problem goes on in further lines.
     """
     width = 10_000 if is_verbose else shutil.get_terminal_size(_DEFAULT_SIZE).columns
     fields = {"leader": _leader(body)}
@@ -67,7 +70,14 @@ def _print_problems(problems: list[str], width: int) -> None:
     console = new_console()
     console.print()
     for problem in problems:
-        console.print(Text.assemble(("! ", "red"), _cut(problem, width - 2)))
+        lines = textwrap.wrap(
+            problem,
+            max(width - 2, _MIN_PROBLEM_WIDTH),
+            break_on_hyphens=False,
+            max_lines=_PROBLEM_LINES,
+        )
+        for number, line in enumerate(lines):
+            console.print(Text.assemble(("  " if number else "! ", "red"), line))
 
 
 def _leader(body: OverviewBody) -> str:
