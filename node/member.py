@@ -44,7 +44,10 @@ from node.peers.absence_note import AbsenceNote
 from node.peers.address_sync import AddressSync
 from node.peers.directory import Directory
 from node.peers.discovery import MemberFinder
+from node.peers.founder_calls import FounderCalls
+from node.peers.founders import Founders
 from node.peers.leader_placement import LeaderPlacement
+from node.peers.places import Places
 from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
@@ -205,7 +208,17 @@ class Member:
             scratch_folder=config.folder.path,
             is_removed=lambda: self._raft_monitor.is_removed,
         )
+        self.founders = self._founders() if config.founders else None
         self._serve_rpc()
+
+    def _founders(self) -> Founders:
+        return Founders(
+            self._consensus,
+            Places(RealFileSystem(), self._config.data_folder, self._config.founders),
+            FounderCalls(self._swarm, self.client),
+            self._addresses,
+            partial(self._events.add, "info", "member"),
+        )
 
     def _is_voter(self) -> bool:
         raft = self._consensus.raft
@@ -228,6 +241,7 @@ class Member:
             | self._overview.methods()
             | self._census.methods()
             | digests_method(backend.consensus)
+            | (self.founders.methods() if self.founders else {})
         )
         server = RpcServer(
             methods,
@@ -256,6 +270,8 @@ class Member:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._directory.keep_up_to_date)
             nursery.start_soon(self._finder.run)
+            if self.founders:
+                nursery.start_soon(self.founders.run)
             nursery.start_soon(self._placement.run)
             if self._config.cluster.mdns_interval_s:
                 listening = own_addresses((), map(str, self._swarm.listen_addrs))

@@ -17,6 +17,11 @@ if TYPE_CHECKING:
 
 @click.command("init")
 @click.option(
+    "--founders",
+    metavar="ADDR,ADDR",
+    help="Found a cluster of the peers at these multiaddrs, or join it. They need no /p2p/ID.",
+)
+@click.option(
     "--join",
     default="",
     metavar="ADDR,ADDR",
@@ -25,7 +30,7 @@ if TYPE_CHECKING:
 @click.option(
     "--non-voter",
     is_flag=True,
-    help="With --join: store content and accept writes, but do not vote.",
+    help="With --join or --founders: store content and accept writes, but do not vote.",
 )
 @click.option(
     "--wait", is_flag=True, help="Join a running cluster: wait until a member adds this peer."
@@ -97,6 +102,7 @@ if TYPE_CHECKING:
 def init_command(
     options: Options,
     *,
+    founders: str | None,
     join: str,
     non_voter: bool,
     wait: bool,
@@ -115,12 +121,15 @@ def init_command(
 ) -> None:
     """Create the folder of a new peer: identity, cluster secret and service.json.
 
-    Without --join, --wait or --peers, the peer starts as a cluster of one.
+    Without --founders, --join, --wait or --peers, the peer starts as a cluster of one.
+
+    With --founders, every machine runs the same command with the same secret. The listed peers found a
+    cluster when all of them run. Other peers join it, and so does one that has lost its folder.
 
     To add another machine, run the `raft-node init --join ...` command there that a member's daemon
     prints when it starts. It asks for the cluster's secret.
 
-    To start a new cluster with several peers, run `raft-node init` on each machine, which prints its
+    To start a new cluster beside Go peers, run `raft-node init` on each machine, which prints its
     peer ID. Then run it again on each with --force, --custom-secret and --peers. Use the same secret
     on all machines, and name all other peers.
 
@@ -134,14 +143,18 @@ def init_command(
 
     _refuse_unsupported(consensus, source)
     force = force or options.force
-    if non_voter and not split_commas(join):
-        raise click.UsageError("--non-voter needs --join")
+    if founders is not None and not split_commas(founders):  # A script's variable may be unset.
+        raise click.UsageError("--founders names no address")
+    has_founders = bool(founders or split_commas(os.environ.get("CLUSTER_RAFTNODE_FOUNDERS", "")))
+    if non_voter and not (split_commas(join) or has_founders):
+        raise click.UsageError("--non-voter needs --join or --founders")
     folder = options.folder()
     keeps_secret = force and folder.service_json.exists()
-    needs_secret = bool(join or wait) and not keeps_secret
+    needs_secret = bool(join or wait or has_founders) and not keeps_secret
     peer = NewPeer(
         peers=split_commas(peers),
         join=split_commas(join),
+        founders=split_commas(founders or ""),
         is_waiting=wait,
         secret_hex=_read_secret(is_asked=custom_secret, is_needed=needs_secret),
         peername=peername,
@@ -175,7 +188,7 @@ def init_command(
         {
             "peer ID": made.peer_id,
             "folder": str(folder.path),
-            "cluster": _describe_cluster(made.members, peer)
+            "cluster": _describe_cluster(made.members, peer, config.founders)
             + (", as a non-voter" if non_voter else ""),
             "secret": _describe_secret(peer.secret_hex, is_kept=keeps_secret),
             "content": config.ipfs.summary,
@@ -218,7 +231,9 @@ def _random_ports() -> dict[str, str]:
     return variables
 
 
-def _describe_cluster(members: list[str], peer: NewPeer) -> str:
+def _describe_cluster(members: list[str], peer: NewPeer, founders: tuple[str, ...]) -> str:
+    if founders:
+        return f"that of the peers at {', '.join(founders)}"
     if peer.join:
         return f"will join through {', '.join(peer.join)}"
     if not members:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final, TypeAlias
 
 from node.config.folder import Folder
+from node.config.founders import FOUNDERS, entries_of, founder_problems
 from node.config.peer_multiaddr import split_peer_addresses
 from node.config.reader import NO_ADDRESS, SettingsReader
 from node.config.schema import BALANCED, INFORMERS, JSONValue, Kind
@@ -96,7 +97,8 @@ def load_config(
         metrics_multiaddr=stats["prometheus_endpoint"] if stats["enable_stats"] else "",
         data_folder=folder.path / (raft["data_folder"] or "raft"),
         init_peerset=raft["init_peerset"],
-        is_bootstrapped=own["bootstrap"],
+        is_bootstrapped=own["bootstrap"] and not own["founders"],
+        founders=entries_of(own["founders"]),
         join_multiaddrs=own["join_multiaddresses"],
         is_non_voter=own["non_voter"],
         consensus=ConsensusConfig(
@@ -138,9 +140,19 @@ def _contradictions(tables: _Tables) -> Iterator[tuple[str, str]]:
             "can only be used if raft_node.bootstrap is false",
         ),
         (
-            own["non_voter"] and not own["join_multiaddresses"],
+            own["non_voter"] and not (own["join_multiaddresses"] or own["founders"]),
             NON_VOTER,
             "can only be used by a peer that joins a cluster through the address of a member",
+        ),
+        (
+            own["founders"] and not cluster["secret"],
+            FOUNDERS,
+            "needs cluster.secret, because whoever answers at these addresses becomes a voter",
+        ),
+        (
+            own["founders"] and (own["join_multiaddresses"] or raft["init_peerset"]),
+            FOUNDERS,
+            "replaces raft.init_peerset, raft_node.join_multiaddresses and --bootstrap; remove those",
         ),
         (
             own["previous_secret"] and not cluster["secret"],
@@ -155,6 +167,8 @@ def _contradictions(tables: _Tables) -> Iterator[tuple[str, str]]:
     ):
         if is_wrong:
             yield key, problem
+    for problem in founder_problems(own["founders"]):
+        yield FOUNDERS, problem
     for text in own["join_multiaddresses"]:
         try:
             split_peer_addresses([text])

@@ -180,6 +180,8 @@ class NodeConfig(DeprecatedSettings):
     """Whether a new peer starts a cluster with the first voters, or waits to be added to one."""
     join_multiaddrs: tuple[str, ...]
     """Multiaddrs of members that a new peer asks to add it, ending in their peer IDs."""
+    founders: tuple[str, ...] = ()
+    """The sorted addresses at which a new peer founds or finds its cluster, without peer IDs."""
     is_non_voter: bool
     """Whether a new peer asks to be added without a vote."""
     consensus: ConsensusConfig

@@ -43,6 +43,7 @@ from node.pinset.machine import DatabaseFSM
 from node.pinset.scanning import ScanningIndex
 from node.pinset.search import PinIndex
 from node.rpc.client import RpcClient
+from node.rpc.peer_description import ask_members
 from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import NoAddresses, Peerstore, SwarmAddresses
 from node.swarm.plain_host import PlainHost
@@ -58,6 +59,7 @@ from raft_over_libp2p.errors import (
     RaftError,
 )
 from raft_over_libp2p.oplog import OpLog
+from raft_over_libp2p.raft.founding import compare_founders_by
 from raft_over_libp2p.raft.metrics import RaftMetrics
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.single_error import single_error
@@ -350,6 +352,8 @@ class Consensus:
     def set_client(self, rpc_client: RpcClient) -> None:
         """Replace the client with which a follower forwards changes of members, and pins to a Go leader."""
         self._forwarder.client = rpc_client
+        if self._oplog is not None:
+            compare_founders_by(self._oplog.raft, partial(ask_members, rpc_client))
 
     # -- the pinset
 

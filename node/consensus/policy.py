@@ -19,8 +19,10 @@ from node.rpc.methods import (
     CLUSTER_PEER_ADD,
     CLUSTER_VERSION,
     CONNECT_TO,
+    FOUNDER_REPORT,
     LOG_ADD_PEER,
     NON_VOTERS,
+    TAKE_PLACE,
     WAIT_FOR_SYNC,
 )
 from node.rpc.server import Authorise
@@ -29,7 +31,7 @@ from pinstate.log_op import LogOp
 from raft_over_libp2p.errors import MalformedMessage
 
 _OPEN: Final = frozenset(
-    {CLUSTER_ID, CLUSTER_ID_STREAM, CLUSTER_VERSION, NON_VOTERS, WAIT_FOR_SYNC}
+    {CLUSTER_ID, CLUSTER_ID_STREAM, CLUSTER_VERSION, FOUNDER_REPORT, NON_VOTERS, WAIT_FOR_SYNC}
 )
 """Every peer may call these; the other methods need a trusted peer."""
 
@@ -46,6 +48,7 @@ def policy_of(consensus: ServedConsensus, *, may_join: bool = True) -> Authorise
             or consensus.is_trusted(caller)
             # A new or removed peer does not know yet which member will add it.
             or (service_id == CONNECT_TO and consensus.peer_id not in consensus.peers())
+            or (may_join and service_id == TAKE_PLACE)
             or (may_join and _peer_to_add(service_id, argument) == caller.multihash)
         )
 

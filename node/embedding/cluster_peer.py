@@ -45,6 +45,7 @@ class ClusterPeer(LocalCluster):
         *,
         listen: str | Sequence[str] = (),
         join: str | Sequence[str] = (),
+        founders: Sequence[str] = (),
         non_voter: bool = False,
         secret: ClusterSecret | str | None = None,
         ipfs: str | None = None,
@@ -59,7 +60,7 @@ class ClusterPeer(LocalCluster):
     ) -> AsyncIterator[ClusterPeer]:
         """Run the peer in ``folder`` until the block ends. The peer stays a member after that.
 
-        A new peer founds a cluster of one, or joins one before the block begins. A new folder saves
+        A new peer founds a cluster, or joins one, before the block begins. A new folder saves
         the arguments in its service.json. For an existing folder they override that file in this run.
         With ``cluster.leave_on_shutdown``, the peer leaves its cluster if the block ends without an
         exception, and joins again when it is opened next.
@@ -68,6 +69,9 @@ class ClusterPeer(LocalCluster):
             folder: The peer's folder, as ``raft-node init`` creates it. It may be missing.
             listen: Multiaddrs for the other members. The default is ``/ip4/0.0.0.0/tcp/9096``.
             join: Multiaddrs of members, each ending in a peer ID. A member only connects to them.
+            founders: Two or more multiaddrs without peer IDs, the same for every peer. The peers there
+                found a cluster when all of them are being opened. Any other new peer joins it, and
+                replaces the peer that had its address. This needs ``secret``.
             non_voter: A new peer joins without a vote. This does not change a member.
             secret: The cluster's secret, 64 hexadecimal digits. A new cluster gets a random one.
             ipfs: The multiaddr or URL of Kubo's API, or ``"none"``. The default is
@@ -80,7 +84,8 @@ class ClusterPeer(LocalCluster):
             allocator: Chooses the holders whenever this peer allocates a pin.
             settings: Other values of service.json by their full names, such as
                 ``{"cluster.mdns_interval": "0s"}``.
-            join_timeout_s: How long a new peer tries to join. It goes on while it installs a snapshot.
+            join_timeout_s: How long a new peer tries to join, or waits for the other founders. It goes on
+                while it installs a snapshot.
 
         Raises:
             ConfigError, FolderError, ListenFailed: an argument, the folder or a port cannot be used.
@@ -97,6 +102,7 @@ class ClusterPeer(LocalCluster):
         arguments = PeerArguments(
             listen=listen,
             join=join,
+            founders=founders,
             non_voter=non_voter,
             secret=secret,
             ipfs=ipfs,
@@ -177,16 +183,19 @@ async def _wait_until_joined(running: RunningPeer, timeout_s: float) -> None:
     """Wait until a peer that joins is in sync. A member does not wait, because the others may be down."""
     consensus = running.backend.consensus
     suffrage = consensus.raft.configuration().suffrage(consensus.raft.server_id)
-    is_joining = running.stored.config.join_multiaddrs or running.membership.note.exists
+    config, founders = running.stored.config, running.membership.founders
+    is_joining = config.join_multiaddrs or founders or running.membership.note.exists
     # A peer that has left may still be listed in its own log, if that lacks the entry of its removal.
-    is_listed = suffrage in {Suffrage.VOTER, Suffrage.NONVOTER}
+    is_listed = suffrage in {Suffrage.VOTER, Suffrage.NONVOTER} and not (
+        founders and founders.is_new
+    )
     if (is_listed and not running.membership.note.has_left()) or not is_joining:
         return
     try:
         await _wait_until_ready(consensus, timeout_s)
     except RaftError as error:
         reasons = (event.text for event in running.events.latest() if event.component == "member")
-        reason = [str(error), *reasons][-1]
+        reason = consensus.status().obstacle or [str(error), *reasons][-1]
         is_outside = consensus.peers() and consensus.peer_id not in consensus.peers()
         if is_outside and not running.membership.note.exists:
             reason += (

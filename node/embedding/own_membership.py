@@ -3,6 +3,7 @@
 ==============================  =========================================================
 The peer has                    At its start, it
 ==============================  =========================================================
+no log, and a list of founders  founds a cluster with them, or asks them to add it
 no log, and addresses to join   asks those members to add it
 no log, and no such addresses   founds a cluster, or waits to be added
 a log and the absence note      asks all members that it knows of, or sets its log aside
@@ -26,6 +27,7 @@ from node.errors import ConfigError
 from node.monitoring.events import Events
 from node.peers.absence_note import Absence, AbsenceNote
 from node.peers.configured_peers import connected_peers
+from node.peers.founders import Founders
 from node.peers.join import Joiner
 from node.peers.leaving import Outcome, is_confirmed_member, leave
 from node.peers.returning import Return
@@ -47,6 +49,7 @@ class OwnMembership:
         client: RpcClient,
         events: Events,
         note: AbsenceNote,
+        founders: Founders | None = None,
     ) -> None:
         self._stored = stored
         self._config = stored.config
@@ -57,6 +60,7 @@ class OwnMembership:
         self._events = events
         self._asking = trio.CancelScope()
         self.note = note
+        self.founders = founders
 
     async def run(self) -> None:
         """Join or rejoin the cluster if necessary. Return when nothing is left to do.
@@ -68,6 +72,8 @@ class OwnMembership:
 
         """
         with self._asking:
+            if self.founders:
+                await self.founders.has_started.wait()
             if not self._consensus.peers() and not self.note.is_emptied():
                 await self._join()
             elif self.note.exists:
@@ -97,9 +103,10 @@ class OwnMembership:
                 )
         # A peer that has lost its state asks all members, because the one that first added it may be gone.
         has_lost_state = self._consensus.status().has_lost_state
-        joiner = self._joiner(asks_all=has_lost_state, is_non_voter=config.is_non_voter)
-        if config.join_multiaddrs:
-            self.note.write(Absence(is_non_voter=config.is_non_voter))
+        is_non_voter = config.is_non_voter or bool(self.founders and self.founders.is_non_voter)
+        joiner = self._joiner(asks_all=has_lost_state, is_non_voter=is_non_voter)
+        if config.join_multiaddrs or self.founders:
+            self.note.write(Absence(is_non_voter=is_non_voter))
             await joiner.join()
             self.note.delete()
         else:
@@ -126,4 +133,5 @@ class OwnMembership:
             partial(self._events.add, "info", "member"),
             self._consensus.raft.confirm_removal,
             is_non_voter=is_non_voter,
+            listed=self.founders.members if self.founders else None,
         )

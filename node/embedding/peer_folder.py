@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 from keys.cluster_secret import ClusterSecret
 from keys.errors import InvalidClusterSecret
 from node.config import Folder, NodeConfig, ServiceJSON, load_config
+from node.config.founders import FOUNDERS
 from node.config.schema import JSONValue
 from node.config.sections.proxy import PROXY_LISTEN
 from node.config.settings import NON_VOTER, APIConfig
@@ -39,6 +40,7 @@ _ARGUMENTS: Final = {
     _PINNING_API: "pinning_api",
     PROXY_LISTEN: "proxy",
     _JOIN: "join",
+    FOUNDERS: "founders",
     NON_VOTER: "non_voter",
 }
 """The settings that have an argument of their own."""
@@ -50,6 +52,7 @@ class PeerArguments:
 
     listen: str | Sequence[str]
     join: str | Sequence[str]
+    founders: Sequence[str] = ()
     non_voter: bool = False
     secret: ClusterSecret | str | None = field(repr=False)
     ipfs: str | None
@@ -94,9 +97,12 @@ def _settings_of(arguments: PeerArguments) -> dict[str, JSONValue]:
         _PINNING_API: _texts(arguments.pinning_api),
         PROXY_LISTEN: _texts(arguments.proxy),
         _JOIN: _texts(arguments.join),
+        FOUNDERS: _texts(arguments.founders),
         NON_VOTER: arguments.non_voter or None,
     }
-    if arguments.join:
+    if arguments.founders and not arguments.join:
+        given[_JOIN] = []
+    if arguments.join or arguments.founders:
         given |= {"consensus.raft_node.bootstrap": False, "consensus.raft.init_peerset": []}
     return settings | {name: value for name, value in given.items() if value is not None}
 
@@ -147,7 +153,7 @@ def _secret_hex(secret: ClusterSecret | str | None) -> str:
 def _create(
     folder: Folder, settings: Mapping[str, JSONValue], secret_hex: str, *, has_store: bool
 ) -> None:
-    if _JOIN in settings and not secret_hex:
+    if (_JOIN in settings or FOUNDERS in settings) and not secret_hex:
         raise ConfigError(_SOURCE, "secret", "a new peer needs the secret of the cluster to join")
     # A store must not use an IPFS daemon that happens to run at the default address.
     ipfs = "" if has_store else None

@@ -87,7 +87,11 @@ async def run_peer(
                     config=config.consensus,
                     dial=swarm.dial,
                     addresses=addresses,
-                    member_file=replace(member_file_of(config, str(own)), has_left=note.has_left),
+                    member_file=replace(
+                        member_file_of(config, str(own)),
+                        has_left=note.has_left,
+                        waits_for_founders=bool(config.founders) and not note.is_emptied(),
+                    ),
                     serves_rpc=False,
                     database=config.data_folder / "pinset",
                 ) as consensus,
@@ -100,7 +104,7 @@ async def run_peer(
                     allocator=allocator,
                 )  # fmt: skip
                 membership = OwnMembership(
-                    peer, swarm, addresses, consensus, member.client, events, note
+                    peer, swarm, addresses, consensus, member.client, events, note, member.founders
                 )
                 running = RunningPeer(peer, member.backend, addresses, events, servers, membership)
                 async with _serve(running, member, swarm):

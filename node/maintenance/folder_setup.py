@@ -40,6 +40,8 @@ class NewPeer:
     """Full multiaddrs of the other first voters of a new cluster."""
     join: tuple[str, ...] = ()
     """Full multiaddrs of members of a running cluster that the peer is to join."""
+    founders: tuple[str, ...] = ()
+    """The addresses at which the peer founds or finds its cluster. They need no peer IDs."""
     is_waiting: bool = False
     """Start no cluster, and wait until a member adds the peer. Implied by ``join``."""
     secret_hex: str | None = field(default=None, repr=False)
@@ -90,6 +92,8 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
     own = str(identity.peer_id)
     if peer.peers and (peer.join or peer.is_waiting):
         raise ConfigError("init", "--peers", "starts a cluster, but --join or --wait joins one")
+    if peer.founders and (peer.peers or peer.join or peer.is_waiting):
+        raise ConfigError("init", "--founders", "replaces --peers, --join and --wait")
     founders = Peerstore.of(peer.peers, source="--peers").without(own)
     to_join = Peerstore.of(peer.join, source="--join")
     check_to_join(to_join, own)
@@ -100,7 +104,8 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
             new = Folder(Path(temporary))
             created = _write(new, peer, identity, founders, to_join, earlier)
             # CLUSTER_PEERSTOREFILE may name another file.
-            peerstore = str(load_config(new, {}).values["cluster.peerstore_file"])
+            config = load_config(new, {})
+            peerstore = str(config.values["cluster.peerstore_file"])
             founders.merged(to_join).write(folder.path / (peerstore or folder.peerstore))
             # The identity exists only in the old service.json, which is replaced next.
             if stored and not folder.identity_json.exists():
@@ -108,7 +113,7 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
             new.service_json.replace(folder.service_json)
             if not stored:  # Never overwrite a stored key with CLUSTER_PRIVATEKEY.
                 new.identity_json.replace(folder.identity_json)
-        if created.members:  # The operator asks for a new cluster.
+        if created.members or config.founders:  # The operator allows a new cluster.
             folder.member_file.unlink(missing_ok=True)
     except OSError as error:
         raise FolderError(f"cannot create a peer in {folder.path}: {error}") from error
@@ -235,7 +240,11 @@ def _write(
         service.set(("cluster",), "secret", peer.secret_hex)
     if peer.peername:
         service.set(("cluster",), "peername", peer.peername)
-    if peer.peers or peer.join or peer.is_waiting:
+    if peer.founders:
+        service.set(("consensus", "raft_node"), "founders", [*peer.founders])
+    elif peer.peers or peer.join or peer.is_waiting:
+        service.table(("consensus", "raft_node")).pop("founders", None)  # From the environment.
+    if peer.peers or peer.join or peer.is_waiting or peer.founders:
         service.set(("consensus", "raft"), "init_peerset", members if founders.addresses else [])
         service.set(("consensus", "raft_node"), "bootstrap", bool(peer.peers))
         service.set(("consensus", "raft_node"), "join_multiaddresses", [*to_join.lines()])

@@ -12,6 +12,7 @@ from raft_over_libp2p.storage.cluster_store import MemberFile
 
 def member_file_of(config: NodeConfig, own: str) -> MemberFile:
     """Return the member file of the peer ``own``, with the commands that return it to its cluster."""
+    is_joining = bool(config.join_multiaddrs or config.founders)
     if config.is_bootstrapped:
         no_peers = " CLUSTER_RAFT_INITPEERSET=" if config.init_peerset else ""
         then = (
@@ -19,31 +20,42 @@ def member_file_of(config: NodeConfig, own: str) -> MemberFile:
             "(or after `raft-node init --force --wait`, which resets its settings), and add it with "
             "`raft-node peers add`."
         )
-    elif config.join_multiaddrs:
+    elif is_joining:
         then = "This peer then joins again by itself."
     else:
         then = "Then add it again with `raft-node peers add`."
-    if not config.join_multiaddrs:
+    if not is_joining:
         then += " Among Go peers only, use `raft-node init --force --join ADDRESS` instead."
     return MemberFile(
         str(config.folder.member_file),
         advice=f"To continue, run `raft-node peers rm {own}` on a member. {then} If the other voters are "
         "no majority, run `raft-node recover-cluster` on them instead of `peers rm`.",
-        is_joining=bool(config.join_multiaddrs) and not config.is_bootstrapped,
+        refounding_advice="Stop the one with the wrong list, correct its init_peerset and peerstore, run "
+        "`raft-node state cleanup --forget-cluster`, and start it",
+        is_joining=is_joining and not config.is_bootstrapped,
     )
+
+
+def had_logged_address(config: NodeConfig, own: str, stored: Peerstore) -> bool:
+    """Tell whether the peer ``own`` took its address in ``stored`` from the log of a cluster.
+
+    Configuration tools write such an address, too. But only a peer that has run has a record of pins.
+    """
+    records = (config.folder.ipfs_pins, config.folder.store_pins)
+    return own in stored.addresses and any(record.exists() for record in records)
 
 
 def check_for_loss(config: NodeConfig, own: str, stored: Peerstore) -> None:
     """Notice that the peer has no Raft data, although the log once had its address.
 
-    This also covers a folder of an earlier release, which has no member file.
+    This also covers a folder of release 0.2, which has no member file.
 
     Raises:
         FolderError: the peer would found a second cluster.
 
     """
     data = config.data_folder
-    if own not in stored.addresses or (data.is_dir() and any(data.iterdir())):
+    if not had_logged_address(config, own, stored) or (data.is_dir() and any(data.iterdir())):
         return
     if config.is_bootstrapped:
         raise FolderError(

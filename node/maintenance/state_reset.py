@@ -24,6 +24,7 @@ from node.errors import FolderError
 from node.maintenance import raft_folder
 from node.maintenance.export_files import ExportFile
 from node.maintenance.imported_pins import PinTally, collected
+from node.maintenance.lost_state import had_logged_address
 from node.maintenance.recover import check_no_other_founders, open_data, read_stopped_peer
 from node.migration.from_go import held_cids
 from node.migration.steps import replace_file
@@ -133,7 +134,7 @@ def _had_others(config: NodeConfig, own: ServerID) -> bool:
         return True
     if members:
         return members != (own,)
-    return config.folder.member_file.exists() or own in _peerstore(config).addresses
+    return config.folder.member_file.exists() or had_logged_address(config, own, _peerstore(config))
 
 
 def _mark_as_member(folder: Folder) -> None:

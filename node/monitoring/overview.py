@@ -224,6 +224,8 @@ class Overview:
                 "this peer has lost its Raft state and does not vote; remove it on a member:",
                 f"raft-node peers rm {core.server_id}",
             ]
+        elif status.obstacle and core.last_index <= 1:
+            body["problems"] = [status.obstacle]  # The other problems of a founder follow from it.
         elif leader is None and not core.configuration.has(core.server_id) and self._is_joining():
             body["problems"] = [IS_JOINING]
         elif status.obstacle:

@@ -40,6 +40,8 @@ def report_start(
         for url in listening:
             report(label, url)
     report("content", config.ipfs.summary)
+    for entry in config.founders:
+        report("founder", entry)
     known = addresses.lines()
     members = consensus.peers()
     for member in members:

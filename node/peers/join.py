@@ -91,8 +91,13 @@ class Joiner:
         confirm_removal: Callable[[Collection[str]], Awaitable[None]] | None = None,
         *,
         is_non_voter: bool = False,
+        listed: Callable[[], Sequence[str]] | None = None,
     ) -> None:
-        """Ask ``members`` (full multiaddrs) in turn, and ``report`` the progress to the operator."""
+        """Ask ``members`` (full multiaddrs) in turn, and ``report`` the progress to the operator.
+
+        ``listed`` returns further members, which may change between two attempts.
+        """
+        self._listed = listed
         self._swarm = swarm
         self._client = client
         self._members = members
@@ -124,12 +129,13 @@ class Joiner:
 
     async def members(self, on_failure: Callable[[str], None]) -> Sequence[str]:
         """Return the addresses to ask, each with a peer ID."""
-        return await with_peer_ids(self._swarm, self._members, on_failure)
+        listed = self._listed() if self._listed else ()
+        return await with_peer_ids(self._swarm, (*listed, *self._members), on_failure)
 
     async def wait_for_removal(self) -> None:
         """Return when this peer, if it has lost its state, knows that its removal is committed."""
         reported: set[str] = set()
-        while self._members and self._status().has_lost_state:
+        while (self._members or self._listed) and self._status().has_lost_state:
             failures: list[str] = []
             for member in await self.members(failures.append):
                 try:

@@ -56,6 +56,12 @@ PIN_TRACKER_UNUSUAL: Final = ServiceID("PinTracker", "Unusual")
 """Stream the statuses that do not follow from the pinset (``node.rpc.unusual``)."""
 PIN_TRACKER_SETTLED: Final = ServiceID("PinTracker", "Settled")
 """Return the status of a new pin after a short wait for its end (``node.content.settling``)."""
+FOUNDER_REPORT: Final = ServiceID("Cluster", "FounderReport")
+"""Return how far the called peer is in the founding by a list (``node.peers.founders``)."""
+TAKE_PLACE: Final = ServiceID("Cluster", "TakePlace")
+"""Remove the silent members at whose addresses the caller answers."""
+REACHES: Final = ServiceID("Cluster", "Reaches")
+"""Return whether the given peer answers the called one."""
 PEER_REPORT: Final = ServiceID("Cluster", "Report")
 """Return what only the called peer knows: its disk and, on the leader, the election and the members."""
 

@@ -143,6 +143,11 @@ async def ask_description(
         return PeerDescription(id=str(peer), error=str(error))
 
 
+async def ask_members(client: RpcClient, peer: str) -> Sequence[str]:
+    """Return the IDs of the members that ``peer`` names, or none if it does not answer."""
+    return (await ask_description(client, PeerID.parse(peer))).cluster_peers
+
+
 async def ask_peers(
     client: RpcClient, member: PeerID, *, timeout_s: float
 ) -> list[PeerDescription]:

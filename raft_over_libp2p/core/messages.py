@@ -189,6 +189,9 @@ class Greeting:
     """Whether the sender was the only voter until it added the receiver."""
     counts_your_vote: bool = False
     """Whether the receiver is a voter there, and that cluster has had a leader."""
+    first_members: str | None = None
+    """A digest of the sender's members while they are still the first ones, and otherwise empty. Releases
+    before 0.4 do not send it."""
     uptime_s: float = field(default=0.0, compare=False)
     log_end: LogPosition | None = field(default=None, compare=False)
     """Set in the response of a leader that was confirmed within ``uptime_s`` of the request."""

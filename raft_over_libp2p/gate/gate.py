@@ -35,6 +35,7 @@ from raft_over_libp2p.core.messages import (
     RequestVoteRequest,
 )
 from raft_over_libp2p.core.ready import Call, Output, Reply
+from raft_over_libp2p.gate.first_members import ask_for_first_entry
 from raft_over_libp2p.gate.standing import Standing
 from raft_over_libp2p.transport.interface import Deliver, Link, SnapshotExchange, Transport
 from raft_over_libp2p.types import CallID, ServerID
@@ -200,6 +201,8 @@ class Gate:
             self._refuse(message, why)
         elif isinstance(message, Call):
             self._transport.send([message])
+        elif standing.is_unproven(message.peer) and (reply := ask_for_first_entry(message.request)):
+            self._transport.send([Reply(message.call, reply)])
         else:
             self._deliver(message)
 

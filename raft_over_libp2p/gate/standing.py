@@ -1,6 +1,7 @@
 """What one server knows about its cluster and its peers, and which requests it allows therefore.
 
-The rules are in ``identity``, ``admission`` and ``survivors``. This module keeps their state.
+The rules are in ``identity``, ``admission``, ``first_members`` and ``survivors``.
+This module keeps their state.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from raft_over_libp2p.core.messages import Greeting, Request, RequestVoteRequest
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import DiskFull, TooManyOpenFiles
-from raft_over_libp2p.gate import admission, identity
+from raft_over_libp2p.gate import admission, first_members, identity
 from raft_over_libp2p.gate.admission import FIRST_ENTRY, LeaderRequest, VoteRequest, log_end
 from raft_over_libp2p.gate.survivors import Survivors, is_recovering
 from raft_over_libp2p.storage.cluster_store import (
@@ -72,6 +73,7 @@ class Standing:
         self.record = self._store.record
         self.members: frozenset[ServerID] = frozenset()
         self.greetings: dict[ServerID, Greeting] = {}
+        self.first_members = first_members.FirstMembers(server.core_status)
         self._unsupported_at: dict[ServerID, float] = {}
         """When each peer without a greeting rejected the protocol."""
         self._added_in: dict[ServerID, Term] = {}
@@ -124,6 +126,11 @@ class Standing:
         return self.is_caught_up and not is_recovering(self._server.core_status())
 
     @property
+    def waits_for_founders(self) -> bool:
+        is_new = log_end(self._server.core_status()) <= FIRST_ENTRY
+        return is_new and self._store.member_file.waits_for_founders
+
+    @property
     def loss(self) -> str:
         """What happened and what to do, while this server waits for its removal. Otherwise empty."""
         if self.is_admitted or not self._has_lost:
@@ -133,16 +140,29 @@ class Standing:
     @property
     def obstacle(self) -> str:
         """Why this server keeps its cluster from electing a leader, or an empty text."""
+        odd_leader = filter(None, [self.first_members.odd_leader])
+        peers = sorted({*self.members, *self.greetings, *odd_leader})
+        reasons = [self.mismatch(peer) for peer in peers if self._differ(peer)] + [
+            doubt
+            for peer in peers
+            if (doubt := self.first_members.doubt(peer)) and self.is_unproven(peer)
+        ]
+        if reasons and self._server.core_status().leader is None:
+            return reasons[0]
         behind = _BEHIND if self._has_refused_vote and not self.is_caught_up else ""
         return self.loss or behind or self._survivors.obstacle(self._server.core_status())
 
     def unusable_members(self) -> dict[ServerID, str]:
         """Return the members whose latest greeting shows a lost or a wrong folder, with the reasons."""
-        return {
-            peer: "belongs to another cluster" if self.mismatch(peer) else "has lost its Raft state"
-            for peer in sorted(self.members & self.greetings.keys())
-            if self.mismatch(peer) or self.greetings[peer].has_lost_state
-        }
+        unusable = {}
+        for peer in sorted(self.members):
+            if self._is_foreign(peer):
+                unusable[peer] = "belongs to another cluster"
+            elif self._differ(peer):
+                unusable[peer] = "was founded with another list of members"
+            elif peer in self.greetings and self.greetings[peer].has_lost_state:
+                unusable[peer] = "has lost its Raft state"
+        return unusable
 
     def set_members(self, members: Collection[ServerID]) -> None:
         core = self._server.core_status()
@@ -205,6 +225,7 @@ class Standing:
             is_settled=record.is_settled,
             is_founder=record.is_founder,
             has_lost_state=bool(self.loss),
+            first_members=first_members.digest_of(core),
             uptime_s=trio.current_time() - self._started_at,
             lists_you=peer in self.members,
             lists_only_you=self._is_second_voter(peer, core),
@@ -259,13 +280,30 @@ class Standing:
 
     def mismatch(self, peer: ServerID) -> str:
         """Return the reason if ``peer`` has the log of another cluster, or an empty text."""
-        greeting, own = self.greetings.get(peer), self.record
-        if not greeting or not identity.is_foreign(own, greeting, is_member=peer in self.members):
-            return ""
-        return (
-            f"{peer} belongs to another cluster ({greeting.cluster_id}) than {self._store.server_id} "
-            f"({own.cluster_id}); one of the two runs on the wrong folder"
-        )
+        own = self._store.server_id
+        if self._is_foreign(peer):
+            return (
+                f"{peer} belongs to another cluster ({self.greetings[peer].cluster_id}) than {own} "
+                f"({self.record.cluster_id}); one of the two runs on the wrong folder"
+            )
+        if self._differ(peer):
+            members = ", ".join(self._server.core_status().configuration.ids)
+            return (
+                f"{peer} was founded with another list of members than {own}, which has {members}. "
+                f"The two do not work together. {self._store.member_file.refounding_advice}"
+            )
+        return ""
+
+    def _is_foreign(self, peer: ServerID) -> bool:
+        greeting, is_member = self.greetings.get(peer), peer in self.members
+        return bool(greeting and identity.is_foreign(self.record, greeting, is_member=is_member))
+
+    def _differ(self, peer: ServerID) -> bool:
+        return self.first_members.differ(peer, self.greetings.get(peer))
+
+    def is_unproven(self, peer: ServerID) -> bool:
+        """Return whether this server has only its first entry, and that of ``peer`` may differ."""
+        return self.first_members.is_unproven(self.greetings.get(peer))
 
     async def agree(self) -> None:
         """Apply the rules of ``identity`` to the latest greetings.
@@ -339,7 +377,7 @@ class Standing:
 
     def allows_all(self, peer: ServerID) -> bool:
         """Return whether only the requests for votes between this server and ``peer`` need a check."""
-        is_known = self.is_admitted and self.knows(peer)
+        is_known = self.is_admitted and self.knows(peer) and not self.is_unproven(peer)
         return is_known and not self.mismatch(peer) and not self._lacks_proof(peer)
 
     def _lacks_proof(self, peer: ServerID) -> bool:
@@ -359,6 +397,10 @@ class Standing:
         is_for_members = isinstance(request, VoteRequest | LeaderRequest)
         if is_for_members and self.record.is_founder and self._is_claim(peer, greeting):
             await self._stop(peer)
+        if is_for_members and self.is_unproven(peer) and self._is_trusted(peer):
+            self.first_members.compare_entry(peer, request)
+        if why := await self._check_founding(peer, request):
+            return why
         refusal = ""
         if isinstance(request, VoteRequest):
             core, end = self._server.core_status(), _end_of(request)
@@ -371,13 +413,20 @@ class Standing:
 
     async def check_outbound(self, peer: ServerID, request: Request) -> str:
         """Return why ``request`` must not be sent to ``peer``, or an empty text."""
-        if mismatch := self._check_cluster(peer):
+        if mismatch := self._check_cluster(peer) or await self._check_founding(peer, request):
             return mismatch
         if isinstance(request, VoteRequest):
             waiting = self._survivors.refusal(self._server.core_status(), _end_of(request), peer)
             return waiting or ("" if self._may_elect(request) else _BEHIND)
         if isinstance(request, LeaderRequest):  # Without admission, it has won the first election.
             return await self._admit(FOUNDER)
+        return ""
+
+    async def _check_founding(self, peer: ServerID, request: Request) -> str:
+        if self._differ(peer):
+            return self._check_cluster(peer)
+        if isinstance(request, VoteRequest) and self.is_unproven(peer):
+            return await self.first_members.check_vote(peer, request)
         return ""
 
     def _check_cluster(self, peer: ServerID) -> str:

@@ -114,6 +114,8 @@ async def run_driver(
 
     With ``after``, the block begins at once, and the driver when that function has returned.
     """
+    if not driver.may_start.is_set():
+        after = driver.may_start.wait
     with single_error():
         async with trio.open_nursery() as nursery:
             await nursery.start(_serve, driver, after, nursery.cancel_scope)
@@ -265,6 +267,10 @@ class Driver:
         self.applied_index = initial.applied_index
         self._start_core(initial, trio.current_time())
         self.standing.load()
+        self.may_start = trio.Event()
+        """Unset while ``raft.founding.ListFounding`` holds this server back."""
+        if not self.standing.waits_for_founders:
+            self.may_start.set()
 
     def _start_core(self, initial: InitialState, now: float) -> None:
         self.core = core = Machine(
@@ -383,7 +389,7 @@ class Driver:
             is_disk_full=self.is_disk_full,
             peers=peer_statuses(core, links, self._growth, trio.current_time()),
             cluster_id=self.standing.record.cluster_id,
-            obstacle=self.standing.obstacle,
+            obstacle=self.standing.obstacle or self.obstacle,
             has_lost_state=bool(self.standing.loss),
             unusable=self.standing.unusable_members(),
             incoming_snapshot=self.snapshots.incoming,

@@ -84,6 +84,11 @@ class MemberFile:
     has_left: Callable[[], bool] = lambda: False
     """Tells whether the server's removal from its cluster is committed. It then exchanges requests only with
     peers that have its cluster ID, because any other peer may belong to a newly founded cluster."""
+    refounding_advice: str = "Give the one with the wrong list an empty folder, and the right list"
+    """What to do if the first members of two founders differ."""
+    waits_for_founders: bool = False
+    """Whether a server whose log ends at the first entry, or is empty, runs Raft only when a
+    ``ListFounding`` starts it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Fuzz targets of what starts a daemon: log levels, and the identity in the environment."""
+"""Fuzz targets of what starts a daemon: log levels, the identity in the environment, and founders."""
 
 from __future__ import annotations
 
@@ -6,9 +6,17 @@ import json
 import logging
 
 from keys.identity import Identity
+from keys.peer_id import PeerID
+from node.config.founders import is_dns_name
 from node.config.identity_variables import identity_of_environment
 from node.errors import ConfigError
 from node.monitoring.log_levels import LogLevels
+from node.peers.founder_calls import MAX_CLAIMED, Claim, Report, decode, decode_report, encode
+from node.peers.places import Holder
+from node.rpc.wire import decode_bytes, encode_bytes
+from raft_over_libp2p.errors import MalformedMessage
+from raft_over_libp2p.raft.founding import ListReport, Seat
+from raft_over_libp2p.transport.founders import Stage
 from tests.fuzz.target import Target
 
 _STORED = Identity(bytes(32))
@@ -29,6 +37,26 @@ def identity_variables(data: bytes) -> None:
         assert str(identity.peer_id) == ("".join(peer_id.split()) or str(_STORED.peer_id))
 
 
+def founder_report(data: bytes) -> None:
+    """The seats of an accepted report can be the voters of a first configuration."""
+    report = decode_report(encode_bytes(data))
+    ids = [PeerID.parse(seat.server_id) for seat in report.founding.seats]
+    assert len(ids) == len(set(ids))
+    assert report == decode_report(encode(report))
+
+
+def founder_claim(data: bytes) -> None:
+    """An accepted claim is short, and each of its addresses can be tested for being a place."""
+    claim = decode(encode_bytes(data), Claim)
+    assert len(list(map(is_dns_name, claim.addresses))) <= MAX_CLAIMED
+
+
+def _reports() -> list[bytes]:
+    seat, entry = Seat(str(_STORED.peer_id), "ab"), "/dns4/a/tcp/1"
+    founding = ListReport(seat, Stage.BOOTSTRAPPED, (entry,), (seat,))
+    return [decode_bytes(encode(Report(founding, {entry: Holder(seat.server_id)})))]
+
+
 def _identities() -> list[bytes]:
     key = json.loads(_STORED.to_json())["private_key"]
     return [f"{_STORED.peer_id}={key}".encode(), f"={key}\n".encode(), b"="]
@@ -37,4 +65,11 @@ def _identities() -> list[bytes]:
 TARGETS = (
     Target("log-levels", log_levels, lambda: [b"WARN", b"error,raft:debug,x:info"], (ValueError,)),
     Target("identity-variables", identity_variables, _identities, (ConfigError,)),
+    Target("founder-report", founder_report, _reports, (MalformedMessage,)),
+    Target(
+        "founder-claim",
+        founder_claim,
+        lambda: [b'{"addresses":["/dns4/a/tcp/1"]}'],
+        (MalformedMessage,),
+    ),
 )

@@ -44,6 +44,8 @@ _OTHER_VALUES: Final[dict[Kind, JSONValue]] = {
 
 def _other_value(setting: Setting, value: JSONValue) -> JSONValue:
     match setting.kind:
+        case Kind.MULTIADDRS if setting.key == "founders":
+            return [_ADDRESS, "/dns4/other/tcp/1"]
         case Kind.FLAG:
             return not value
         case Kind.OPTIONAL_MULTIADDR if not value:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import astuple
+from dataclasses import astuple, replace
 
 import pytest
 
@@ -15,11 +15,18 @@ from raft_over_libp2p.wire.greeting import (
     encode_greeting,
 )
 
-GREETING = Greeting(cluster_id="ab" * 16, lists_you=True, uptime_s=1.5, log_end=LogPosition(2, 7))
+GREETING = Greeting(
+    cluster_id="ab" * 16,
+    lists_you=True,
+    first_members="cd",
+    uptime_s=1.5,
+    log_end=LogPosition(2, 7),
+)
 LINE = (
     b'{"cluster_id":"abababababababababababababababab","is_settled":false,"is_founder":false,'
     b'"has_lost_state":false,"lists_you":true,"lists_only_you":false,"counts_your_vote":false,'
-    b'"uptime_s":1.5,"log_end":{"term":2,"index":7},"takes_you_as_new":false,"last_entry":null}\n'
+    b'"first_members":"cd","uptime_s":1.5,"log_end":{"term":2,"index":7},"takes_you_as_new":false,'
+    b'"last_entry":null}\n'
 )
 
 
@@ -31,6 +38,12 @@ def test_greeting_is_one_line_that_may_arrive_in_pieces() -> None:
 
     assert LINE == encode_greeting(GREETING, "a")
     assert [astuple(GREETING)] == list(map(astuple, decoded))
+
+
+def test_greeting_of_0_3_does_not_tell_its_first_members() -> None:
+    (decoded,) = GreetingRequestReader().feed(LINE.replace(b'"first_members":"cd",', b""))
+
+    assert replace(GREETING, first_members=None) == decoded.request
 
 
 def test_keys_of_a_later_release_are_ignored() -> None:

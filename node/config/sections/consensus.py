@@ -142,10 +142,19 @@ RAFT_NODE: Final = Component(
             "Members that a new peer asks to add it. Each address ends in `/p2p/ID`. `bootstrap` "
             "must be false.",
         ),
+        Setting(
+            "founders",
+            Kind.MULTIADDRS,
+            [],
+            "The addresses of the first voters, without peer IDs. Every peer gets the same two or "
+            "more. A peer without Raft data founds a cluster with them, or joins theirs and replaces "
+            "the peer that had its address; `bootstrap` has no effect then. It needs `cluster.secret`.",
+            is_optional=True,
+        ),
         flag(
             "non_voter",
-            "Whether a new peer joins without a vote. It needs `join_multiaddresses`. For a "
-            "member it has no effect: use `peers promote` and `peers demote`.",
+            "Whether a new peer joins without a vote. It needs `join_multiaddresses` or `founders`. "
+            "For a member it has no effect: use `peers promote` and `peers demote`.",
             is_optional=True,
         ),
         _raft_duration(

@@ -49,10 +49,10 @@ def _current_obstacle(
         return Obstacle("not-a-member", text)
     # A new member has a leader before it reads its own addition in the log.
     if is_removed or (core.leader is None and not configuration.has(core.server_id)):
-        return Obstacle(
-            "not-a-member",
-            "this peer is not a member of a cluster; run `raft-node peers add` on a member",
+        advice = (
+            "see `raft-node status`" if status.obstacle else "run `raft-node peers add` on a member"
         )
+        return Obstacle("not-a-member", f"this peer is not a member of a cluster; {advice}")
     if is_disk_full:
         return Obstacle("disk-full", "the disk is full; free some space, and this peer continues")
     if core.leader is not None:

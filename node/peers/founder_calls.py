@@ -1,0 +1,129 @@
+"""The calls between peers that have a list of founders. Each message is JSON in a byte string."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Annotated, Final, TypeVar
+
+import msgspec
+from multiaddr import Multiaddr
+
+from keys.peer_id import PeerID
+from node.config.founders import MAX_ADDRESS_CHARS, MAX_FOUNDERS
+from node.peers.places import MAX_PLACES, Holder
+from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.methods import CLUSTER_VERSION, FOUNDER_REPORT
+from node.rpc.peer_description import ask_description
+from node.rpc.wire import EMPTY_STRUCT, ErrorType, decode_bytes, encode_bytes
+from raft_over_libp2p.errors import MalformedMessage, RemoteProtocolError
+from raft_over_libp2p.host.errors import DialFailed
+from raft_over_libp2p.raft.founding import ListReport, Seat
+from raft_over_libp2p.transport.founders import Stage
+from raft_over_libp2p.types import ServerID
+
+if TYPE_CHECKING:
+    from raft_over_libp2p.host.host import PeerSwarm
+
+ASK_S: Final = 3.0
+"""For one dial, and for one call that is answered at once."""
+CALL_FAILED: Final = (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError)
+MAX_CLAIMED: Final = 8
+_MAX_REFUSAL_CHARS: Final = 200
+
+_T = TypeVar("_T")
+
+
+class Report(msgspec.Struct, frozen=True):
+    """The reply of ``Cluster.FounderReport``."""
+
+    founding: ListReport
+    holders: Annotated[dict[str, Holder], msgspec.Meta(max_length=MAX_PLACES)] = {}
+
+    @property
+    def peer(self) -> PeerID:
+        return PeerID.parse(self.founding.seat.server_id)
+
+
+class Claim(msgspec.Struct, frozen=True):
+    """The argument of ``Cluster.TakePlace``. The reply is the caller as a ``Holder``."""
+
+    addresses: Annotated[
+        tuple[Annotated[str, msgspec.Meta(max_length=MAX_ADDRESS_CHARS)], ...],
+        msgspec.Meta(max_length=MAX_CLAIMED),
+    ]
+
+
+def encode(message: Report | Claim | Holder | bool) -> bytes:  # noqa: FBT001
+    return encode_bytes(msgspec.json.encode(message))
+
+
+def decode(data: bytes, kind: type[_T]) -> _T:
+    """Return the message of the type ``kind`` in ``data``, or raise ``MalformedMessage``."""
+    try:
+        return msgspec.json.decode(decode_bytes(data), type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise MalformedMessage(f"invalid {kind.__name__}: {error}") from error
+
+
+def decode_report(data: bytes) -> Report:
+    """Return the report in ``data``, or raise ``MalformedMessage``. Its seats may become voters."""
+    report = decode(data, Report)
+    founding = report.founding
+    try:
+        ids = [str(PeerID.parse(seat.server_id)) for seat in (founding.seat, *founding.seats)]
+    except ValueError as error:
+        raise MalformedMessage(f"invalid Report: {error}") from error
+    if (
+        ids[1:] != list(dict.fromkeys(seat.server_id for seat in founding.seats))
+        or len(founding.seats) > MAX_FOUNDERS
+        or len(founding.refusal) > _MAX_REFUSAL_CHARS
+    ):
+        raise MalformedMessage("invalid Report: the seats or the refusal cannot be used")
+    return report
+
+
+class FounderCalls:
+    """Asks other peers. No method raises an error of the network."""
+
+    def __init__(self, swarm: PeerSwarm, client: RpcClient) -> None:
+        self.client = client
+        self._swarm = swarm
+
+    async def peer_at(self, address: str) -> PeerID | str:
+        """Return the peer at ``address`` and connect to it, or return why there is none."""
+        try:
+            peer = await self._swarm.identify(Multiaddr(address), timeout_s=ASK_S)
+            if peer != self._swarm.peer_id:
+                await self._swarm.connect(
+                    peer, [Multiaddr(address)], timeout_s=ASK_S, is_remembered=False
+                )
+        except (DialFailed, ValueError) as error:
+            return str(error)
+        return peer
+
+    async def report_of(self, peer: PeerID) -> Report | str:
+        """Return the report of ``peer``, or why it has none. A member without a list is active."""
+        try:
+            reply = await self.client.call(peer, FOUNDER_REPORT, EMPTY_STRUCT, timeout_s=ASK_S)
+            report = decode_report(reply)
+        except CALL_FAILED as error:
+            if not is_unsupported(error):
+                return str(error)
+        else:
+            return report if report.peer == peer else "it reports on another peer"
+        described = await ask_description(self.client, peer, timeout_s=ASK_S)
+        if described.cluster_peers:
+            return Report(ListReport(Seat(ServerID(str(peer))), Stage.ACTIVE))
+        return described.error or "it has no list of founders; give all the same list"
+
+    async def answers(self, peer: PeerID) -> bool:
+        """Tell whether ``peer``, a Go or a Python peer, answers at any known address."""
+        with suppress(*CALL_FAILED):
+            await self.client.call(peer, CLUSTER_VERSION, EMPTY_STRUCT, timeout_s=ASK_S)
+            return True
+        return False
+
+
+def is_unsupported(error: Exception) -> bool:
+    """Tell whether the called peer has no list: it lacks the setting, or cannot have it."""
+    return isinstance(error, RemoteError) and error.error_type is ErrorType.SERVER

@@ -1,0 +1,201 @@
+"""Founds or finds the cluster of a peer that has ``consensus.raft_node.founders``.
+
+The peer dials every entry of the list in rounds. ``raft_over_libp2p.raft.founding`` decides from the answers
+whether a blank peer founds a cluster. If it finds a member instead, it claims its addresses there, and
+the member removes the peer that had them before (``node.peers.replacing``). Only then does it ask to join.
+
+Invariant: Raft does not run on a blank peer before that. So the peer can still found a cluster if the
+members disappear, and it does not vote with the key of a lost folder.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Final
+
+import trio
+from multiaddr import Multiaddr
+
+from keys.peer_id import PeerID
+from node.config.founders import is_dns_name, place_of
+from node.peers.founder_calls import (
+    CALL_FAILED,
+    MAX_CLAIMED,
+    Claim,
+    FounderCalls,
+    Report,
+    decode,
+    encode,
+    is_unsupported,
+)
+from node.peers.places import Holder, Places
+from node.peers.replacing import Replacing
+from node.rpc.client import RemoteError
+from node.rpc.error_codes import decode_error
+from node.rpc.methods import FOUNDER_REPORT, REACHES, TAKE_PLACE
+from node.rpc.server import Method
+from raft_over_libp2p.errors import NoLeader
+from raft_over_libp2p.raft.founding import ListFounding, ask_each
+from raft_over_libp2p.transport.founders import Stage
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+    from node.swarm.addresses import SwarmAddresses
+
+_WAITING_ROUND_S: Final = 0.5
+"""The pause between two rounds of a peer on which Raft does not run yet."""
+_MEMBER_ROUND_S: Final = 10.0
+"""The same for a member. A change of the members ends the pause."""
+_CLAIM_S: Final = 40.0
+"""For ``Cluster.TakePlace``. The member dials and asks other peers, and then removes one."""
+
+
+class Founders:
+    """The rounds of one peer, and its answers to those of the others."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        places: Places,
+        calls: FounderCalls,
+        addresses: SwarmAddresses,
+        report: Callable[[str], None],
+    ) -> None:
+        """``report`` tells the operator of a founding or a replacement."""
+        self._consensus = consensus
+        self._places = places
+        self._calls = calls
+        self._addresses = addresses
+        self._report = report
+        self._founding = ListFounding(consensus.raft, places)
+        self._replacing = Replacing(consensus, places, calls, report)
+        self._reports: dict[str, Report] = {}
+        """Those of the last round, by entry."""
+        self._claimed: set[str] | None = None
+        """The places that this peer has claimed. None unless it joined as a blank peer in this run."""
+        self.is_new = not self._founding.is_over
+        """Whether Raft waited for the founders when this peer started."""
+        self.is_non_voter = False
+        """Whether this peer replaces a non-voter."""
+        self.has_started = trio.Event()
+        """Set when Raft runs, and this peer has founded a cluster or may ask to join one."""
+
+    def methods(self) -> dict[str, Method]:
+        """Return the RPC methods that this peer serves."""
+
+        async def founder_report(_caller: PeerID, _argument: bytes) -> bytes:
+            return encode(self._own_report())
+
+        async def take_place(caller: PeerID, argument: bytes) -> bytes:
+            claim = decode(argument, Claim)
+            await self._replacing.check_in_sync()
+            await self._ask_all()  # This member may have missed an earlier replacement.
+            return encode(await self._replacing.give_places(caller, claim))
+
+        return {
+            str(FOUNDER_REPORT): founder_report,
+            str(TAKE_PLACE): take_place,
+            str(REACHES): self._replacing.serve_reaches,
+        }
+
+    def members(self) -> list[str]:
+        """Return the full multiaddrs of the other listed peers that belong to a cluster."""
+        return [f"{entry}/p2p/{peer}" for entry, peer in self._active().items()]
+
+    async def run(self) -> None:
+        """Found or find the cluster if necessary, and then keep the places up to date, until cancelled.
+
+        Raises:
+            StorageError: the first configuration or the places cannot be stored.
+
+        """
+        founding, raft = self._founding, self._consensus.raft
+        while not founding.is_over and (obstacle := await self._advance()):
+            founding.hold(obstacle)
+            await trio.sleep(_WAITING_ROUND_S)
+        founding.start()
+        self.has_started.set()
+        while True:
+            members = raft.configuration()
+            await self._ask_all()
+            if self._own_entries():  # New peers claim their places only at listed members.
+                await self._replacing.learn_names({e: r.peer for e, r in self._reports.items()})
+            if self._claimed is not None and not self._claimed.issuperset(self._own_entries()):
+                await self._claim_places()
+            with trio.move_on_after(_MEMBER_ROUND_S):
+                await trio.sleep(_WAITING_ROUND_S)
+                while raft.configuration() == members:
+                    await raft.changed()
+
+    async def _advance(self) -> str:
+        """Make one round. Return what to wait for, or "" if Raft may start."""
+        answers = await self._ask_all()
+        obstacle = self._founding.advance(
+            {entry: a if isinstance(a, str) else a.founding for entry, a in answers.items()}
+        )
+        if obstacle:
+            return obstacle
+        if self._founding.report().stage is Stage.BLANK:
+            return await self._claim_places()
+        self._remember_members()
+        self._report(f"this peer is one of the {len(self._places.seats)} founders of the cluster")
+        return ""
+
+    async def _ask_all(self) -> Mapping[str, Report | str]:
+        answers = await ask_each(self._places.entries, self._ask)
+        self._reports = {entry: a for entry, a in answers.items() if isinstance(a, Report)}
+        self._replacing.learn_entries(self._reports)
+        self._remember_members()
+        return answers
+
+    async def _ask(self, entry: str) -> Report | str:
+        peer = await self._calls.peer_at(entry)
+        if isinstance(peer, str):
+            return peer
+        is_own = peer == self._consensus.peer_id
+        return self._own_report() if is_own else await self._calls.report_of(peer)
+
+    def _own_report(self) -> Report:
+        return Report(self._founding.report(), self._places.holders)
+
+    def _own_entries(self) -> list[str]:
+        return [entry for entry, r in self._reports.items() if r.peer == self._consensus.peer_id]
+
+    def _active(self) -> dict[str, PeerID]:
+        return {
+            entry: report.peer
+            for entry, report in self._reports.items()
+            if report.founding.stage is Stage.ACTIVE and report.peer != self._consensus.peer_id
+        }
+
+    def _remember_members(self) -> None:
+        """Store the entries of members as their addresses. The addresses in the log may not last."""
+        others = set(self._consensus.peers()) - {self._consensus.peer_id}
+        for entry, report in self._reports.items():
+            line = f"{entry}/p2p/{report.peer}"
+            if report.peer in others and line not in self._addresses.lines():
+                self._addresses.remember(report.peer, Multiaddr(line).to_bytes())
+
+    async def _claim_places(self) -> str:
+        """Have the listed members make room for this peer. Return why they did not, or ""."""
+        names = filter(is_dns_name, map(place_of, self._addresses.own))
+        claim = Claim(tuple(dict.fromkeys((*self._own_entries(), *names)))[:MAX_CLAIMED])
+        is_done, doubt = False, "" if self._active() else "no member answers"
+        for entry, member in self._active().items():
+            try:
+                reply = await self._calls.client.call(
+                    member, TAKE_PLACE, encode(claim), timeout_s=_CLAIM_S
+                )
+                self.is_non_voter |= decode(reply, Holder).is_non_voter
+                is_done = True
+            except CALL_FAILED as error:
+                if is_unsupported(error):
+                    continue
+                cause = decode_error(str(error)) if isinstance(error, RemoteError) else None
+                doubt = f"this peer has found a cluster; waiting for {entry} ({cause or error})"
+                if cause is not None and not isinstance(cause, NoLeader):
+                    return doubt
+        if doubt and not is_done:
+            return doubt
+        self._claimed = {*(self._claimed or ()), *self._own_entries()}
+        return ""
