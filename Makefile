@@ -7,7 +7,7 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-all docs reference check lint format types imports simulate simulate-server simulate-content mutants model crash-images go-peers interop interop-cluster chaos fuzz bench bench-embedding install-check picture lock clean
+.PHONY: run test test-all docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos fuzz bench bench-embedding install-check picture lock clean
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
@@ -59,6 +59,11 @@ simulate: $(VENV)/.dev
 # Replay one: python -m tests.server_simulation --seed N.
 simulate-server: $(VENV)/.dev
 	@$(BIN)/python -m tests.server_simulation --seeds $(SEEDS) $(ARGS)
+
+# Peers that have only a list of founders, with lost keys; SEEDS as above.
+# Replay one: python -m tests.founders_simulation --seed N.
+simulate-founders: $(VENV)/.dev
+	@$(BIN)/python -m tests.founders_simulation --seeds $(SEEDS) $(ARGS)
 
 # Members with a model of Kubo; SEEDS as above. ARGS=--faults runs the seeded faults instead.
 # Replay one: python -m tests.content_simulation --seed N.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import multiprocessing
 import sys
+from collections.abc import Callable
 
 from tests.server_simulation.seeds import run_seed, try_seed
 from tests.simulation.many import cores
@@ -23,7 +24,7 @@ def _seeds(text: str) -> range:
     return range(int(first), int(last) + 1) if last else range(int(first))
 
 
-def _run_many(seeds: range, jobs: int) -> tuple[int, int]:
+def _run_many(try_seed: Callable[[int], str], seeds: range, jobs: int) -> tuple[int, int]:
     """Return the number of seeds that ran, and that of the violations."""
     violations = 0
     with multiprocessing.get_context("spawn").Pool(jobs) as pool:
@@ -48,7 +49,7 @@ def main() -> int:
     parser.add_argument("--messages", action="store_true", help="print its messages, too")
     arguments = parser.parse_args()
     if arguments.seed is None:
-        count, violations = _run_many(arguments.seeds, arguments.jobs)
+        count, violations = _run_many(try_seed, arguments.seeds, arguments.jobs)
     else:
         journal = run_seed(arguments.seed, has_messages=arguments.messages)
         _say("\n".join(journal.lines))

@@ -1,0 +1,174 @@
+"""What peers with a list of founders do in single situations."""
+
+from __future__ import annotations
+
+from functools import wraps
+from inspect import signature
+
+import pytest
+import trio
+
+from tests.founders_simulation.machine import Machine, World, dns_name, ip_address
+from tests.founders_simulation.seeds import HEALING_S, Writes, becomes_whole, describe, simulate
+
+pytestmark = pytest.mark.slow
+
+ENTRIES = tuple(map(dns_name, (1, 2, 3)))
+
+
+def in_a_world(play):
+    """Run the test ``play`` with a ``World`` as its first argument."""
+
+    @wraps(play)
+    def test(**arguments) -> None:
+        assert simulate(1, lambda world: play(world, **arguments), ENTRIES, 0.01).violation is None
+
+    test.__signature__ = signature(play).replace(
+        parameters=list(signature(play).parameters.values())[1:]
+    )
+    del test.__wrapped__
+    return test
+
+
+async def founded(world: World, *unlisted: Machine) -> list[Machine]:
+    listed = [world.add(entry) for entry in ENTRIES]
+    await restart(*listed, *unlisted)
+    assert await becomes_whole(world), describe(world)
+    await trio.sleep(2)
+    return listed
+
+
+async def restart(*machines: Machine) -> None:
+    await trio.sleep(0.1)
+    for machine in machines:
+        machine.start()
+
+
+def obstacle(machine: Machine) -> str:
+    return machine.consensus.status().obstacle
+
+
+@in_a_world
+async def test_majority_founds_nothing_and_names_the_silent_founder(world: World) -> None:
+    a, b, c = (world.add(entry) for entry in ENTRIES)
+    unlisted = world.add(dns_name(4))
+    await restart(a, b, unlisted)
+    await trio.sleep(30)
+
+    for machine in (a, b, unlisted):
+        assert [] == machine.consensus.peers()
+        assert f"waiting for {c.address} (connection refused)" in obstacle(machine)
+    c.start()
+    assert await becomes_whole(world)
+    assert {""} == set(map(obstacle, world.machines))
+
+
+@in_a_world
+async def test_founders_with_different_lists_found_nothing_and_say_so(world: World) -> None:
+    a, b = world.add(ENTRIES[0]), world.add(ENTRIES[1])
+    c = world.add(ENTRIES[2], entries=ENTRIES[::2])
+    await restart(a, b, c)
+    await trio.sleep(20)
+
+    assert [[], [], []] == [machine.consensus.peers() for machine in (a, b, c)]
+    assert f"{c.address} (it has another list of founders" in obstacle(b)
+    assert f"{a.address} (it has another list of founders" in obstacle(c)
+
+
+@in_a_world
+async def test_last_member_keeps_two_blank_founders_from_founding(world: World) -> None:
+    a, b, c = await founded(world)
+    for lost in (a, b):
+        lost.wipe()
+    await restart(a, b)
+    await trio.sleep(30)
+
+    assert [] == a.consensus.peers() == b.consensus.peers()
+    assert f"waiting for {c.address} (it is not in sync with a leader" in obstacle(a)
+
+
+@pytest.mark.parametrize("keeps_key", [False, True])
+@in_a_world
+async def test_lost_non_voter_returns_as_one_by_its_dns_name(world: World, keeps_key) -> None:
+    holder = world.add(dns_name(4))
+    a, *_ = await founded(world, holder)
+    await a.consensus.demote_peer(holder.peer)
+    await trio.sleep(2)
+    holder.wipe(keeps_key=keeps_key)
+    await restart(holder)
+    await trio.sleep(1)
+    holder.is_non_voter = True  # Its running process has the earlier setting.
+
+    assert await becomes_whole(world), describe(world)
+
+
+@in_a_world
+async def test_blank_peer_at_an_unlisted_ip_address_replaces_nobody(world: World) -> None:
+    pod = world.add(ip_address(4))
+    a, *_ = await founded(world, pod)
+    old = pod.peer
+    pod.wipe()
+    await restart(pod)
+    await trio.sleep(HEALING_S)
+
+    assert {old, pod.peer} < set(a.consensus.peers())
+
+
+@in_a_world
+async def test_member_that_only_one_other_reaches_is_not_replaced(world: World) -> None:
+    a, b, moved = await founded(world)
+    new = world.add(moved.address)
+    moved.address = ip_address(9)
+    if not b.consensus.raft.is_leader:
+        await (a if a.consensus.raft.is_leader else moved).consensus.transfer_leadership(b.peer)
+    await restart(new)
+    for one, other in ((a, moved), (moved, a)):
+        world.network.cut(str(one.peer), str(other.peer))
+    await trio.sleep(HEALING_S)
+
+    assert {machine.peer for machine in world.machines} == set(b.consensus.peers())
+    assert any("which still answers and stays" in line for line in a.process.said)
+
+
+@in_a_world
+async def test_peer_takes_its_place_when_dns_finds_it_only_after_it_has_joined(world) -> None:
+    a, _, lost = await founded(world)
+    old = lost.peer
+    lost.wipe()
+    lost.announced, lost.unknown_until = ip_address(7), trio.current_time() + 30
+    await restart(lost)
+    await trio.sleep(25)
+    assert {old, lost.peer} < set(a.consensus.peers())
+
+    assert await becomes_whole(world), describe(world)
+
+
+@in_a_world
+async def test_member_that_missed_a_replacement_makes_the_next_one(world: World) -> None:
+    a, b, c = await founded(world, world.add(dns_name(4)), world.add(dns_name(5)))
+    a.crash()
+    c.wipe()
+    await restart(c)
+    await trio.sleep(20)
+    c.wipe()
+    await restart(a)
+    await trio.sleep(5)
+    b.crash()
+    await restart(c)
+    await trio.sleep(30)
+
+    assert {machine.peer for machine in world.machines} == set(a.consensus.peers())
+    assert await Writes(world).write(c)
+
+
+@in_a_world
+async def test_peer_that_lost_only_its_raft_folder_waits_for_the_operator(world: World) -> None:
+    a, _, lost = await founded(world)
+    lost.lose_raft_folder()
+    await restart(lost)
+    await trio.sleep(30)
+    assert (True, 3) == (lost.consensus.status().has_lost_state, len(a.consensus.peers()))
+
+    await a.consensus.log_rm_peer(lost.peer)
+
+    assert await becomes_whole(world), describe(world)
