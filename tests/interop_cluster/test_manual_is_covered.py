@@ -9,6 +9,7 @@ from pathlib import Path
 _HERE = Path(__file__).parent
 _DOCS = _HERE.parents[1] / "docs"
 _PAGES = (
+    "founding.md",
     "members.md",
     "content.md",
     "access.md",
@@ -26,6 +27,7 @@ _PROCEDURES_OF_OTHER_PAGES = {
 _WITHOUT_PROCEDURE = {
     "Error messages",
     "What a peer does",
+    "Limits of a list of founders",
     "The member file",
     "The cluster's ID",
     "What this costs",

@@ -103,6 +103,20 @@ def test_drained_peer_is_removed_with_its_disk_and_added_again(cluster: Cluster)
         run(first, "peers", "drain", "--cancel", old.peer_id)
 
 
+@follows("When a change of voters is refused")
+def test_running_voter_is_not_removed_while_another_is_down(cluster: Cluster) -> None:
+    first, second, down = cluster.members
+    stop(down)
+
+    refusal = " ".join(run(first, "peers", "rm", second.name, code=1).split())
+
+    assert ("writes would stop" in refusal, down.peer_id in refusal) == (True, True), refusal
+    run(first, "pin", "add", first.kubo.add("written after the refusal"))
+    start(down)
+    cluster.wait_until_ready()
+    cluster.remove_all_pins()
+
+
 @follows("Non-voters")
 def test_non_voter_holds_content_and_is_promoted_drained_and_removed(cluster: Cluster) -> None:
     first, second, holder = cluster.members
