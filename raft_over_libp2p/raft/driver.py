@@ -725,7 +725,8 @@ class Driver:
             begun = trio.current_time()
             results = apply_batch(self._fsm, commands)
             ended = trio.current_time()
-            self.requests.applied(commands, results)
+            if self._persistent is None:  # Its results are states, which hold rows on its disk.
+                self.requests.applied(commands, results)
             if self.subscriptions:
                 self._publish(commands, results)
         self.metrics.applied(len(commands), batch[-1].index, begun, ended)

@@ -215,12 +215,15 @@ class PendingProposals:
         while True:
             with trio.CancelScope(deadline=self._expire_at) as self._expiring:
                 await trio.sleep_forever()
-            now = trio.current_time()
-            for proposal, deadline in self._deadlines.items():
-                if deadline <= now:
-                    proposal.set_error(proposal.timeout_error())
-            later = [deadline for deadline in self._deadlines.values() if deadline > now]
-            self._expire_at = max(min(later, default=math.inf), now + limits.TIMEOUT_PRECISION_S)
+            self._expire_due(trio.current_time())
+
+    def _expire_due(self, now: float) -> None:
+        """A variable of :meth:`expire` would keep the last proposal alive, with its results."""
+        for proposal, deadline in self._deadlines.items():
+            if deadline <= now:
+                proposal.set_error(proposal.timeout_error())
+        later = [deadline for deadline in self._deadlines.values() if deadline > now]
+        self._expire_at = max(min(later, default=math.inf), now + limits.TIMEOUT_PRECISION_S)
 
     def _take_new(self) -> list[Proposal]:
         """Remove the new proposals, and return those whose callers have not given up."""

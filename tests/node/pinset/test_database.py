@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import sqlite3
-from contextlib import closing
+from contextlib import AsyncExitStack, closing, suppress
 
 import pytest
 import trio
@@ -178,3 +178,30 @@ def test_a_scratch_pinset_follows_a_snapshot_and_a_log(tmp_path, monkeypatch) ->
         assert state.digest() == PinState(PINS[1:]).digest()
         assert len(state._stored._recent) < 10
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.slow
+async def test_finished_calls_keep_no_replaced_rows(tmp_path, autojump_clock) -> None:
+    """The result of an entry is a pinset. Raft must not hold it after its caller has got it."""
+    async with a_world() as world, AsyncExitStack() as stack:
+        for peer in PEERS:
+            await stack.enter_async_context(world.peer(peer, database=tmp_path / str(peer)))
+        await world.peers[PEERS[0]].ready()
+        await trio.sleep(1)
+        await world.followers[0].log_pin(PINS[0])  # A forwarded write has a request ID.
+        async with trio.open_nursery() as nursery:  # A timer fires while a proposal waits.
+            nursery.start_soon(_try_pin, world.leader, 0.0005)
+            await trio.sleep(0.0001)
+            await _try_pin(world.leader, 5)
+        for _ in range(12):
+            await world.leader.log_pin(PINS[0])
+            await trio.sleep(1.5)
+
+        for peer in world.peers.values():
+            database = peer.state().version.database
+            assert database.read("SELECT count(*) FROM replaced")[0][0] <= 4
+
+
+async def _try_pin(peer, timeout_s: float) -> None:
+    with suppress(RaftError):
+        await peer.raft.apply(LogOp.pin(PINS[0]).encode(), timeout_s=timeout_s)
