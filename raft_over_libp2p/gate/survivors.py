@@ -78,7 +78,7 @@ class Survivors:
         why = self._absent(core)
         newest = max(self._ends, key=self._ends.__getitem__, default=None)
         if not why and newest and self._ends[newest] > log_end(core):
-            why = f"the recovered cluster waits for {newest}, which has the newest log, to lead"
+            why = f"the recovery waits for {newest}. That voter has the newest log, and has to lead"
         return why and (
             f"{why}. Recover all voters with the same members, and start them. If one is lost, "
             "recover the others again without it"
@@ -92,6 +92,4 @@ class Survivors:
         ]
         if not absent:
             return ""
-        return (
-            f"the first election after a recovery needs all voters; waiting for {', '.join(absent)}"
-        )
+        return f"the recovery waits for {', '.join(absent)}. Its first election needs all voters"

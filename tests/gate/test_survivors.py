@@ -95,7 +95,7 @@ async def test_survivors_name_the_missing_voter_and_can_go_on_without_it(autojum
         recover(newest, b, c)
         await cluster.start(b)
         await cluster.start(c)
-        waiting = f"needs all voters; waiting for {newest.server_id}. Recover all"
+        waiting = f"the recovery waits for {newest.server_id}. Its first election needs all voters"
         with b.raft.observe(lambda each: isinstance(each, Alarm)) as alarms:
             with pytest.raises(NoLeader, match=waiting):
                 await b.raft.propose(Put("early", 1), timeout_s=10)

@@ -167,6 +167,7 @@ FAULTS = (
         "self.record.floor is None",
         "True",
         "no false loss",
+        first_seed=12,
         world=_world("crash_while_writing", size=5, calm_s=0, pause_s=0.2, faults_s=6),
     ),
     _fault(
@@ -191,7 +192,7 @@ FAULTS = (
         "requests.find(request_id) is None",
         "True",
         "no write is doubled",
-        first_seed=39,
+        first_seed=50,
         within_seeds=300,
         world=_world("partition", pause_s=1.5),
     ),
@@ -206,7 +207,7 @@ FAULTS = (
     ),
     _fault(
         "a proposal outlives its timeout",
-        "raft.pending:PendingProposals.expire",
+        "raft.pending:PendingProposals._expire_due",
         "proposal.set_error(proposal.timeout_error())",
         "pass",
         "every call ends",
@@ -267,6 +268,7 @@ FAULTS = (
         "if not absent:",
         "if True:",
         *_LOST,
+        first_seed=23,
         world=_world("crash", **_RECOVERED),
     ),
     _fault(

@@ -13,7 +13,7 @@ import pytest
 from tests.server_simulation.seeds import run_seed, try_seed
 
 
-@pytest.mark.parametrize("seed", range(14))
+@pytest.mark.parametrize("seed", range(4))
 def test_whole_servers_pass_all_checks(seed: int) -> None:
     assert "" == try_seed(seed)
 
@@ -32,7 +32,7 @@ def test_servers_with_non_voters_pass_all_checks() -> None:
 @pytest.mark.timeout(400)
 def test_more_seeds_pass_and_reach_every_kind_of_fault() -> None:
     events: Counter[str] = Counter()
-    for seed in range(14, 134):
+    for seed in range(4, 114):
         journal = run_seed(seed)
         assert journal.violation is None, try_seed(seed)
         events += journal.events

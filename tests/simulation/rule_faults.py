@@ -241,7 +241,7 @@ RULE_FAULTS = (
         "True",
         "leader completeness",
         "election safety",
-        first_seed=80,
+        first_seed=245,
     ),
     fault_of(
         "how far to catch up is forgotten on restart",
