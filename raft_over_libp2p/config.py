@@ -72,6 +72,10 @@ class RaftConfig:
     def __post_init__(self) -> None:
         if self.lease_reads:
             warn_deprecated("RaftConfig.lease_reads", "Raft.read or Raft.read_index without it")
+        if (trusted := self.trusted_peers) is not None:
+            # A libp2p ID equals its text, but has another hash.
+            texts = frozenset([trusted] if isinstance(trusted, str) else map(str, trusted))
+            object.__setattr__(self, "trusted_peers", texts)
         for field in fields(self):
             value = getattr(self, field.name)
             if field.name.endswith("_s") and value < _MIN_TIMEOUT_S:

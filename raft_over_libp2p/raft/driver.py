@@ -333,7 +333,8 @@ class Driver:
         self, change: MembershipChange, prev_index: Index, deadline: float
     ) -> Index:
         """Commit ``change`` and return its index (``Raft.change_membership``)."""
-        if self.is_served:
+        is_new_address = change.server_id not in self.members and "/p2p/" in change.server_id
+        if self.is_served or is_new_address:
             check_member_id(change.server_id)
         now = trio.current_time()
         if now >= deadline:

@@ -549,6 +549,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
         """
         self._check_open()
+        members = [members] if isinstance(members, str) else list(map(str, members))
         if self.server_id in members:
             raise LocalProtocolError(f"{self.server_id} is still a member; remove it first")
         if len(members) == 1:
@@ -672,6 +673,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
         """
         self._check_open()
+        target = None if target is None else ServerID(str(target))
         with trio.move_on_after(timeout_s):
             leader = await self._driver.transfer_leadership(target)
             if target is not None and leader != target:
@@ -887,7 +889,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
 
     def is_member(self, server_id: ServerID) -> bool:
         """Return whether ``server_id`` is in the latest or in the committed configuration."""
-        return server_id in self._driver.members
+        return str(server_id) in self._driver.members
 
     def status(self) -> RaftStatus:
         """Return the status of this server and of its connections to peers."""

@@ -97,7 +97,7 @@ def _recover_folder(server: Server, members: Configuration) -> tuple[tuple[int, 
     """Return the recovered state and its term. The first attempt may crash, or be repeated."""
     rng, files = server.cluster.rng, server.files
     if rng.random() < 0.4:
-        changes, images = iter(range(rng.randint(1, 30), -99999, -1)), []
+        changes, images = iter(range(rng.randint(1, 60), -99999, -1)), []
         files.after_change = lambda: next(changes) or images.append(files.crash(rng))
         _call_recover_cluster(server, members)
         files.after_change = None
