@@ -34,6 +34,18 @@ jobs:
           python-version: "3.11"
       - run: make simulate-server SEEDS="${GITHUB_RUN_NUMBER}0000-${GITHUB_RUN_NUMBER}9999"
 
+  simulate-founders:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: make simulate-founders SEEDS="${GITHUB_RUN_NUMBER}0000-${GITHUB_RUN_NUMBER}2999"
+
   simulate-content:
     runs-on: ubuntu-24.04
     timeout-minutes: 150

@@ -17,7 +17,7 @@ from node.config.schema import JSONValue
 PROTECTIONS: Final = frozenset(
     {
         "secret", "basic_auth_credentials", "ssl_cert_file", "ssl_key_file", "follower_mode",
-        "unpin_disable",
+        "unpin_disable", "founders",
     }
 )  # fmt: skip
 """The security and safety settings that are off by default. One in the wrong section is an error."""

@@ -43,6 +43,14 @@ def test_variable_keeps_a_new_peer_from_founding_alone(run: Run, folder: Folder)
         load_config(folder, {VARIABLE: f"{ONE},{TWO}", "CLUSTER_SECRET": ""})
 
 
+@pytest.mark.parametrize("name", ["CLUSTER_FOUNDERS", "CLUSTER_RAFT_FOUNDERS", VARIABLE[:-1]])
+def test_misspelled_variable_does_not_found_a_cluster_of_one(run: Run, folder, name) -> None:
+    run("init")
+
+    with pytest.raises(ConfigError, match=f"did you mean {VARIABLE}"):
+        load_config(folder, {name: f"{ONE},{TWO}"})
+
+
 @pytest.mark.parametrize(
     ("arguments", "problem"),
     [
