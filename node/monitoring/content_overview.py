@@ -66,6 +66,8 @@ def _doubts(counts: CopyCounts, body: OverviewBody) -> Iterator[str]:
     members = {member["id"]: member for member in body["members"]}
     if body["leader"] is None:
         yield "the copies cannot be counted without a leader"
+    if any(view["differs_from"] for each in members.values() if (view := each.get("pinset"))):
+        yield "the members have different pinsets"
     if counts.is_stale:
         yield "the counts are out of date"
     for peer in (*counts.holders, *(counts.unknown_members if counts.unknown else ())):

@@ -139,6 +139,7 @@ def test_pinsets_that_differ_are_reported_and_the_merge_loses_no_content(
         until_verdicts(second, "equal", "equal", "differs")
         status = second.command("status")
         assert status.returncode == 1
+        assert "copies  safe" not in status.stdout
         assert "! node-3: its pinset differs from node-1, node-2; run " in status.stdout
         odd.wait_until(lambda _: f'pinset_differs{{peer="{first.peer_id}"}} 1.0' in metrics(odd))
 
