@@ -1451,7 +1451,7 @@ components:
         origins: {type: [array, "null"], items: {type: string}}
         shard_size: {type: integer}
         expected:
-          anyOf: [{$ref: "#/components/schemas/Pin"}, {type: "null"}]
+          oneOf: [{$ref: "#/components/schemas/Pin"}, {type: "null"}]
           description: >-
             The line is written only if the leader still has exactly this pin. The pin keeps its holders.
             With `is_exact`, null means that the leader must lack the pin.

@@ -198,9 +198,10 @@ def _lists_of_pins(rest: Caller) -> None:
         line | {"name": "b", "expected": stored},
         {"cid": C, "user_allocations": stored["allocations"]},
         {"cid": "no-cid"},
+        line | {"expected": None, "is_exact": True},
     ]
     results = rest("POST /pins", lines=lines, params={"meta-list": "1"})
-    assert ["done", "done", "not-done"] == [result["outcome"] for result in results]
+    assert ["done", "done", "not-done", "not-done"] == [result["outcome"] for result in results]
     assert {"list": "1"} == rest("DELETE /pins/{cid}", C)["metadata"]
     rest("POST /pins", status=204)
     rest("POST /pins", params={"mode": "any"}, status=400)
