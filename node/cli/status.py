@@ -151,7 +151,7 @@ def _print_status(status: StatusBody, names: Mapping[str, str]) -> None:
     click.echo()
     _print_members(status, names)
     if status["disk_full"]:
-        warn("the disk is full: this peer stores no new entries until there is free space")
+        warn("the disk is full: this peer stops storing new entries until there is free space")
     if status["standing"] in {"removed", "not-a-member"}:
         warn(
             "this peer is not a member of the cluster. Stop it, or add it again with `raft-node "
