@@ -71,6 +71,7 @@ _Answers: TypeAlias = Mapping[PeerID, PeerReport | None]
 """The reports of the peers that answered; None of a Go peer."""
 _Role: TypeAlias = Literal["leader", "voter", "learner", "nonvoter"]
 
+_ELECTING: Final = "no leader: the voters are electing one"
 _ROLES: Final[Mapping[Suffrage, _Role]] = {
     Suffrage.VOTER: "voter",
     Suffrage.STAGING: "learner",
@@ -229,7 +230,8 @@ class Overview:
         elif leader is None and not core.configuration.has(core.server_id) and self._is_joining():
             body["problems"] = [IS_JOINING]
         elif status.obstacle:
-            body["problems"].insert(0, status.obstacle)
+            others = [each for each in body["problems"] if each != _ELECTING]
+            body["problems"] = [*_with_names(status.obstacle, members).split(". "), *others]
         # Without a leader, use what this peer measured when it led.
         round_trip_s = led.round_trip_s if led else longest_round_trip_s(status)
         body["problems"] += timeout_advice(round_trip_s, status.config)
@@ -387,6 +389,13 @@ def _may_fail(
     return max(sum(voter["disk"] != "full" for voter in voters) - configuration.quorum(), 0)
 
 
+def _with_names(text: str, members: Sequence[MemberView]) -> str:
+    """Replace the IDs of members, which would fill a line of the terminal."""
+    for member in members:
+        text = text.replace(member["id"], member["name"])
+    return text
+
+
 def _advice(status: RaftStatus) -> str:
     """Return what to do about a member with a lost or a wrong folder."""
     configuration = status.core.configuration
@@ -419,7 +428,7 @@ def problems_of(body: OverviewBody, *, is_removed: bool, is_excluded: bool) -> l
     if body["leader"] is None:
         has_quorum = body["may_fail"] >= 0
         problems.append(
-            "no leader: the voters are electing one"
+            _ELECTING
             if has_quorum
             else f"no leader: {body['quorum']} voters must reach each other. Check the network and "
             "their daemons"

@@ -106,6 +106,25 @@ async def test_voters_with_full_disks_are_no_reserve_but_still_make_a_quorum(
     assert ["the disk is full"] * 3 == [text[8:24] for text in body["problems"]]
 
 
+async def test_survivor_that_waits_names_the_voter_and_reports_no_election() -> None:
+    consensus = FakeConsensus(role=Role.FOLLOWER, leader=None, unreachable=())
+    waiting = replace(consensus.status(), obstacle=f"the recovery waits for {C}. Start it")
+    consensus.status = lambda: waiting
+    overview = fake_overview(consensus, FakeDirectory(), FakeTracker(), Reporting())
+
+    body = await overview.gather()
+
+    assert (["the recovery waits for node-c", "Start it"], 1) == (
+        body["problems"],
+        body["may_fail"],
+    )
+
+
+class Reporting:
+    async def call(self, *_: object, **__: object) -> bytes:
+        return encode_report(PeerReport(has_ipfs=False, is_disk_full=False, leader=None))
+
+
 @pytest.mark.parametrize("is_joining", [True, False])
 async def test_peer_outside_a_cluster_tells_whether_it_asks_to_be_added(
     autojump_clock, is_joining
