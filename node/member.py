@@ -181,6 +181,7 @@ class Member:
             is_joining=lambda: absence.exists,
             disk=self._disk.report,
             pinsets=self._digests.reports,
+            conflict=lambda: self.founders.conflict if self.founders else "",
             content=ContentSources(
                 counts=lambda: self._census.counts,
                 leftovers=lambda: custody.leftover_count if custody else None,
@@ -217,7 +218,7 @@ class Member:
             Places(RealFileSystem(), self._config.data_folder, self._config.founders),
             FounderCalls(self._swarm, self.client),
             self._addresses,
-            partial(self._events.add, "info", "member"),
+            lambda level, text: self._events.add(level, "member", text),
         )
 
     def _is_voter(self) -> bool:

@@ -169,7 +169,7 @@ def check_field_types(pin: Pin) -> None:
             raise TypeError(f"Pin.{name} cannot be of type {type(value).__name__}; see Pin.of")
     for name in ("allocations", "user_allocations", "origins"):
         for item in getattr(pin, name) or ():
-            if not isinstance(item, bytes):
+            if not isinstance(item, bytes | bytearray | memoryview):
                 raise TypeError(f"Pin.{name} must contain bytes, not {type(item).__name__}")
     for key, value in pin.metadata.items() if pin.metadata else ():
         if not (isinstance(key, str) and isinstance(value, str)):
@@ -177,8 +177,8 @@ def check_field_types(pin: Pin) -> None:
 
 
 def _multihash_of(peer: object) -> bytes:
-    if isinstance(peer, bytes):
-        return peer
+    if isinstance(peer, bytes | bytearray | memoryview):
+        return bytes(peer)
     if not (isinstance(peer, str) or hasattr(peer, "multihash") or hasattr(peer, "to_base58")):
         raise TypeError(f"an allocation must be a peer ID, not {type(peer).__name__}")
     text = str(peer)

@@ -189,7 +189,7 @@ def init_command(
             "peer ID": made.peer_id,
             "folder": str(folder.path),
             "cluster": _describe_cluster(made.members, peer, config.founders)
-            + (", as a non-voter" if non_voter else ""),
+            + (", as a non-voter" + " unless it founds it" * has_founders if non_voter else ""),
             "secret": _describe_secret(peer.secret_hex, is_kept=keeps_secret),
             "content": config.ipfs.summary,
             "next": "raft-node daemon" + (f" -c {folder.path}" if options.config else ""),

@@ -23,6 +23,11 @@ def is_dns_name(address: str) -> bool:
     return address.startswith("/dns") and endpoint_of(address) is not None
 
 
+def dns_names_of(multiaddrs: Iterable[str]) -> list[str]:
+    """Return the DNS names among the announced ``multiaddrs`` of a peer, in their order."""
+    return list(dict.fromkeys(filter(is_dns_name, map(place_of, multiaddrs))))
+
+
 def entries_of(multiaddrs: Iterable[str]) -> tuple[str, ...]:
     """Return the list in a form that does not depend on its order."""
     return tuple(sorted(map(place_of, multiaddrs)))

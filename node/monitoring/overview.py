@@ -96,8 +96,13 @@ class Overview:
         is_joining: Callable[[], bool] = lambda: False,
         disk: Callable[[], DiskReport] | None = None,
         pinsets: Callable[[], Mapping[str, PinsetReport]] = dict,
+        conflict: Callable[[], str] = str,
     ) -> None:
-        """``is_joining`` tells whether this peer asks to be added. Without ``disk``, Raft alone tells."""
+        """``is_joining`` tells whether this peer asks to be added. Without ``disk``, Raft alone tells.
+
+        ``conflict`` returns a problem if the list of founders leads to another cluster.
+        """
+        self._conflict = conflict
         self.disk = disk or (lambda: DiskReport(is_full=consensus.status().is_disk_full))
         self.pinsets = pinsets
         self._is_joining = is_joining
@@ -232,6 +237,7 @@ class Overview:
         elif status.obstacle:
             others = [each for each in body["problems"] if each != _ELECTING]
             body["problems"] = [*_with_names(status.obstacle, members).split(". "), *others]
+        body["problems"][:0] = filter(None, [self._conflict()])
         # Without a leader, use what this peer measured when it led.
         round_trip_s = led.round_trip_s if led else longest_round_trip_s(status)
         body["problems"] += timeout_advice(round_trip_s, status.config)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Final, TypeVar
 
@@ -15,6 +16,7 @@ from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcCli
 from node.rpc.methods import CLUSTER_VERSION, FOUNDER_REPORT
 from node.rpc.peer_description import ask_description
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, decode_bytes, encode_bytes
+from raft_over_libp2p import cluster_id
 from raft_over_libp2p.errors import MalformedMessage, RemoteProtocolError
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.raft.founding import ListReport, Seat
@@ -27,7 +29,6 @@ if TYPE_CHECKING:
 ASK_S: Final = 3.0
 """For one dial, and for one call that is answered at once."""
 CALL_FAILED: Final = (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError)
-MAX_CLAIMED: Final = 8
 _MAX_REFUSAL_CHARS: Final = 200
 
 _T = TypeVar("_T")
@@ -47,10 +48,8 @@ class Report(msgspec.Struct, frozen=True):
 class Claim(msgspec.Struct, frozen=True):
     """The argument of ``Cluster.TakePlace``. The reply is the caller as a ``Holder``."""
 
-    addresses: Annotated[
-        tuple[Annotated[str, msgspec.Meta(max_length=MAX_ADDRESS_CHARS)], ...],
-        msgspec.Meta(max_length=MAX_CLAIMED),
-    ]
+    address: Annotated[str, msgspec.Meta(max_length=MAX_ADDRESS_CHARS)]
+    """The caller's entry, or else the DNS name that it announces. It may have neither."""
 
 
 def encode(message: Report | Claim | Holder | bool) -> bytes:  # noqa: FBT001
@@ -77,8 +76,9 @@ def decode_report(data: bytes) -> Report:
         ids[1:] != list(dict.fromkeys(seat.server_id for seat in founding.seats))
         or len(founding.seats) > MAX_FOUNDERS
         or len(founding.refusal) > _MAX_REFUSAL_CHARS
+        or not re.match(cluster_id.PATTERN, founding.cluster_id)
     ):
-        raise MalformedMessage("invalid Report: the seats or the refusal cannot be used")
+        raise MalformedMessage("invalid Report: a field cannot be used")
     return report
 
 

@@ -1,8 +1,8 @@
 """Founds or finds the cluster of a peer that has ``consensus.raft_node.founders``.
 
 The peer dials every entry of the list in rounds. ``raft_over_libp2p.raft.founding`` decides from the answers
-whether a blank peer founds a cluster. If it finds a member instead, it claims its addresses there, and
-the member removes the peer that had them before (``node.peers.replacing``). Only then does it ask to join.
+whether a blank peer founds a cluster. If it finds a member instead, it claims its address there, and
+the member removes the peer that had it before (``node.peers.replacing``). Only then does it ask to join.
 
 Invariant: Raft does not run on a blank peer before that. So the peer can still found a cluster if the
 members disappear, and it does not vote with the key of a lost folder.
@@ -10,17 +10,18 @@ members disappear, and it does not vote with the key of a lost folder.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from typing import TYPE_CHECKING, Final, Literal
 
 import trio
 from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
-from node.config.founders import is_dns_name, place_of
+from node.config.founders import MAX_ADDRESS_CHARS, dns_names_of
 from node.peers.founder_calls import (
     CALL_FAILED,
-    MAX_CLAIMED,
     Claim,
     FounderCalls,
     Report,
@@ -35,7 +36,7 @@ from node.rpc.error_codes import decode_error
 from node.rpc.methods import FOUNDER_REPORT, REACHES, TAKE_PLACE
 from node.rpc.server import Method
 from raft_over_libp2p.errors import NoLeader
-from raft_over_libp2p.raft.founding import ListFounding, ask_each
+from raft_over_libp2p.raft.founding import ListFounding, ask_each, several_clusters
 from raft_over_libp2p.transport.founders import Stage
 
 if TYPE_CHECKING:
@@ -46,6 +47,8 @@ _WAITING_ROUND_S: Final = 0.5
 """The pause between two rounds of a peer on which Raft does not run yet."""
 _MEMBER_ROUND_S: Final = 10.0
 """The same for a member. A change of the members ends the pause."""
+_LATE_CLAIM_S: Final = 300.0
+"""For DNS to show a peer that has joined that it is listed."""
 _CLAIM_S: Final = 40.0
 """For ``Cluster.TakePlace``. The member dials and asks other peers, and then removes one."""
 
@@ -59,20 +62,22 @@ class Founders:
         places: Places,
         calls: FounderCalls,
         addresses: SwarmAddresses,
-        report: Callable[[str], None],
+        report: Callable[[Literal["info", "error"], str], None],
     ) -> None:
-        """``report`` tells the operator of a founding or a replacement."""
+        """``report`` tells the operator of a founding, a replacement or a conflict."""
         self._consensus = consensus
         self._places = places
         self._calls = calls
         self._addresses = addresses
         self._report = report
         self._founding = ListFounding(consensus.raft, places)
-        self._replacing = Replacing(consensus, places, calls, report)
+        self._replacing = Replacing(consensus, places, calls, partial(report, "info"))
         self._reports: dict[str, Report] = {}
         """Those of the last round, by entry."""
-        self._claimed: set[str] | None = None
-        """The places that this peer has claimed. None unless it joined as a blank peer in this run."""
+        self._may_claim_until = -math.inf
+        """Finite if this peer has joined as a blank one, and has claimed no entry yet."""
+        self.conflict = ""
+        """Says so if a listed peer belongs to another cluster than this one."""
         self.is_new = not self._founding.is_over
         """Whether Raft waited for the founders when this peer started."""
         self.is_non_voter = False
@@ -90,7 +95,7 @@ class Founders:
             claim = decode(argument, Claim)
             await self._replacing.check_in_sync()
             await self._ask_all()  # This member may have missed an earlier replacement.
-            return encode(await self._replacing.give_places(caller, claim))
+            return encode(await self._replacing.give_place(caller, claim.address))
 
         return {
             str(FOUNDER_REPORT): founder_report,
@@ -110,6 +115,7 @@ class Founders:
 
         """
         founding, raft = self._founding, self._consensus.raft
+        founding.hold("this peer has no cluster yet, and asks the listed peers")
         while not founding.is_over and (obstacle := await self._advance()):
             founding.hold(obstacle)
             await trio.sleep(_WAITING_ROUND_S)
@@ -118,10 +124,12 @@ class Founders:
         while True:
             members = raft.configuration()
             await self._ask_all()
+            self._compare_clusters()
             if self._own_entries():  # New peers claim their places only at listed members.
-                await self._replacing.learn_names({e: r.peer for e, r in self._reports.items()})
-            if self._claimed is not None and not self._claimed.issuperset(self._own_entries()):
-                await self._claim_places()
+                listed = {entry: report.peer for entry, report in self._reports.items()}
+                await self._replacing.learn_names(listed, self._addresses.own)
+                if trio.current_time() < self._may_claim_until:
+                    await self._claim_place()
             with trio.move_on_after(_MEMBER_ROUND_S):
                 await trio.sleep(_WAITING_ROUND_S)
                 while raft.configuration() == members:
@@ -136,10 +144,18 @@ class Founders:
         if obstacle:
             return obstacle
         if self._founding.report().stage is Stage.BLANK:
-            return await self._claim_places()
+            self._may_claim_until = trio.current_time() + _LATE_CLAIM_S
+            return await self._claim_place()
         self._remember_members()
-        self._report(f"this peer is one of the {len(self._places.seats)} founders of the cluster")
+        self._report("info", f"this peer votes as one of {len(self._places.seats)} founders")
         return ""
+
+    def _compare_clusters(self) -> None:
+        reports = {entry: report.founding for entry, report in self._reports.items()}
+        conflict = several_clusters(reports | {"this peer": self._founding.report()})
+        if conflict and not self.conflict:
+            self._report("error", f"{conflict}. Each has pins of its own")
+        self.conflict = conflict
 
     async def _ask_all(self) -> Mapping[str, Report | str]:
         answers = await ask_each(self._places.entries, self._ask)
@@ -176,10 +192,13 @@ class Founders:
             if report.peer in others and line not in self._addresses.lines():
                 self._addresses.remember(report.peer, Multiaddr(line).to_bytes())
 
-    async def _claim_places(self) -> str:
+    async def _claim_place(self) -> str:
         """Have the listed members make room for this peer. Return why they did not, or ""."""
-        names = filter(is_dns_name, map(place_of, self._addresses.own))
-        claim = Claim(tuple(dict.fromkeys((*self._own_entries(), *names)))[:MAX_CLAIMED])
+        entries = self._own_entries()
+        if len(entries) > 1:
+            return f"several entries lead to this peer: {', '.join(entries)}"
+        address = next(iter((*entries, *dns_names_of(self._addresses.own))), "")
+        claim = Claim(address if len(address) <= MAX_ADDRESS_CHARS else "")
         is_done, doubt = False, "" if self._active() else "no member answers"
         for entry, member in self._active().items():
             try:
@@ -197,5 +216,6 @@ class Founders:
                     return doubt
         if doubt and not is_done:
             return doubt
-        self._claimed = {*(self._claimed or ()), *self._own_entries()}
+        if entries:
+            self._may_claim_until = -math.inf
         return ""

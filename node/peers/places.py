@@ -1,7 +1,7 @@
 """The file ``FOUNDERS``, which records the member behind each address that a new peer can take over.
 
-Such an address is a *place*: an entry of ``consensus.raft_node.founders``, or a DNS name that a member
-announces. An IP address outside the list is never a place, because other machines may get it.
+Such an address is a *place*: an entry of ``consensus.raft_node.founders``, or the first DNS name that an
+unlisted member announces. An IP address outside the list is never a place, because other machines may get it.
 
 The file lies in the data folder, so it is moved away with the log.
 """
@@ -33,6 +33,8 @@ class Holder(msgspec.Struct, frozen=True):
 
     peer: Annotated[str, msgspec.Meta(pattern=r"\A[0-9A-Za-z]{1,100}\Z")]
     is_non_voter: bool = False
+    is_shared: bool = False
+    """Whether several members have announced this name. It then says nothing about any of them."""
 
 
 class _Content(msgspec.Struct, frozen=True):

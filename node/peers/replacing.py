@@ -5,6 +5,7 @@ Invariants
 - A member is removed only if this peer dials its place and reaches the new peer, and no member gets an
   answer from the old one. ``Consensus.log_rm_peer`` then decides whether the voters can do without it.
 - A member that lost its folder but not its key is removed only after it has said that it is blank.
+- A peer claims one place. A name that several members have announced is no place, also while they are down.
 - The place of a silent member is not given to another member. So a new peer can still claim it, if DNS
   showed the place only after that peer had joined.
 """
@@ -12,13 +13,16 @@ Invariants
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from msgspec.structs import replace
+
 from keys.peer_id import PeerID
-from node.config.founders import is_dns_name, place_of
-from node.peers.founder_calls import ASK_S, CALL_FAILED, Claim, FounderCalls, Report, decode, encode
+from node.config.founders import dns_names_of
+from node.peers.founder_calls import ASK_S, CALL_FAILED, FounderCalls, Report, decode, encode
 from node.peers.places import Holder, Places
 from node.rpc.methods import REACHES
 from node.rpc.peer_description import ask_description
@@ -56,32 +60,43 @@ class Replacing:
         holders = dict(self._places.holders)
         for report in reports.values():
             for address, holder in report.holders.items():
-                known = holders.get(address)
-                if known is None or (self._is_member(holder) and not self._is_member(known)):
+                known = holders.setdefault(address, holder)
+                is_newer = self._is_member(holder) and not self._is_member(known)
+                if holder.is_shared or (is_newer and not known.is_shared):
                     holders[address] = holder
         found = {entry: str(report.peer) for entry, report in reports.items()}
         self._store(holders, found, answering=set(found.values()))
 
-    async def learn_names(self, entries: Mapping[str, PeerID]) -> None:
-        """Ask the members for the DNS names that they announce. ``entries`` has the listed peers."""
-        names = await ask_each(self._consensus.peers(), self._names_of)
-        announced = {str(peer): own for peer, own in names.items() if own is not None}
-        count = Counter(name for own in announced.values() for name in own)
+    async def learn_names(self, entries: Mapping[str, PeerID], own: Sequence[str]) -> None:
+        """Ask the members for their DNS names. ``entries`` are the listed peers, ``own`` our addresses."""
+        others = [peer for peer in self._consensus.peers() if peer != self._consensus.peer_id]
+        described = await ask_each(
+            others, partial(ask_description, self._calls.client, timeout_s=ASK_S)
+        )
+        names = {str(self._consensus.peer_id): dns_names_of(own)} | {
+            str(peer): dns_names_of(each.addresses)
+            for peer, each in described.items()
+            if not each.error
+        }
+        listed = {entry: str(peer) for entry, peer in entries.items()}
+        named = {
+            each[0]: peer for peer, each in names.items() if each and peer not in listed.values()
+        }
         holders = {
             address: holder
             for address, holder in self._places.holders.items()
-            if address in self._places.entries or address in announced.get(holder.peer, {address})
+            if address in self._places.entries
+            or holder.is_shared
+            or holder.peer not in names
+            or named.get(address) == holder.peer
         }
-        found = {name: peer for peer, own in announced.items() for name in own if count[name] == 1}
-        found |= {entry: str(peer) for entry, peer in entries.items()}
-        self._store(holders, found, answering={*announced, str(self._consensus.peer_id)})
-
-    async def _names_of(self, member: PeerID) -> set[str] | None:
-        if member == self._consensus.peer_id:
-            return None  # Only the others can replace this peer.
-        described = await ask_description(self._calls.client, member, timeout_s=ASK_S)
-        places = map(place_of, described.addresses)
-        return None if described.error else set(filter(is_dns_name, places))
+        count = Counter(name for each in names.values() for name in each)
+        for name, peer in named.items():
+            if count[name] > 1 and name not in self._places.entries:
+                holders.setdefault(name, Holder(peer))
+                holders[name] = replace(holders[name], is_shared=True)
+        found = {name: peer for name, peer in named.items() if count[name] == 1}
+        self._store(holders, found | listed, answering=set(names))
 
     def _store(
         self, holders: dict[str, Holder], found: Mapping[str, str], *, answering: set[str]
@@ -90,12 +105,12 @@ class Replacing:
         for address, peer in sorted(found.items()):
             old = holders.get(address)
             is_free = old is None or not self._is_member(old) or old.peer in answering
-            if is_free and self._is_member(Holder(peer)):
+            if is_free and self._is_member(Holder(peer)) and not (old and old.is_shared):
                 holders[address] = Holder(peer)
         members = self._consensus.raft.configuration()
         for address, holder in holders.items():
             if (suffrage := members.suffrage(ServerID(holder.peer))) is not None:
-                holders[address] = Holder(holder.peer, suffrage is Suffrage.NONVOTER)
+                holders[address] = replace(holder, is_non_voter=suffrage is Suffrage.NONVOTER)
         self._places.update(holders)
 
     def _is_member(self, holder: Holder) -> bool:
@@ -110,27 +125,31 @@ class Replacing:
         except RaftError as error:
             raise NoLeader(f"it is not in sync with a leader: {error}") from error
 
-    async def give_places(self, new: PeerID, claim: Claim) -> Holder:
-        """Remove the members that ``new`` replaces, so that it can join. Return ``new`` as a holder.
+    async def give_place(self, new: PeerID, address: str) -> Holder:
+        """Remove the member that ``new`` replaces at ``address``, if any. Return ``new`` as a holder.
 
         Raises:
             RaftError: ``new`` is to ask again.
 
         """
-        at = await ask_each(filter(self._places.is_place, claim.addresses), self._calls.peer_at)
-        replaced = [await self._forget_blank(new)]
-        for address, found in at.items():
-            old = self._places.holders.get(address)
-            if old is not None and old.peer != str(new) and self._is_member(old):
-                if found != new:
-                    why = found if isinstance(found, str) else f"{found} answers there"
-                    raise ProposalRefused(f"it does not reach this peer at {address}: {why}")
+        before = await self._forget_blank(new)
+        old = self._places.holders.get(address)
+        if not self._places.is_place(address) or (old and old.is_shared):
+            return before or Holder(str(new))
+        found = await self._calls.peer_at(address)
+        if old is not None and old.peer != str(new) and self._is_member(old):
+            if await self._is_running(PeerID.parse(old.peer), new):
+                self._report(f"{new} claims {address}, but {old.peer} still answers and stays")
+                old = None
+            elif found == new:
                 await self._replace(PeerID.parse(old.peer), new, address)
-            if found == new:
-                replaced.append(old)
-        holder = Holder(str(new), any(old and old.is_non_voter for old in replaced))
-        taken = {address: holder for address, found in at.items() if found == new}
-        self._places.update(self._places.holders | taken)
+            else:
+                why = found if isinstance(found, str) else f"{found} answers there"
+                raise ProposalRefused(f"it does not reach this peer at {address}: {why}")
+        if found != new:
+            return before or Holder(str(new))
+        holder = Holder(str(new), any(each and each.is_non_voter for each in (before, old)))
+        self._places.update(self._places.holders | {address: holder})
         return holder
 
     async def _forget_blank(self, peer: PeerID) -> Holder | None:
@@ -147,12 +166,13 @@ class Replacing:
         self._report(f"removed {peer}, which has lost its folder; it joins again")
         return Holder(str(peer), suffrage is Suffrage.NONVOTER)
 
-    async def _replace(self, old: PeerID, new: PeerID, address: str) -> None:
+    async def _is_running(self, old: PeerID, new: PeerID) -> bool:
+        if old == self._consensus.peer_id:
+            return True
         witnesses = [peer for peer in self._consensus.peers() if peer not in {old, new}]
-        reached = await ask_each(witnesses, lambda witness: self._reaches(witness, old))
-        if old == self._consensus.peer_id or any(reached.values()):
-            self._report(f"{new} has the address {address} of {old}, which still answers and stays")
-            return
+        return any((await ask_each(witnesses, partial(self._reaches, old))).values())
+
+    async def _replace(self, old: PeerID, new: PeerID, address: str) -> None:
         await self._remove(old)
         self._report(f"removed {old}, which does not answer; {new} takes its place at {address}")
 
@@ -160,7 +180,7 @@ class Replacing:
         with suppress(NotAMember):
             await self._consensus.log_rm_peer(peer, timeout_s=_REMOVE_S)
 
-    async def _reaches(self, witness: PeerID, old: PeerID) -> bool:
+    async def _reaches(self, old: PeerID, witness: PeerID) -> bool:
         if witness == self._consensus.peer_id:
             return await self._calls.answers(old)
         with suppress(*CALL_FAILED):

@@ -22,7 +22,7 @@ there, so a founder is a ``Seat``: a key together with one folder.
    saw the same seats. It also bootstraps when another server has bootstrapped with its seat.
 2. A bootstrapped server starts Raft when all listed servers answer, and each that has a seat is
    bootstrapped. It also starts when one of them is active.
-3. A blank server that finds an active one founds nothing, and joins.
+3. A blank server that finds an active one founds nothing. It joins, unless it finds several clusters.
 
 So before a cluster acknowledges a write, each listed founder that still has its folder is bootstrapped.
 A folder with a log never counts as blank, and an answer is never inferred from silence. So no second
@@ -41,6 +41,7 @@ from typing import Protocol, TypeVar
 import trio
 
 from raft_over_libp2p import limits
+from raft_over_libp2p.cluster_id import origin_of
 from raft_over_libp2p.errors import ClusterExists
 from raft_over_libp2p.gate.first_members import AskMembers
 from raft_over_libp2p.raft.driver import Driver
@@ -146,6 +147,24 @@ class ListReport:
     """Who is behind each entry: as a blank server last saw it, or as the server has bootstrapped."""
     refusal: str = ""
     """Why this blank server founds nothing."""
+    cluster_id: str = ""
+    """The settled ID that the cluster of an active server had before any recovery."""
+
+
+def several_clusters(reports: Mapping[str, ListReport]) -> str:
+    """Return a text that names the clusters in ``reports`` if there are several, and otherwise ""."""
+    ids = {name: each.cluster_id for name, each in reports.items() if each.cluster_id}
+    if len(set(ids.values())) <= 1:
+        return ""
+    return f"the list of founders leads to different clusters: {_grouped(ids)}"
+
+
+def _grouped(details: Mapping[str, str]) -> str:
+    """Return the names in ``details``. Those with the same detail are followed by it once."""
+    groups: dict[str, list[str]] = {}
+    for name, detail in sorted(details.items()):
+        groups.setdefault(detail, []).append(name)
+    return "; ".join(f"{', '.join(names)} ({detail})" for detail, names in groups.items())
 
 
 class FounderList(Protocol):
@@ -185,7 +204,9 @@ class ListFounding:
         if stage is Stage.BOOTSTRAPPED and self._seat in self._list.seats:
             return ListReport(self._seat, stage, entries, self._list.seats)
         if stage is not Stage.BLANK:  # It may have got its first entry in another way.
-            return ListReport(self._seat, Stage.ACTIVE, entries)
+            record = driver.standing.record
+            cluster_id = origin_of(record.cluster_id) if record.is_settled else ""
+            return ListReport(self._seat, Stage.ACTIVE, entries, cluster_id=cluster_id)
         refusal = ""
         if self._cluster is None or self._cluster.member_of is not None:
             refusal = "it was a member of a cluster, and has lost its Raft state"
@@ -205,7 +226,7 @@ class ListFounding:
         _finish_bootstrap(self._driver)
         if any(each.stage is Stage.ACTIVE for each in reports.values()):
             self._seen = ()
-            return ""
+            return several_clusters(reports)
         waiting = {entry: why for entry, why in answers.items() if isinstance(why, str)}
         count = Counter(each.seat.server_id for each in reports.values())
         for entry, each in reports.items():
@@ -225,7 +246,7 @@ class ListFounding:
                 and each.seat != own.seat
                 and (each.stage, each.seats) != (own.stage, own.seats)
             }
-        names = ", ".join(f"{entry} ({why})" for entry, why in sorted(waiting.items()))
+        names = _grouped(waiting)
         return names and f"a new cluster needs all founders; waiting for {names}"
 
     def _try_to_bootstrap(

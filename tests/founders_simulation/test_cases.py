@@ -127,7 +127,7 @@ async def test_member_that_only_one_other_reaches_is_not_replaced(world: World) 
     await trio.sleep(HEALING_S)
 
     assert {machine.peer for machine in world.machines} == set(b.consensus.peers())
-    assert any("which still answers and stays" in line for line in a.process.said)
+    assert any("still answers and stays" in line for line in a.process.said)
 
 
 @in_a_world
@@ -172,3 +172,57 @@ async def test_peer_that_lost_only_its_raft_folder_waits_for_the_operator(world:
     await a.consensus.log_rm_peer(lost.peer)
 
     assert await becomes_whole(world), describe(world)
+
+
+@in_a_world
+async def test_name_that_several_members_announce_replaces_nobody(world: World) -> None:
+    service = dns_name(9)
+    first, second = (world.add(ip_address(n), announced=service) for n in (4, 5))
+    a, *_ = await founded(world, first, second)
+    await trio.sleep(15)
+    first.crash()
+    await trio.sleep(25)
+    await restart(first)
+    second.crash()
+    new = world.add(service)
+    await restart(new)
+    await trio.sleep(30)
+
+    assert {machine.peer for machine in world.machines} == set(a.consensus.peers())
+
+
+@pytest.mark.parametrize("is_listed", [True, False])
+@in_a_world
+async def test_settled_member_replaces_nobody_if_an_entry_leads_to_it(world, is_listed) -> None:
+    unlisted = world.add(dns_name(4))
+    a, replaced, restarting = await founded(world, unlisted)
+    replaced.wipe()
+    await restart(replaced)
+    assert await becomes_whole(world)
+    await trio.sleep(0 if is_listed else 300)
+
+    restarting.crash()
+    (replaced if is_listed else unlisted).address = restarting.address
+    await trio.sleep(30)
+
+    assert restarting.peer in a.consensus.peers()
+
+
+@in_a_world
+async def test_two_clusters_behind_one_list_are_reported_and_not_joined(world: World) -> None:
+    others = tuple(map(dns_name, (4, 5)))
+    foreign, partner = (world.add(address, entries=others) for address in others)
+    a, b, c = (world.add(entry) for entry in ENTRIES)
+    await restart(*world.machines)
+    await trio.sleep(20)
+    c.crash()
+    foreign.address = c.address
+    new = world.add(dns_name(6))
+    await restart(new)
+    await trio.sleep(20)
+
+    conflict = "the list of founders leads to different clusters"
+    assert [] == new.consensus.peers()
+    assert conflict in obstacle(new)
+    assert all(any(conflict in line for line in each.process.said) for each in (a, b))
+    assert partner.peer not in a.consensus.peers()

@@ -7,11 +7,11 @@ import logging
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.config.founders import is_dns_name
+from node.config.founders import MAX_ADDRESS_CHARS, is_dns_name
 from node.config.identity_variables import identity_of_environment
 from node.errors import ConfigError
 from node.monitoring.log_levels import LogLevels
-from node.peers.founder_calls import MAX_CLAIMED, Claim, Report, decode, decode_report, encode
+from node.peers.founder_calls import Claim, Report, decode, decode_report, encode
 from node.peers.places import Holder
 from node.rpc.wire import decode_bytes, encode_bytes
 from raft_over_libp2p.errors import MalformedMessage
@@ -46,9 +46,10 @@ def founder_report(data: bytes) -> None:
 
 
 def founder_claim(data: bytes) -> None:
-    """An accepted claim is short, and each of its addresses can be tested for being a place."""
+    """An accepted claim is short, and its address can be tested for being a place."""
     claim = decode(encode_bytes(data), Claim)
-    assert len(list(map(is_dns_name, claim.addresses))) <= MAX_CLAIMED
+    assert len(claim.address) <= MAX_ADDRESS_CHARS
+    assert claim.address.startswith("/dns") or not is_dns_name(claim.address)
 
 
 def _reports() -> list[bytes]:
@@ -69,7 +70,7 @@ TARGETS = (
     Target(
         "founder-claim",
         founder_claim,
-        lambda: [b'{"addresses":["/dns4/a/tcp/1"]}'],
+        lambda: [b'{"address":"/dns4/a/tcp/1"}'],
         (MalformedMessage,),
     ),
 )

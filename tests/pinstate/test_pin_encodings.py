@@ -324,3 +324,11 @@ def test_long_name_survives_msgpack_round_trip() -> None:
     pin = Pin().replace(name="n" * 70000)
     assert b"\xdb\x00\x01\x11\x70" in encode_pin(pin)
     assert pin == decode_pin(encode_pin(pin))
+
+
+def test_allocation_may_be_any_kind_of_bytes() -> None:
+    multihash = b"\x12\x20" + bytes(32)
+
+    pin = Pin.of(multihash, allocations=[bytearray(multihash), memoryview(multihash)])
+
+    assert (multihash, multihash) == pin.allocations
