@@ -159,6 +159,8 @@ async def test_bare_member_serves_every_method_and_only_open_ones_to_strangers(p
         methods.NON_VOTERS,  # A new peer asks this before it joins.
         methods.WAIT_FOR_SYNC,
     }
+    only_with_founders = {methods.FOUNDER_REPORT, methods.TAKE_PLACE, methods.REACHES}
+    expected = dict.fromkeys(names - open_ones, ErrorType.AUTHORISATION)
     refusals = {}
     async with pair.open(is_trusted=False, first=[]):
         for name in names:
@@ -167,7 +169,7 @@ async def test_bare_member_serves_every_method_and_only_open_ones_to_strangers(p
             except RemoteError as error:
                 refusals[name] = error.error_type
 
-    assert dict.fromkeys(names - open_ones, ErrorType.AUTHORISATION) == refusals
+    assert expected | dict.fromkeys(only_with_founders, ErrorType.SERVER) == refusals
 
 
 async def test_waiting_bare_member_connects_to_the_leader_that_it_is_told(pair: Pair) -> None:

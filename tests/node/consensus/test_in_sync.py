@@ -15,7 +15,7 @@ SLOW = RaftConfig(max_append_entries=1, max_inflight_appends=1)
 
 
 async def probe(peer) -> None:
-    while await find_obstacle(peer, is_removed=False):  # noqa: ASYNC110
+    while await find_obstacle(peer, is_removed=False, is_disk_full=False):  # noqa: ASYNC110
         await trio.sleep(0.01)
 
 

@@ -78,6 +78,7 @@ def test_a_founder_whose_raft_data_is_gone_does_not_found_a_second_cluster(
 ) -> None:
     own = json.loads((folder / "identity.json").read_text())["id"]
     (folder / "peerstore").write_text(f"/ip4/10.0.0.1/tcp/9096/p2p/{own}\n")
+    (folder / "ipfs-pins.sqlite").touch()  # It has run.
 
     assert "raft-node init --force --wait" in _refusal(folder, capsys)
 
@@ -127,6 +128,7 @@ class _DiskFails(FakeConsensus):
     """A consensus whose disk fails while it runs."""
 
     error: StorageError
+    database = None
 
     @classmethod
     @asynccontextmanager
