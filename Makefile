@@ -12,12 +12,12 @@ unexport PYTHONDONTWRITEBYTECODE
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
 
-# The tests that need only Python. The markers are explained in pyproject.toml.
+# The quick tests that need only Python. The markers are explained in pyproject.toml.
 NOT_QUICK := slow or go or root or tlc or ipfs_cluster
 test: $(VENV)/.dev
 	@$(BIN)/python -m pytest -n 2 --dist worksteal -m "not ($(NOT_QUICK))" $(ARGS)
 
-# All other tests but those of interop-cluster: Go peers, real daemons, faults, crash images, the model
+# All other tests but those of interop-cluster: slow ones, Go peers, real daemons, faults, crash images, the model
 # checker.
 test-all: $(VENV)/.dev
 	@$(if $(ARGS),:,$(BIN)/python -m pytest -m alone tests/hostile)

@@ -288,6 +288,7 @@ async def test_offline_pin_waits_for_blocks_below_the_root(kubo: API, data: byte
         assert {"Pins": [cid_text(root)]} == [answer async for answer in answers][-1]
 
 
+@pytest.mark.slow
 async def test_client_ends_an_offline_pin_that_waits_for_blocks(kubo: API, data: bytes) -> None:
     root, blocks = split(data)
     await kubo.daemon.put_blocks([(root, blocks[root])])

@@ -15,6 +15,7 @@ from tests.content_simulation.seeds import run_seed
 _SHORT = {"size": 3, "faults_s": 25, "requests": REQUESTS, "request_pause_s": 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_go_holder", [False, True])
 def test_short_run_keeps_all_content(has_go_holder: bool) -> None:
     faults = ("partition_kubos", "fill_kubo", "shift_clock")
@@ -25,6 +26,7 @@ def test_short_run_keeps_all_content(has_go_holder: bool) -> None:
     assert journal.events["stores"]
 
 
+@pytest.mark.slow
 def test_short_run_with_a_store_keeps_all_content() -> None:
     faults = ("partition_kubos", "crash_at_next_pin", "stop_kubo")
     journal = run_seed(0, **_SHORT, has_store=True, faults=faults, procedures=())
@@ -33,6 +35,7 @@ def test_short_run_with_a_store_keeps_all_content() -> None:
     assert journal.events["stores"]
 
 
+@pytest.mark.slow
 def test_short_run_with_car_uploads_keeps_all_content() -> None:
     fixed = _SHORT | {"requests": ("upload_car", "upload_car", "remove"), "faults_s": 10}
     journal = run_seed(0, **fixed, faults=("partition_kubos", "stop_kubo"), procedures=())

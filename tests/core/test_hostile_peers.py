@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -130,6 +131,7 @@ def do(solo: Solo, step: str, first, second, asked: list) -> None:
         solo.finish_snapshot()
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.booleans(), st.booleans(), st.lists(steps, max_size=40))
 def test_no_peer_makes_it_raise_or_go_without_an_answer(leads, blank, todo) -> None:

@@ -46,6 +46,7 @@ async def test_wiped_voter_elects_no_server_that_lacks_a_write(
         assert "acknowledged" in await read(c)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_led_by_go", [False, True])
 async def test_wiped_voter_that_caught_up_halfway_does_not_vote_after_a_restart(
     autojump_clock,
@@ -233,6 +234,7 @@ async def test_second_voter_that_does_not_trust_the_first_says_so(autojump_clock
             assert "add it to trusted_peers" in (await anext(alarms)).message
 
 
+@pytest.mark.slow
 async def test_two_wiped_founders_elect_nobody_beside_the_third(autojump_clock) -> None:
     async with grown(founders=3) as (cluster, a, b, c):
         for server in (b, c):

@@ -37,6 +37,7 @@ async def start(cluster, *servers) -> None:
     await trio.sleep(15)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_late", [False, True])
 @pytest.mark.parametrize("odd_list", ["ac", "cb"])
 async def test_odd_founder_gets_no_entry_and_says_why(autojump_clock, is_late, odd_list) -> None:

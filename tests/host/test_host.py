@@ -211,6 +211,7 @@ async def test_the_root_logger_is_left_alone() -> None:
     assert before == handlers
 
 
+@pytest.mark.slow
 async def test_reconnecting_does_not_use_up_the_listener() -> None:
     """The stock swarm counts each accepted connection against its limit for ever."""
     async with swarm_pair() as (one, two):
@@ -242,6 +243,7 @@ async def test_swarm_listens_on_no_address_if_one_fails() -> None:
         assert two.listen_addrs == ()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["handler", "address"])
 async def test_a_peer_that_is_connected_is_told_what_is_new(change: str) -> None:
     """A Go peer asks once, on connecting; py-libp2p tells it of addresses only."""

@@ -326,6 +326,7 @@ async def test_a_peer_that_breaks_the_protocol_loses_its_connection(
         assert why in conn.close_reason
 
 
+@pytest.mark.slow
 async def test_peer_that_does_not_read_answers_loses_its_connection() -> None:
     async with against_bytes() as (conn, pipe):
         conn.secured_conn.pipe.stall()

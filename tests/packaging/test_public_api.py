@@ -188,6 +188,7 @@ def test_unknown_name_raises_attribute_error(package: str) -> None:
         _ = importlib.import_module(package).Nope
 
 
+@pytest.mark.slow
 def test_raft_over_libp2p_can_be_imported_beside_a_foreign_module_named_keys(
     tmp_path: Path,
 ) -> None:

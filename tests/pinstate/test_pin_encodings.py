@@ -102,6 +102,7 @@ def test_stored_pin_does_not_change_when_stored_again(pin: Pin) -> None:
     assert [value, value] == [encode_stored(stored), canonical(value, pin.cid)]
 
 
+@pytest.mark.slow
 @given(pins)
 def test_stored_pin_loses_only_the_documented_fields(pin: Pin) -> None:
     second = 10**9

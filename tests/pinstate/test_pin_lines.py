@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -47,6 +48,7 @@ def _check(state: PinState, types: set[PinType]) -> None:
     assert b"".join(json_lines(page, types) for page in state.pages()) == expected
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(st.lists(_pins, max_size=5), st.just(set(PinType)) | st.sets(st.sampled_from(PinType)))
 def test_lines_have_the_bytes_of_each_pin_in_json(pins: list[Pin], types: set[PinType]) -> None:

@@ -85,6 +85,7 @@ def test_get_returns_none_for_unknown_cid() -> None:
     assert PinState([A]).get(B.cid) is None
 
 
+@pytest.mark.slow
 @given(st.lists(pins, max_size=4))
 def test_list_of_pins_is_in_order_of_cids(found: list[Pin]) -> None:
     listed = [pin.cid for pin in PinState(found).list()]
@@ -303,6 +304,7 @@ print((resident_bytes() - before) // len(state))
 """
 
 
+@pytest.mark.slow
 def test_state_needs_at_most_400_bytes_per_pin() -> None:
     pins = (Pin.of(raw_sha256_cid(str(n).encode()), name=f"file {n}") for n in range(50_000))
     command = [sys.executable, "-c", MEMORY_OF_RESTORED_STATE]

@@ -50,6 +50,7 @@ def test_config_rejects_what_hashicorp_raft_rejects(settings: dict[str, Any], wh
         RaftConfig(**settings)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_trusted", [True, False])
 async def test_new_server_accepts_only_trusted_leaders(
     is_trusted: bool, autojump_clock: trio.testing.MockClock

@@ -6,6 +6,7 @@ import random
 from contextlib import AsyncExitStack
 from pathlib import Path
 
+import pytest
 import trio
 
 from keys.cluster_secret import ClusterSecret
@@ -18,6 +19,7 @@ from tests.transport.test_libp2p_transport import LOOPBACK, introduce
 SIZE_BYTES = 24 * limits.MIB
 
 
+@pytest.mark.slow
 async def test_leader_sends_snapshot_again_after_its_connection_is_cut(tmp_path: Path) -> None:
     blob = random.Random(1).randbytes(SIZE_BYTES)
     secret = ClusterSecret.generate()

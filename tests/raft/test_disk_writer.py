@@ -65,6 +65,7 @@ def runs_of_writes(draw: st.DrawFn) -> tuple[list[LogEntry], list[Write]]:
     return disk, writes
 
 
+@pytest.mark.slow
 @given(runs_of_writes())
 def test_merged_writes_leave_the_log_that_the_single_ones_would(
     run: tuple[list[LogEntry], list[Write]],
@@ -74,6 +75,7 @@ def test_merged_writes_leave_the_log_that_the_single_ones_would(
     assert applied_in_order(disk, writes) == applied_in_order(disk, [merge_writes(writes)])
 
 
+@pytest.mark.slow
 @given(runs_of_writes())
 def test_merged_writes_keep_the_newest_hard_state_and_id(
     run: tuple[list[LogEntry], list[Write]],

@@ -61,6 +61,7 @@ async def test_rule_9_a_server_takes_part_again_when_its_disk_has_room(autojump_
         await wait_until_equal([old], new.fsm.applied)
 
 
+@pytest.mark.slow
 async def test_rule_9_a_server_waits_for_space_where_its_log_cannot_be_begun_behind_a_snapshot(
     autojump_clock,
 ) -> None:

@@ -85,6 +85,7 @@ def result_of(parse: Callable[[str], object], text: str) -> str | None:
     return None
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(nearly_peer_ids() | st.text())
 @example("k0" + base36(b"\x01\x72" + base58.b58decode(RSA)))

@@ -206,6 +206,7 @@ def test_a_folder_in_use_is_refused() -> None:
             open_folder(fs)
 
 
+@pytest.mark.slow
 def test_a_crash_at_any_step_leaves_the_old_or_the_new_server() -> None:
     fs = new_disk()
     folder = open_folder(fs)

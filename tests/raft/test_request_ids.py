@@ -326,6 +326,7 @@ async def test_a_server_without_a_leader_makes_no_request_id(autojump_clock) -> 
             await follower.raft.new_request_id(timeout_s=5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
 async def test_whatever_crashes_an_operation_is_agreed_on_at_most_once(
     seed: int, autojump_clock

@@ -103,6 +103,7 @@ async def test_simultaneous_snapshot_calls_all_return(autojump_clock) -> None:
     assert [index] * 3 == outcomes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["shutdown", "snapshot"])
 async def test_call_ends_at_any_step_of_a_snapshot_install(autojump_clock, method: str) -> None:
     for steps in list(range(14)) * 3:  # trio orders the tasks of one step at random

@@ -13,11 +13,13 @@ import pytest
 from tests.server_simulation.seeds import run_seed, try_seed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_whole_servers_pass_all_checks(seed: int) -> None:
     assert "" == try_seed(seed)
 
 
+@pytest.mark.slow
 def test_servers_with_non_voters_pass_all_checks() -> None:
     events: Counter[str] = Counter()
     for seed in range(1_000_000, 1_000_005):

@@ -21,6 +21,7 @@ _QUICK_SEEDS = 40
 """Number of seeds that ``make test`` runs."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "first",
     [
@@ -57,6 +58,7 @@ def test_a_cover_has_each_mark_several_times_where_it_can() -> None:
     assert (7 in cover, TIMES) == (True, len(cover))
 
 
+@pytest.mark.slow
 def test_several_processes_run_each_seed_once_and_bring_violations_home() -> None:
     ended = dict(run_many([Task(seed, 50) for seed in range(6)], jobs=2))
 

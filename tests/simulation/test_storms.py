@@ -26,6 +26,7 @@ def _world_at_its_end(seed: int, kinds: frozenset[str]) -> World:
     return world
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [kind for kind in STORMS if kind not in {RESTORE, STRANGER}])
 def test_each_kind_happens_where_it_is_asked_for_and_alone(kind: str) -> None:
     marks = run_seed(1, profile=_forced(frozenset({kind}))).marks
@@ -55,6 +56,7 @@ def test_stranger_does_not_claim_to_lead_a_paused_server_in_its_term() -> None:
     assert max(claim.term for claim in claims) < paused.hard_state.term
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_nothing_stays_broken_when_the_faults_end(seed: int) -> None:
     world = _world_at_its_end(seed, frozenset(STORMS))

@@ -281,6 +281,7 @@ FAULTS = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fault", "workload"), FAULTS, ids=lambda each: each.__name__)
 def test_seeded_fault_in_the_snapshot_store_is_caught(
     monkeypatch: pytest.MonkeyPatch, fault: Any, workload: Any

@@ -200,6 +200,7 @@ async def test_a_seed_makes_the_same_elections_each_time(autojump_clock) -> None
     assert [seen[0]] * 3 == seen
 
 
+@pytest.mark.slow
 async def test_another_seed_makes_other_elections(autojump_clock) -> None:
     seen = []
     for seed in range(4):

@@ -149,6 +149,7 @@ async def say_nothing(stream: INetStream) -> None:
     await trio.sleep_forever()
 
 
+@pytest.mark.slow
 async def test_a_frozen_peer_is_disconnected() -> None:
     """Upstream fault 8: py-libp2p keeps the connection to a frozen peer forever."""
     timing = replace(SHORT, silence_s=0.3)
@@ -166,6 +167,7 @@ async def test_a_frozen_peer_is_disconnected() -> None:
         assert await a.inbox.next(PeerConnected) == PeerConnected(id_of(called))
 
 
+@pytest.mark.slow
 async def test_a_call_to_a_peer_known_to_speak_raft_waits_for_no_negotiation() -> None:
     arrived = trio.Event()
 
@@ -208,6 +210,7 @@ async def test_a_peer_that_refuses_a_stream_it_was_known_to_serve_fails_the_call
                     break
 
 
+@pytest.mark.slow
 async def test_peer_that_responds_to_pings_stays_connected() -> None:
     """For example, the muxer of a peer responds while the disk of that peer stalls."""
     timing = replace(SHORT, silence_s=0.1)
@@ -223,6 +226,7 @@ async def test_peer_that_responds_to_pings_stays_connected() -> None:
         assert [e for e in a.inbox.rest() if isinstance(e, PeerConnected)] == []
 
 
+@pytest.mark.slow
 async def test_silent_peer_is_disconnected_from_a_plain_py_libp2p_host() -> None:
     """With a plain host, the transport cannot ping the peer."""
     async with stock_host() as one, stock_host() as two:
@@ -330,6 +334,7 @@ async def stock_host() -> AsyncIterator[IHost]:
                     await host.disconnect(peer)
 
 
+@pytest.mark.slow
 async def test_transport_works_on_a_plain_py_libp2p_host() -> None:
     """The transport takes the addresses of peers from the host's peerstore."""
     async with stock_host() as one, stock_host() as two:

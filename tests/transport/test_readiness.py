@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
+import pytest
 import trio
 
 from keys.cluster_secret import ClusterSecret
@@ -102,6 +103,7 @@ async def test_a_peer_that_is_ready_gets_the_commit_index_with_the_first_entries
         assert committed(leader, 1) == await appended(peer)
 
 
+@pytest.mark.slow
 async def test_until_ready_is_called_for_every_new_stream() -> None:
     program = Program()
     program.is_ready.set()

@@ -234,6 +234,7 @@ def _offered(leader: ServerID) -> InstallSnapshotRequest:
 # -- sending
 
 
+@pytest.mark.slow
 async def test_a_peer_that_does_not_read_its_snapshot_holds_up_no_heartbeat() -> None:
     """Mixed-cluster rule 17."""
     jammed = trio.Event()
@@ -259,6 +260,7 @@ async def test_a_peer_that_does_not_read_its_snapshot_holds_up_no_heartbeat() ->
         assert isinstance(await a.inbox.outcome(), CallFailed)
 
 
+@pytest.mark.slow
 async def test_response_before_the_end_of_a_snapshot_counts() -> None:
     """A peer without space for the snapshot responds like this."""
 
@@ -296,6 +298,7 @@ async def test_a_large_snapshot_is_not_sent_again_at_once_after_a_refusal(
         assert len(a.snapshots.opened) == 1
 
 
+@pytest.mark.slow
 async def test_reset_of_a_snapshot_stream_fails_the_call() -> None:
     async def hang_up(stream: INetStream) -> None:
         await stream.read(4096)

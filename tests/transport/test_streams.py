@@ -63,6 +63,7 @@ def refusing() -> Multiaddr:
         return Multiaddr(f"/ip4/127.0.0.1/tcp/{listener.getsockname()[1]}")
 
 
+@pytest.mark.slow
 async def test_a_handler_that_raises_does_not_end_the_host() -> None:
     """Upstream fault 1."""
 
@@ -88,6 +89,7 @@ async def test_a_handler_that_raises_does_not_end_the_host() -> None:
         assert await stream.read() == b""
 
 
+@pytest.mark.slow
 async def test_handler_that_is_removed_during_a_negotiation_does_not_end_the_host(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -112,6 +114,7 @@ async def test_handler_that_is_removed_during_a_negotiation_does_not_end_the_hos
         assert b"" == await (await near.open_stream(id_of(two), 5, "/other")).read()
 
 
+@pytest.mark.slow
 async def test_protocols_of_a_peer_are_forgotten_when_it_disconnects() -> None:
     """Another program may start with the same peer ID, for example when a Go peer is replaced."""
     async with adapter_pair() as (near, far, one, two):
@@ -129,6 +132,7 @@ async def test_protocols_of_a_peer_are_forgotten_when_it_disconnects() -> None:
         assert not near.protocols(id_of(two))
 
 
+@pytest.mark.slow
 async def test_peer_can_be_dialled_again_after_a_failure() -> None:
     """Upstream fault 3, with the host's own dialler."""
     address = refusing()
@@ -180,6 +184,7 @@ async def test_custom_dial_is_not_called_for_an_invalid_peer_id() -> None:
             await HostAdapter(one, dial).connect(ServerID("node-1"), 1)
 
 
+@pytest.mark.slow
 async def test_a_stream_after_the_connection_died_is_opened_on_a_new_one() -> None:
     """Upstream fault 16: the host lists the dead connection for another 100 ms."""
 
@@ -198,6 +203,7 @@ async def test_a_stream_after_the_connection_died_is_opened_on_a_new_one() -> No
         assert await stream.read() == b"echo"
 
 
+@pytest.mark.slow
 async def test_stopped_host_adapter_accepts_no_streams() -> None:
     async def fine(stream: RaftStream) -> None:
         await stream.close()

@@ -139,6 +139,7 @@ def test_a_frame_is_refused_when_its_announced_bytes_pass_80_mib() -> None:
         feed_all(reader, [entry] * 100)
 
 
+@pytest.mark.slow
 def test_64_entries_of_1_mib_are_read() -> None:
     """A Go leader sends such frames, and repeats them forever if they are refused."""
     entries = tuple(LogEntry(Index(i), Term(1), data=bytes(MIB)) for i in range(1, 65))

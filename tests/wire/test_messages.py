@@ -147,6 +147,7 @@ def of_struct(struct: GoStruct, **fields: Any) -> dict[str, Any]:
     return {name: field.zero for name, field in struct._fields.items()} | fields
 
 
+@pytest.mark.slow
 @given(requests)
 def test_request_survives_encoding(request: Request) -> None:
     data = encode_request(request, US)
@@ -188,6 +189,7 @@ msgpack_values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(msgpack_values, st.binary(max_size=5), st.booleans())
 def test_the_scanner_ends_where_a_general_msgpack_library_does(
     value: Any, trailing: bytes, use_bin_type: bool
@@ -331,6 +333,7 @@ def test_an_entry_in_another_accepted_form_gets_canonical_bytes() -> None:
     assert [LOG.write(of_struct(LOG, **sent))] == [e.encoded for e in request.entries or ()]
 
 
+@pytest.mark.slow
 @given(st.lists(plain_entries, min_size=1, max_size=5))
 def test_what_arrives_has_the_bytes_it_would_be_encoded_to(entries: list[LogEntry]) -> None:
     bodies = [

@@ -52,6 +52,7 @@ def test_help_imports_neither_libp2p_nor_trio_and_is_fast() -> None:
     assert (after.ru_utime + after.ru_stime) - (before.ru_utime + before.ru_stime) <= 0.3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command", ["id", "status", "pin ls", "peers ls", "leader transfer", "version", "init"]
 )

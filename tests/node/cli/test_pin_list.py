@@ -61,6 +61,7 @@ def test_import_sends_pins_in_json_and_plain_cids(
     )
 
 
+@pytest.mark.slow
 def test_long_list_is_checked_without_keeping_it(
     run: Run, daemon: FakeDaemon, tmp_path: Path
 ) -> None:

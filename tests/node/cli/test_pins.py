@@ -116,6 +116,7 @@ def test_pin_add_wait_limit_is_the_number_of_peers(run: Run, daemon: FakeDaemon)
     assert (0, "") == (ran.code, ran.err)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("status", "arguments"), [("cluster_error", []), ("pinning", ["--wait-timeout", "1ms"])]
 )
@@ -130,6 +131,7 @@ def test_pin_add_wait_fails_if_the_peers_cannot_hold_the_content_in_time(
     assert f"{CID_V0}  pinned on 1 of 2 peers" in ran.err
 
 
+@pytest.mark.slow
 def test_pin_rm_wait_returns_when_no_peer_has_to_remove_the_content(
     run: Run, daemon: FakeDaemon
 ) -> None:

@@ -79,6 +79,7 @@ def _run_seed(seed: int) -> list[str]:
     return outcomes
 
 
+@pytest.mark.slow
 def test_reported_outcome_matches_what_the_daemons_applied() -> None:
     outcomes: Counter[str] = Counter()
     for seed in range(int(os.environ.get("CLIENT_SEEDS", "120"))):

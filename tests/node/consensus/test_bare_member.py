@@ -102,6 +102,7 @@ async def pair(tmp_path: Path) -> AsyncIterator[Pair]:
         yield Pair(*swarms, tmp_path)
 
 
+@pytest.mark.slow
 async def test_bare_member_commits_pins_of_others_and_says_that_it_stores_none(pair: Pair) -> None:
     async with pair.open(first=[]):
         before_ns = time.time_ns()
@@ -172,6 +173,7 @@ async def test_bare_member_serves_every_method_and_only_open_ones_to_strangers(p
     assert expected | dict.fromkeys(only_with_founders, ErrorType.SERVER) == refusals
 
 
+@pytest.mark.slow
 async def test_waiting_bare_member_connects_to_the_leader_that_it_is_told(pair: Pair) -> None:
     async with open_swarm(Identity.generate(), None, [ANY]) as leader, pair.open(is_trusted=False):
         line = f"{leader.listen_addrs[0]}/p2p/{leader.peer_id}"
@@ -278,6 +280,7 @@ async def test_member_on_a_stock_host_with_gossipsub_gets_commits(
         assert PIN.cid in new.state()
 
 
+@pytest.mark.slow
 async def test_bare_follower_forwards_a_change_of_members_without_set_client(pair: Pair) -> None:
     other = Consensus.open(None, pair.calling.host, pair.folder / "other", config=FAST)
     async with pair.open(is_trusted=False, first=[]) as leader, other as follower:

@@ -41,6 +41,7 @@ async def test_only_changes_of_unchanged_pins_are_committed(autojump_clock, is_l
         assert ["x"] == [each.name for each in peer.state().list()]
 
 
+@pytest.mark.slow
 async def test_concurrent_changes_share_requests_and_survive_a_cancelled_caller(
     autojump_clock,
 ) -> None:
@@ -77,6 +78,7 @@ async def test_pins_are_compared_in_their_stored_form(autojump_clock) -> None:
         assert [False, False, True] == await world.followers[0].log_if_unchanged(changes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bad", [(None, None), (A, B), (None, B.replace(name="\udcff"))])
 async def test_batch_with_a_malformed_change_commits_nothing(autojump_clock, bad) -> None:
     async with three_peers() as world:
@@ -186,6 +188,7 @@ async def test_entry_that_is_never_committed_does_not_count_as_a_change(autojump
         assert [True] == await leader.log_if_unchanged([(None, A)])
 
 
+@pytest.mark.slow
 async def test_conditional_write_succeeds_among_constant_writes(autojump_clock) -> None:
     async def write(peer) -> None:
         while True:
@@ -246,6 +249,7 @@ class Race:
                         await peer.transfer_leadership()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 async def test_conditional_entry_follows_its_expected_pin_in_any_race(autojump_clock, seed) -> None:
     async with three_peers() as world:

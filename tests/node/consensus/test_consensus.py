@@ -57,6 +57,7 @@ async def lead_like_go(world: World) -> None:
             await follower.raft.propose(b"")
 
 
+@pytest.mark.slow
 async def test_ready_may_be_awaited_many_times(autojump_clock) -> None:
     async with three_peers() as three:
         await three.leader.ready(timeout_s=1)
@@ -65,6 +66,7 @@ async def test_ready_may_be_awaited_many_times(autojump_clock) -> None:
         assert three.leader.peer_id == three.leader.leader()
 
 
+@pytest.mark.slow
 async def test_peer_that_has_applied_only_its_snapshot_is_not_in_sync(autojump_clock) -> None:
     """After a restart, the commit index is that of the snapshot until the leader sends another."""
     async with three_peers() as three:
@@ -78,12 +80,14 @@ async def test_peer_that_has_applied_only_its_snapshot_is_not_in_sync(autojump_c
     )
 
 
+@pytest.mark.slow
 async def test_all_peers_name_the_same_leader_and_members(autojump_clock) -> None:
     async with three_peers() as three:
         assert {three.leader.peer_id} == {peer.leader() for peer in three.peers.values()}
         assert [sorted(PEERS)] * 3 == [peer.peers() for peer in three.peers.values()]
 
 
+@pytest.mark.slow
 async def test_a_pin_logged_at_any_peer_is_in_every_state(autojump_clock) -> None:
     async with three_peers() as three:
         for number, peer in enumerate(three.peers.values()):
@@ -118,6 +122,7 @@ async def test_before_the_first_pin_there_is_no_state(autojump_clock) -> None:
             three.leader.state()
 
 
+@pytest.mark.slow
 async def test_a_linearizable_state_holds_what_was_acknowledged_before(autojump_clock) -> None:
     async with three_peers() as three:
         await three.followers[0].log_pin(pin("a"))
@@ -285,6 +290,7 @@ async def test_write_without_a_quorum_ends_within_the_timeout_of_its_caller(
         assert trio.current_time() - started < 0.2
 
 
+@pytest.mark.slow
 async def test_256_pins_at_once_are_all_forwarded_by_a_follower(autojump_clock) -> None:
     """A Go leader resets the streams above its limit, by default 64 for one peer and protocol."""
     async with three_peers() as three:

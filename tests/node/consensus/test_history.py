@@ -77,6 +77,7 @@ async def test_each_founding_and_each_restore_begins_a_history(autojump_clock) -
     assert (True, backup.index) == (bool(found[-1].cluster_id), found[-1].opened_index)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("peers", [PEERS[:1], PEERS[:2]], ids=len)
 async def test_each_recovery_with_the_same_members_begins_a_history(autojump_clock, peers) -> None:
     async with a_world() as world:

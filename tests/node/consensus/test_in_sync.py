@@ -19,6 +19,7 @@ async def probe(peer) -> None:
         await trio.sleep(0.01)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wait", [lambda p: p.ready(), lambda p: p.wait_for_sync(), probe])
 @pytest.mark.parametrize("absence", ["restart", "partition"])
 async def test_peer_has_all_earlier_pins_when_it_says_so(autojump_clock, wait, absence) -> None:

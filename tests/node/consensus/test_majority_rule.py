@@ -143,6 +143,7 @@ async def test_go_voter_counts_unless_it_says_that_it_has_no_log(
         assert has_log == (asked.peer_id not in world.leader.peers())
 
 
+@pytest.mark.slow
 async def test_voter_whose_full_disk_stops_all_writes_is_removed(autojump_clock) -> None:
     async with voters(2) as world, world.peer(FIVE_PEERS[2], None) as new:
         leader, full = world.leader, world.followers[0]
@@ -156,6 +157,7 @@ async def test_voter_whose_full_disk_stops_all_writes_is_removed(autojump_clock)
         await leader.log_pin(pin("writes go on"))
 
 
+@pytest.mark.slow
 async def test_dead_voter_is_replaced_in_either_order(autojump_clock) -> None:
     async with voters(3) as world:
         asked, dead = world.followers

@@ -135,6 +135,7 @@ async def test_removing_the_only_voter_is_refused(autojump_clock) -> None:
             await alone.log_rm_peer(A)
 
 
+@pytest.mark.slow
 async def test_membership_change_without_a_quorum_changes_nothing(autojump_clock) -> None:
     async with three_peers() as three:
         leader, gone = three.leader, three.followers[0].peer_id
@@ -174,6 +175,7 @@ async def test_leadership_goes_to_the_named_peer(autojump_clock) -> None:
         await wait_until(three, target, lambda: three.peers[target].raft.is_leader)
 
 
+@pytest.mark.slow
 async def test_follower_cannot_transfer_leadership(autojump_clock) -> None:
     async with three_peers() as three:
         with pytest.raises(NotLeader):

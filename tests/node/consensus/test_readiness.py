@@ -143,6 +143,7 @@ async def test_peer_is_not_ready_before_its_first_identify(
     assert 3 <= await seconds_until_ready(host) < 3.2
 
 
+@pytest.mark.slow
 async def test_a_commit_may_need_a_peer_that_cannot_apply_it_yet(tmp_path: Path) -> None:
     """Two voters: nothing is committed without both."""
     are_ready = trio.Event()

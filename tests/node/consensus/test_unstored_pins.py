@@ -50,6 +50,7 @@ def test_pin_that_members_store_has_no_problem(stored: Pin) -> None:
     assert "" == problem_of(stored, MEMBERS)
 
 
+@pytest.mark.slow
 async def test_unstored_pins_are_committed_with_one_warning_a_minute(
     autojump_clock, caplog: pytest.LogCaptureFixture
 ) -> None:

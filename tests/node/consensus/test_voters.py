@@ -62,6 +62,7 @@ async def two_voters_and_c(*, is_added: bool = True) -> AsyncIterator[tuple[Worl
         yield world, follower
 
 
+@pytest.mark.slow
 async def test_non_voter_accepts_writes_and_is_not_needed_for_them(autojump_clock) -> None:
     async with two_voters_and_c() as (world, follower):
         await world.peers[C].log_pin(pin("at the non-voter"))
@@ -128,6 +129,7 @@ async def test_leader_without_the_methods_changes_no_non_voter(autojump_clock) -
         assert before == world.leader.raft.last_index
 
 
+@pytest.mark.slow
 async def test_promotion_waits_until_the_member_has_caught_up(autojump_clock) -> None:
     async with two_voters_and_c() as (world, follower):
         world.disks[C].full_writes = range(2**62)
@@ -233,6 +235,7 @@ async def test_leadership_is_not_transferred_to_a_non_voter(autojump_clock) -> N
             await world.leader.transfer_leadership(C)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_outcomes_of_random_changes_are_true_while_members_are_cut_off(
     seed: int, autojump_clock

@@ -174,6 +174,7 @@ async def test_lost_pin_that_moves_during_a_count_is_not_complete(autojump_clock
         assert {"new": 1} == await cluster.count()
 
 
+@pytest.mark.slow
 async def test_missing_copies_of_several_batches_are_all_counted(
     autojump_clock, monkeypatch
 ) -> None:
@@ -199,6 +200,7 @@ async def test_later_count_reads_only_the_pins_that_changed(autojump_clock, monk
         assert {"complete": 5, "none": 1} == await cluster.count()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("go_members", [0, 1, 2])
 async def test_one_member_counts_and_all_know_the_result_within_seconds(
     autojump_clock, go_members: int
@@ -212,6 +214,7 @@ async def test_one_member_counts_and_all_know_the_result_within_seconds(
         assert [(1, 0)] * 3 == [(each.listings, each.listed) for each in cluster.trackers]
 
 
+@pytest.mark.slow
 async def test_pause_between_counts_grows_with_their_cost(autojump_clock) -> None:
     async with counting() as cluster:
         slow = cluster.trackers[1]
@@ -225,6 +228,7 @@ async def test_pause_between_counts_grows_with_their_cost(autojump_clock) -> Non
         assert not any(each.counts.is_stale for each in cluster.censuses)
 
 
+@pytest.mark.slow
 async def test_counts_are_rare_but_not_stale_during_many_writes(
     autojump_clock, monkeypatch
 ) -> None:
@@ -240,6 +244,7 @@ async def test_counts_are_rare_but_not_stale_during_many_writes(
         assert 2 == cluster.trackers[1].listings - before
 
 
+@pytest.mark.slow
 async def test_another_member_counts_when_the_counting_one_is_cut_off(autojump_clock) -> None:
     async with counting() as cluster:
         await cluster.pin("", -1)

@@ -476,6 +476,7 @@ async def test_failed_pins_are_retried_regularly_also_after_an_error(autojump_cl
     assert 3 == member.tracker.rounds
 
 
+@pytest.mark.slow
 async def test_slow_retry_in_a_large_pinset_is_repeated_rarely(autojump_clock, monkeypatch) -> None:
     monkeypatch.setattr("node.content.duties._LISTED_PIN_S", 30)
     member = Member()
@@ -534,6 +535,7 @@ async def test_ipfs_daemons_are_connected_when_the_own_one_is_back(autojump_cloc
 # -- with real consensus components
 
 
+@pytest.mark.slow
 async def test_live_members_share_the_pins_of_a_dead_one(autojump_clock) -> None:
     async with three_peers() as three, trio.open_nursery() as nursery:
         dead, *live = sorted(three.peers.values(), key=lambda peer: peer.raft.is_leader)

@@ -137,6 +137,7 @@ async def test_differences_of_many_pages_are_all_listed(compare) -> None:
     }
 
 
+@pytest.mark.slow
 async def test_memory_does_not_grow_with_the_differences(tmp_path: Path) -> None:
     async def peak_bytes(count: int) -> int:
         there = WatchedPins(numbered_pins(count))

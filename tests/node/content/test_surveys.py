@@ -66,6 +66,7 @@ async def _mixed_pins(cluster: Cluster) -> None:
     }
 
 
+@pytest.mark.slow
 async def test_lists_equal_those_of_members_that_name_every_pin(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -85,6 +86,7 @@ async def test_lists_equal_those_of_members_that_name_every_pin(
     assert "pinned pin_error pinned" == short[0]["pin 9"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wanted", [None, FAILED])
 async def test_templates_give_the_same_results_as_single_pins(
     tmp_path: Path, autojump_clock, wanted: TrackerStatus | None
@@ -103,6 +105,7 @@ async def test_templates_give_the_same_results_as_single_pins(
     assert len(infos) == len({json.loads(line)["cid"] for line in lines.splitlines()})
 
 
+@pytest.mark.slow
 async def test_errors_of_a_large_pinset_need_no_scan_and_no_new_list(
     tmp_path: Path, autojump_clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -117,6 +120,7 @@ async def test_errors_of_a_large_pinset_need_no_scan_and_no_new_list(
     assert ["cached", "fresh"] == cluster.trackers[2].questions
 
 
+@pytest.mark.slow
 async def test_busy_member_is_not_counted_as_failed(tmp_path: Path, autojump_clock) -> None:
     async with surveying(tmp_path) as cluster:
         await cluster.add(pin_of(1))
@@ -139,6 +143,7 @@ async def test_queued_pin_is_an_error_only_while_the_ipfs_daemon_is_down(
     assert {"pin 1": "- - pin_error"} == found
 
 
+@pytest.mark.slow
 async def test_outage_of_an_ipfs_daemon_is_one_fact(tmp_path: Path, autojump_clock) -> None:
     async with surveying(tmp_path) as cluster:
         await cluster.add(pin_of(1), pin_of(2, cluster.peers[0]), pin_of(3))
@@ -157,6 +162,7 @@ async def test_outage_of_an_ipfs_daemon_is_one_fact(tmp_path: Path, autojump_clo
     assert "refused" == survey.get(pin_of(1).cid).peers[cluster.peers[2]].error
 
 
+@pytest.mark.slow
 async def test_member_that_lags_names_its_pins_itself(tmp_path: Path, autojump_clock) -> None:
     async with surveying(tmp_path) as cluster:
         await cluster.add(pin_of(1))
@@ -230,6 +236,7 @@ def test_history_is_known_by_its_id_or_else_by_its_leader(
     assert is_same == is_one_history(Lineage(*first), Lineage(*second))
 
 
+@pytest.mark.slow
 async def test_index_of_another_history_proves_nothing(tmp_path: Path, autojump_clock) -> None:
     async with surveying(tmp_path) as cluster:
         await cluster.add(pin_of(1))
@@ -274,6 +281,7 @@ async def test_members_stop_when_the_survey_is_cancelled(tmp_path: Path, autojum
         assert [(["fresh"], 0)] * 3 == [(t.questions, t.open_lists) for t in cluster.trackers]
 
 
+@pytest.mark.slow
 async def test_many_reports_go_to_a_file_without_a_name_and_its_failure_blames_no_member(
     tmp_path: Path, autojump_clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -290,6 +298,7 @@ async def test_many_reports_go_to_a_file_without_a_name_and_its_failure_blames_n
     assert ["pinned pin_queued pinned"] * 300 == list(found.values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 async def test_pinned_is_never_false_while_pins_change_and_members_lag(
     tmp_path: Path, autojump_clock, seed: int
@@ -345,6 +354,7 @@ async def test_member_that_fails_several_questions_at_once_is_one_failure(
     assert ["cluster_error pinned pinned"] * 2 == list(found.values())
 
 
+@pytest.mark.slow
 async def test_table_that_fails_for_several_members_is_one_error(
     tmp_path: Path, autojump_clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -38,6 +38,7 @@ async def _list(client: httpx.AsyncClient, query: str) -> tuple[int, list[int]]:
     return page["count"], [int(each["pin"]["name"].split()[1]) for each in page["results"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("earlier", [(), (1, 2)])
 async def test_filters_and_counts_follow_the_unusual_statuses(
     tmp_path: Path, autojump_clock, earlier: tuple[int, ...]
@@ -63,6 +64,7 @@ async def test_filters_and_counts_follow_the_unusual_statuses(
         assert (2, [32, 30]) == await _list(client, "status=failed")
 
 
+@pytest.mark.slow
 async def test_healthy_members_are_asked_once_for_a_page(tmp_path: Path, autojump_clock) -> None:
     async with _service(tmp_path) as (cluster, client):
         assert (30, list(range(29, 19, -1))) == await _list(client, "")
@@ -70,6 +72,7 @@ async def test_healthy_members_are_asked_once_for_a_page(tmp_path: Path, autojum
     assert [["fresh"]] * 3 == [tracker.questions for tracker in cluster.trackers]
 
 
+@pytest.mark.slow
 async def test_all_pins_have_failed_if_no_ipfs_daemon_answers(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -81,6 +84,7 @@ async def test_all_pins_have_failed_if_no_ipfs_daemon_answers(
         assert (30, [29]) == await _list(client, "status=failed&limit=1")
 
 
+@pytest.mark.slow
 async def test_pin_that_a_member_has_not_applied_is_not_listed_as_pinned(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -91,6 +95,7 @@ async def test_pin_that_a_member_has_not_applied_is_not_listed_as_pinned(
         assert [29] == (await _list(client, "limit=1"))[1]
 
 
+@pytest.mark.slow
 async def test_slow_survey_is_used_again_but_results_have_their_current_status(
     tmp_path: Path,
     autojump_clock,
@@ -107,6 +112,7 @@ async def test_slow_survey_is_used_again_but_results_have_their_current_status(
         assert (29, [28]) == await _list(client, "limit=1")
 
 
+@pytest.mark.slow
 async def test_times_may_have_any_precision_and_zone(tmp_path: Path, autojump_clock) -> None:
     async with _service(tmp_path) as (_, client):
         created = (await client.get(f"/pins/{pin_of(20).cid_text}")).json()["created"]
@@ -124,6 +130,7 @@ async def test_times_may_have_any_precision_and_zone(tmp_path: Path, autojump_cl
             assert count == (await _list(client, query))[0], query
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_leader_go", [False, True])
 async def test_pins_after_the_created_of_a_new_pin_are_those_that_were_added_later(
     tmp_path: Path, autojump_clock, is_leader_go: bool

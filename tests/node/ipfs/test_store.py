@@ -143,6 +143,7 @@ async def test_status_shows_an_error_of_the_store_and_lost_content(
         assert TrackerStatus.UNEXPECTEDLY_UNPINNED == await peer.status("lost")
 
 
+@pytest.mark.slow
 async def test_pins_that_hang_delay_no_other_pin_and_are_reported(
     tmp_path: Path, autojump_clock
 ) -> None:
@@ -161,6 +162,7 @@ async def test_pins_that_hang_delay_no_other_pin_and_are_reported(
         assert 31 == store.calls
 
 
+@pytest.mark.slow
 async def test_content_is_no_copy_while_an_overdue_unpin_goes_on(
     tmp_path: Path, autojump_clock
 ) -> None:

@@ -84,6 +84,7 @@ def test_a_peer_that_may_found_a_second_cluster_or_leaves_at_each_stop_is_warned
     assert "the exports have no pins" in migrate(peer, [[]], "--dry-run").err
 
 
+@pytest.mark.slow
 def test_other_peer_joins_and_takes_over_only_what_go_held_there(run: Run, tmp_path: Path) -> None:
     peer = crdt_peer(run, tmp_path)
     once = {"replication_factor_min": 1, "replication_factor_max": 1}
@@ -125,6 +126,7 @@ def test_refusal_changes_nothing(
     assert problem in ran.err
 
 
+@pytest.mark.slow
 def test_after_a_crash_at_any_step_only_go_starts_and_the_command_can_be_repeated(
     run: Run, tmp_path: Path
 ) -> None:

@@ -70,6 +70,7 @@ def test_a_recovery_keeps_the_pins_and_deletes_the_database_of_a_killed_one(
     assert not (peer.data / "scratch.tmp").exists()
 
 
+@pytest.mark.slow
 def test_a_migration_gives_the_same_result_with_a_database_as_in_memory(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -198,6 +198,7 @@ def test_import_refuses_one_of_several_founders(run: Run) -> None:
     assert (2, True) == (ran.code, f"starts a cluster with {OTHER}" in ran.err)
 
 
+@pytest.mark.slow
 def test_import_survives_a_crash_at_each_step(peer: StoppedPeer) -> None:
     peer.was_member([OTHER], OLD)
     peer.folder.member_file.unlink()  # An earlier release wrote neither sign of a member.

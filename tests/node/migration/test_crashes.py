@@ -266,6 +266,7 @@ def test_power_loss_before_the_journal_is_written_leaves_the_old_data(case: Case
     assert moments(case, look) > 40
 
 
+@pytest.mark.slow
 @each_case
 def test_crash_while_a_migration_is_resumed_is_harmless(case: Case) -> None:
     stopped: list[FakeFileSystem] = []

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 
+import pytest
 import trio
 
 from node.consensus import Consensus
@@ -53,6 +54,7 @@ async def a_monitor(peer: Peer) -> AsyncIterator[list[tuple[str, str, str]]]:
     told.extend((event.level, event.component, event.text) for event in events.latest())
 
 
+@pytest.mark.slow
 async def test_a_healthy_cluster_has_no_events(autojump_clock) -> None:
     async with three_peers() as world, a_monitor(Peer(world.leader)) as told:
         await trio.sleep(20)
@@ -60,6 +62,7 @@ async def test_a_healthy_cluster_has_no_events(autojump_clock) -> None:
     assert [] == told
 
 
+@pytest.mark.slow
 async def test_a_full_disk_is_reported_until_it_has_space(autojump_clock) -> None:
     async with three_peers() as world, a_monitor(peer := Peer(world.leader)) as told:
         peer.is_disk_full = True
@@ -71,6 +74,7 @@ async def test_a_full_disk_is_reported_until_it_has_space(autojump_clock) -> Non
     assert told[0][2].startswith("the disk is full")
 
 
+@pytest.mark.slow
 async def test_an_outage_of_the_ipfs_daemon_is_reported_with_its_reason(autojump_clock) -> None:
     async with three_peers() as world, a_monitor(peer := Peer(world.leader)) as told:
         for peer.outage in ("connection refused", "no answer", ""):
@@ -82,6 +86,7 @@ async def test_an_outage_of_the_ipfs_daemon_is_reported_with_its_reason(autojump
     ] == told
 
 
+@pytest.mark.slow
 async def test_leader_and_follower_report_a_lost_member_and_its_return(autojump_clock) -> None:
     async with (
         three_peers() as world,
@@ -101,6 +106,7 @@ async def test_leader_and_follower_report_a_lost_member_and_its_return(autojump_
         assert re.fullmatch(rf"{NAMES[lost]} responds again after \d+ s", back)
 
 
+@pytest.mark.slow
 async def test_a_lost_majority_is_reported_once_with_the_missing_voters(autojump_clock) -> None:
     async with three_peers() as world, a_monitor(Peer(world.leader)) as told:
         silent = [peer.peer_id for peer in world.followers]

@@ -54,6 +54,7 @@ def apply_behind_the_log(consensus, op: LogOp) -> None:
     consensus.database.state = consensus.database.state.apply([op])
 
 
+@pytest.mark.slow
 async def test_idle_members_compare_without_a_log_entry(tmp_path, autojump_clock) -> None:
     async with comparing(tmp_path) as (world, checks, events):
         last_index = world.leader.status().core.last_index
@@ -124,6 +125,7 @@ async def test_difference_stays_while_the_member_is_away_and_ends_with_the_cure(
         assert "this peer and node-3 differ at log index" in alarm.text
 
 
+@pytest.mark.slow
 async def test_member_without_digests_is_not_compared(tmp_path, autojump_clock) -> None:
     async with comparing(tmp_path, in_memory=[C]) as (world, checks, events):
         await world.peers[A].log_pin(pin("a"))

@@ -123,6 +123,7 @@ def test_warnings_are_coloured_only_on_a_terminal() -> None:
     assert "\x1b" not in file.getvalue().decode()
 
 
+@pytest.mark.slow
 def test_a_reader_that_stalls_does_not_stop_the_program() -> None:
     reader, writer = os.pipe()
     with os.fdopen(reader) as stalled:

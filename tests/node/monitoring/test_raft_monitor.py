@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from types import SimpleNamespace
 
+import pytest
 import trio
 
 from keys.peer_id import PeerID
@@ -76,6 +77,7 @@ async def test_a_transfer_of_leadership_is_told_as_one_by_all_peers(autojump_clo
         assert events.latest()[-1].text.endswith(f"; {before} transferred its leadership")
 
 
+@pytest.mark.slow
 async def test_a_leader_without_a_majority_says_so(autojump_clock) -> None:
     async with three_peers() as world, a_monitor(world.leader) as events:
         before = NAMES[world.leader.peer_id]

@@ -157,6 +157,7 @@ async def test_joining_peer_becomes_a_voter_and_its_address_is_logged(
         assert told[-1].startswith("votes after ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_non_voter", [False, True])
 async def test_peer_that_nobody_can_dial_joins_over_its_own_connections(
     autojump_clock, is_non_voter
@@ -210,6 +211,7 @@ async def test_non_voter_joins_through_the_member_that_knows_non_voters(autojump
         assert told[-1].startswith("is a non-voter after ")
 
 
+@pytest.mark.slow
 async def test_non_voter_does_not_join_members_that_would_give_it_a_vote(autojump_clock) -> None:
     async with a_cluster_and_a_newcomer([], is_non_voter=True) as (world, joiner):
         for peer in (A, B):
@@ -244,6 +246,7 @@ async def test_joining_peer_skips_a_member_that_is_down(autojump_clock) -> None:
         assert C in world.peers[A].peers()
 
 
+@pytest.mark.slow
 async def test_joining_peer_reports_why_no_member_answers_and_gives_up(
     autojump_clock,
 ) -> None:

@@ -104,6 +104,7 @@ async def test_a_stranded_member_can_write_after_the_transfer(autojump_clock):
         ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("python", [2, 3])
 async def test_a_python_voter_is_preferred_to_a_go_voter(autojump_clock, python):
     async with a_cluster(4, go=[MEMBERS[5 - python]]) as cluster:
@@ -113,6 +114,7 @@ async def test_a_python_voter_is_preferred_to_a_go_voter(autojump_clock, python)
         assert cluster.leader == MEMBERS[python]
 
 
+@pytest.mark.slow
 async def test_a_short_interruption_moves_nothing(autojump_clock):
     async with a_cluster(3) as cluster:
         for _ in range(12):
@@ -124,6 +126,7 @@ async def test_a_short_interruption_moves_nothing(autojump_clock):
         assert cluster.reports == []
 
 
+@pytest.mark.slow
 async def test_a_frozen_member_that_keeps_its_connections_moves_nothing(autojump_clock):
     async def hang(_stream, _caller):
         await trio.sleep(20)
@@ -136,6 +139,7 @@ async def test_a_frozen_member_that_keeps_its_connections_moves_nothing(autojump
         assert cluster.reports == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "report"),
     [
@@ -159,6 +163,7 @@ async def test_an_unfinished_transfer_is_reported_and_tried_again(
         assert cluster.leader == MEMBERS[2]
 
 
+@pytest.mark.slow
 async def test_transfers_slow_down_if_each_new_leader_loses_a_member(autojump_clock):
     async with a_cluster(3) as cluster:
         for _ in range(200):
@@ -172,6 +177,7 @@ async def test_transfers_slow_down_if_each_new_leader_loses_a_member(autojump_cl
         assert 4 <= len(cluster.reports) <= 12
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 async def test_transfers_end_at_a_leader_that_no_voter_surpasses(autojump_clock, seed):
     rng = random.Random(seed)

@@ -198,6 +198,7 @@ async def test_a_removal_by_the_operator_lasts(autojump_clock: trio.abc.Clock) -
         assert not pods.note(removed).exists
 
 
+@pytest.mark.slow
 async def test_a_removal_that_a_peer_missed_lasts(
     autojump_clock: trio.abc.Clock,
 ) -> None:
@@ -212,6 +213,7 @@ async def test_a_removal_that_a_peer_missed_lasts(
         assert not pods.note(removed).exists
 
 
+@pytest.mark.slow
 async def test_a_peer_without_a_leader_has_no_note_if_it_is_killed_while_it_leaves(
     autojump_clock: trio.abc.Clock,
 ) -> None:
@@ -331,6 +333,7 @@ async def test_the_remaining_peer_has_a_quorum_after_four_of_five_leave_at_once(
         await staying.log_pin(pin("alone"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 async def test_peers_that_leave_and_crash_at_any_time_all_return(
     autojump_clock: trio.abc.Clock, seed: int

@@ -45,6 +45,7 @@ async def leave_and_begin_anew(pods: Pods, founders: list[PeerID], *, has_id: bo
     await pods.start(A)
 
 
+@pytest.mark.slow
 async def test_without_proof_a_peer_returns_with_an_empty_log(
     autojump_clock: trio.abc.Clock,
 ) -> None:
@@ -61,6 +62,7 @@ async def test_without_proof_a_peer_returns_with_an_empty_log(
         assert before.log_id != back.history().log_id
 
 
+@pytest.mark.slow
 async def test_a_peer_returns_to_its_go_member_although_the_cluster_has_a_new_id(
     autojump_clock: trio.abc.Clock,
 ) -> None:
@@ -75,6 +77,7 @@ async def test_a_peer_returns_to_its_go_member_although_the_cluster_has_a_new_id
         assert [pin("new").cid] == [each.cid for each in pods.world.peers[A].state().list()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 async def test_a_peer_that_crashes_while_it_returns_mixes_no_histories(
     autojump_clock: trio.abc.Clock, seed: int
@@ -114,6 +117,7 @@ async def test_a_peer_that_crashes_while_it_returns_mixes_no_histories(
         assert back.raft.configuration().is_voter(str(A))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("founders", "has_id", "reason"),
     [

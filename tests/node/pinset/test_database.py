@@ -95,6 +95,7 @@ async def test_a_start_rebuilds_a_damaged_database(
     assert f"built the database of the pinset: {len(PINS)} pins" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("statement", DAMAGE.values(), ids=DAMAGE)
 async def test_damage_that_a_start_misses_reaches_no_snapshot(
     tmp_path, autojump_clock, monkeypatch, statement

@@ -57,6 +57,7 @@ class Pinset:
         self.database.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 async def test_a_search_finds_what_a_scan_finds(seed, tmp_path, monkeypatch) -> None:
     rng = Random(seed)

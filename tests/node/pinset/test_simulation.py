@@ -216,6 +216,7 @@ class Run:
         assert [len(list(f.glob("*.sqlite"))) for f in self.folders.values()] == [1, 1, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [n if n < 2 else pytest.param(n, marks=pytest.mark.slow) for n in range(12)]
 )

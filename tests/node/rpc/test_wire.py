@@ -73,6 +73,7 @@ def test_a_captured_answer_header_is_written_the_same(capture) -> None:
     assert header == encode_response_header(decode_response_header(header))
 
 
+@pytest.mark.slow
 @given(
     st.text(max_size=60), st.text(max_size=60), st.text(max_size=300), st.sampled_from(ErrorType)
 )

@@ -18,6 +18,7 @@ ONE, TWO = (
 )
 
 
+@pytest.mark.slow
 async def test_two_peers_on_one_network_find_each_other() -> None:
     found: dict[str, set[str]] = {ONE: set(), TWO: set()}
     both_found = trio.Event()

@@ -33,6 +33,7 @@ async def two_swarms() -> AsyncIterator[tuple[PeerSwarm, PeerSwarm]]:
         yield one, two
 
 
+@pytest.mark.slow
 async def test_a_peer_added_by_multiaddr_is_reached_and_both_store_its_address(
     tmp_path: Path,
 ) -> None:

@@ -106,6 +106,7 @@ async def test_streaming_call_transfers_more_than_the_windows_in_both_directions
         assert arguments == received
 
 
+@pytest.mark.slow
 async def test_streaming_method_is_cancelled_when_its_caller_resets_the_stream() -> None:
     async with served() as both:
         async with both.client.stream(both.peer, ECHO, [b"\x01"], timeout_s=10) as replies:

@@ -65,6 +65,7 @@ async def test_batch_spares_what_the_operator_pinned_after_the_last_list(
         assert 8 == max(map(len, _added(peer)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("has_root", "within_s"), [(False, 0.5), (True, 3)])
 async def test_missing_content_in_a_batch_stops_no_other_pin(
     tmp_path, autojump_clock, has_root, within_s

@@ -499,6 +499,7 @@ async def test_pin_whose_first_block_is_late_counts_as_one_attempt(
         assert ({A}, 1, 0) == (peer.ipfs.pinned.keys(), activity.pin_adds, activity.pin_add_errors)
 
 
+@pytest.mark.slow
 async def test_all_pins_without_a_provider_fail_although_most_wait_for_a_worker(
     tmp_path, autojump_clock
 ) -> None:

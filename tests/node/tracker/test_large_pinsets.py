@@ -215,6 +215,7 @@ async def test_listing_stops_when_its_caller_leaves(tmp_path, autojump_clock) ->
         assert 1 == peer.ipfs.commands.count("pin/ls")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 async def test_listing_calls_only_held_pins_usual_while_everything_changes(
     tmp_path, autojump_clock, seed

@@ -447,6 +447,7 @@ async def test_content_that_nobody_provides_does_not_block_new_pins(
             await peer.until_pinned("new")
 
 
+@pytest.mark.slow
 async def test_content_that_nobody_provides_is_pinned_when_somebody_does(
     tmp_path: Path, autojump_clock
 ) -> None:

@@ -136,6 +136,7 @@ async def test_application_can_receive_a_body_of_any_size(
     assert [b"200000", b"0"] == [answer.body for answer in answers]
 
 
+@pytest.mark.slow
 async def test_server_holds_little_of_a_body_of_64_mib(tmp_path: Path) -> None:
     sent = received = most_held = 0
 

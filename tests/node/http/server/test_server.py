@@ -248,6 +248,7 @@ async def test_stopping_server_answers_current_requests_and_accepts_no_others(
     assert (b"done", "close") == (answer.body, answer.headers["connection"])
 
 
+@pytest.mark.slow
 async def test_stopping_server_cancels_slow_requests(tmp_path: Path) -> None:
     config = api_config(tmp_path, listen_multiaddrs=ANY)
     server, stop = APIServer.bind(config), trio.Event()
