@@ -59,7 +59,10 @@ class Standing:
         key: bytes,
         run_on_disk: Callable[[Callable[[], None]], Awaitable[None]],
     ) -> None:
-        """``key`` is a secret that stays the same when the server loses its folder."""
+        """``key`` is a secret that stays the same when the server loses its folder.
+
+        It is empty if the transport carries no greetings.
+        """
         folder = server.folder
         store = cluster_store_of(folder)
         self._keeps_id = store is not None
@@ -416,7 +419,9 @@ class Standing:
         if mismatch := self._check_cluster(peer) or await self._check_founding(peer, request):
             return mismatch
         if isinstance(request, VoteRequest):
-            waiting = self._survivors.refusal(self._server.core_status(), _end_of(request), peer)
+            # Without greetings, only this request tells the voter where this server's log ends.
+            core = self._server.core_status()
+            waiting = self._survivors.refusal(core, _end_of(request), peer) if self._key else ""
             return waiting or ("" if self._may_elect(request) else _BEHIND)
         if isinstance(request, LeaderRequest):  # Without admission, it has won the first election.
             return await self._admit(FOUNDER)

@@ -18,6 +18,7 @@ Invariants
 Whether a server waits follows from its term, snapshot and log. So a crash or a repeated recovery cannot
 make it forget to wait, and any ``Stores`` will do.
 
+On a transport without greetings, a survivor asks for votes at once, and only the voters wait.
 Go peers and earlier releases do not wait. If they are a majority, they may elect an older log.
 """
 

@@ -66,12 +66,14 @@ def recover_cluster(
     missing. If one never comes, recover the others again without it.
 
     The term rises by a million, so that the new cluster repeats no term of the old one. The cluster
-    gets a new ID, so it refuses a lost server that returns with its folder.
+    gets a new ID, so it refuses a lost server that returns with its folder. A second recovery with the
+    same two or more members keeps the ID, and so refuses no server that was lost since the first one.
 
     ``fsm`` must be new and unused. This function rebuilds the state in it, and writes a snapshot of
     it with ``configuration``. Then it discards the log. If it crashes before the snapshot is
-    durable, the state is unchanged; call it again after any failure. With ``is_rehearsal`` it does
-    not write the snapshot, and changes only what every start of the server would change.
+    durable, the state is unchanged, but the term may have risen. So call it again after any failure,
+    before the server starts. With ``is_rehearsal`` it does not write the snapshot, and changes only
+    what every start of the server would change.
 
     ``codec`` is deprecated. Servers always store configurations in Go's format.
 
@@ -124,9 +126,8 @@ def recover_cluster(
             f"cannot write a snapshot of the state in {stores.path}: {error}"
         ) from error
     if not is_rehearsal:
-        # The term comes first: with the old one, the server would not wait for the other survivors.
-        stores.stable.save(HardState(Term(initial.hard_state.term + TERM_GAP)))
-        _replace_log(stores, meta, chunks)
+        term = Term(initial.hard_state.term + TERM_GAP)
+        _replace_log(stores, meta, _then_raising_term(chunks, stores, term))
         _record_recovery(stores, configuration)
     return RecoveredCluster(
         snapshot=meta, previous=previous, entries_applied=last - initial.applied_index
@@ -173,6 +174,16 @@ def restore_chunks(stores: Stores, chunks: Iterable[bytes], restored: SnapshotMe
         new_id = new_cluster_id(token_bytes(NONCE_BYTES), key=b"")
         cluster.save(ClusterRecord(floor=NO_FLOOR, cluster_id=new_id, is_settled=True))
     write_snapshot(stores.snapshots, meta, chunks, time.time_ns() // 1_000_000)
+
+
+def _then_raising_term(chunks: Iterable[bytes], stores: Stores, term: Term) -> Iterator[bytes]:
+    """Yield ``chunks``, and store ``term`` before their snapshot becomes valid.
+
+    With the old term, a recovered server would not wait for the other survivors. With the new one, a
+    server whose snapshot failed might wait for all of its old voters. So the term comes as late as it can.
+    """
+    yield from chunks
+    stores.stable.save(HardState(term))
 
 
 def _replace_log(stores: Stores, meta: SnapshotMeta, chunks: Iterator[bytes]) -> None:

@@ -12,6 +12,7 @@ import trio
 from raft_over_libp2p import (
     Configuration,
     DecodingFSM,
+    DiskFull,
     NoLeader,
     OutcomeUnknown,
     RaftConfig,
@@ -216,3 +217,38 @@ async def test_sole_survivor_that_had_not_caught_up_leads(autojump_clock) -> Non
         await cluster.start(b)
 
         await assert_all_have(EARLY, b)
+
+
+async def test_survivors_without_greetings_wait_and_elect_the_newest_log(autojump_clock) -> None:
+    async with lagging() as (cluster, newest, b, c):
+        transport_of = cluster.network.transport
+
+        def without_greetings(server_id):
+            transport = transport_of(server_id)
+            del transport.greeting_key
+            return transport
+
+        cluster.network.transport = without_greetings
+        recover(newest, b, c)
+        for server in (b, c):
+            await cluster.start(server)
+        await trio.sleep(20)
+        assert (None, None) == (b.raft.leader(), c.raft.leader())
+        await cluster.start(newest)
+
+        assert [ALL] * 3 == [await read(server) for server in (newest, b, c)]
+
+
+async def test_recovery_whose_snapshot_fails_leaves_the_term(autojump_clock) -> None:
+    class Failing(DecodingFSM):
+        def snapshot(self):
+            yield b"{"
+            raise DiskFull("no space")
+
+    async with lagging() as (_, server, *_others):
+        before = server.stores.stable.load()
+        members = Configuration.of_voters(server.server_id)
+        with pytest.raises(DiskFull):
+            recover_cluster(server.stores, Failing(Dictionary()), members)
+
+        assert before == server.stores.stable.load()
