@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 CHECK_S: Final = 1.0
 FULL_BYTES: Final = 1 * MIB
 """With less free space, a transaction of SQLite may fail."""
+_UNUSABLE_BYTES: Final = 32 * MIB
+"""ext4 keeps up to 16 MiB from root, too."""
 LOW_SHARE: Final = 0.1
 MAX_LOW_BYTES: Final = 1024 * MIB
 """Space is low below a tenth of the disk, unless this much is free."""
@@ -69,9 +71,12 @@ class DiskSpace:
                 if (disk := shutil.disk_usage(folder)).total:  # Some file systems tell no sizes.
                     disks.append(disk)
         margin = _MARGIN if self._measured.is_low else 1
-        is_root = os.geteuid() == 0  # Root may use the reserved blocks.
+        is_root = os.geteuid() == 0  # Root may use most of the reserved blocks.
         return DiskReport(
-            is_full=any((d.total - d.used if is_root else d.free) < FULL_BYTES for d in disks),
+            is_full=any(
+                d.free < FULL_BYTES and (not is_root or d.total - d.used < _UNUSABLE_BYTES)
+                for d in disks
+            ),
             is_low=any(
                 d.free < margin * max(needed_bytes, min(LOW_SHARE * d.total, MAX_LOW_BYTES))
                 for d in disks

@@ -47,6 +47,19 @@ def test_fullest_disk_of_a_peer_decides(tmp_path, disks, total, free, database, 
     assert disk.free_bytes == (free if total else 10**6) * MIB
 
 
+@pytest.mark.parametrize(
+    ("user", "reserved", "is_full"), [(0, 16, True), (0, 500, False), (1000, 500, True)]
+)
+def test_root_can_use_the_reserved_blocks_but_the_last(
+    monkeypatch, user, reserved, is_full
+) -> None:
+    disk = SimpleNamespace(total=10**4 * MIB, used=(10**4 - reserved) * MIB, free=0)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: disk)
+    monkeypatch.setattr("os.geteuid", lambda: user)
+
+    assert is_full == DiskSpace(None, ["folder"])._measure(None).is_full
+
+
 def test_disk_at_the_limit_stays_low(disks) -> None:
     space, lows = DiskSpace(None, ["folder"]), []
     for free in (201, 199, 201, 230):
