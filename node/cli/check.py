@@ -131,11 +131,12 @@ def _of_python_members(lines: Sequence[Mapping[str, Any]], members: _Members) ->
     return {line["peer"]: line["there"] for line in lines if _is_python(members[line["peer"]])}
 
 
-def _precedence(pin: Mapping[str, Any]) -> tuple[bool, int, float, int]:
-    """Prefer a recursive pin, then the newest one, and then the one that keeps more content."""
+def _precedence(pin: Mapping[str, Any]) -> tuple[bool, bool, int, float, int]:
+    """Prefer a pin that has not expired, a recursive one, the newest, and one that keeps more content."""
     version = pin_from_json(pin)
     holders = sys.maxsize if version.is_everywhere else len(version.allocations or ())
-    return bool(version.max_depth), version.timestamp or 0, version.expire_at or math.inf, holders
+    expiry = version.expire_at or math.inf
+    return expiry > time.time_ns(), bool(version.max_depth), version.timestamp or 0, expiry, holders
 
 
 def _python_leader(client: JSONClient, members: _Members) -> str:

@@ -78,10 +78,13 @@ def member_streams(consensus: ServedConsensus) -> dict[str, StreamingMethod]:
     """Return the streaming methods that every member serves."""
 
     async def pinset(_caller: PeerID, arguments: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        index = 0
         async for argument in arguments:
-            index = Index(go_msgpack.read_int(go_msgpack.unpack_first(argument)))
-            with suppress(ProposalRefused):  # Then the pinset lacks pins, which is a difference.
-                await consensus.raft.wait_applied(index, timeout_s=limits.PINSET_LAG_S)
+            index = max(index, go_msgpack.read_int(go_msgpack.unpack_first(argument)))
+        try:
+            await consensus.raft.wait_applied(Index(index), timeout_s=limits.PINSET_LAG_S)
+        except ProposalRefused as error:  # A merge of its old pins would undo newer writes.
+            raise ProposalRefused(f"it lags: {error}") from error
         for pin in pinset_of(consensus).list():
             yield encode_pin(pin)
 

@@ -102,6 +102,10 @@ class FakeConsensus:
     def index(self) -> ScanningIndex:
         return ScanningIndex(lambda: self.pins)
 
+    async def wait_for_sync(self, *, timeout_s: float | None = None) -> None:
+        if self.error:
+            raise self.error
+
     async def log_pin(self, pin: Pin, *, timeout_s: float | None = None) -> None:
         self._log(LogOp.pin(pin), timeout_s)
 

@@ -5,7 +5,8 @@ The response has a line for each member, followed by one for each pin that diffe
     {"peer": "12D3...", "compared": ["name", ...], "count": 1, "error": ""}
     {"peer": "12D3...", "fields": ["name"], "here": {"cid": "Qm...", ...}, "there": {...}}
 
-``here`` or ``there`` is null if that peer lacks the pin. IPFS Cluster has no such path.
+``here`` or ``there`` is null if that peer lacks the pin. A peer that lags is not compared.
+IPFS Cluster has no such path.
 """
 
 from __future__ import annotations
@@ -18,12 +19,13 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from keys.peer_id import PeerID
+from node import limits
 from node.content.pinset_check import Difference, PinsetCheck
 from node.http.backend import Backend
 from node.http.json_objects import JSONObject, StreamResponse
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
 from pinstate.pin_json import pin_to_json
-from raft_over_libp2p.errors import RemoteProtocolError, StorageError
+from raft_over_libp2p.errors import RaftError, RemoteProtocolError, StorageError
 
 _UNREADABLE: Final = (
     CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError, StorageError, ValueError,
@@ -44,10 +46,14 @@ class CheckHandlers:
         return StreamResponse(self._lines())
 
     async def _lines(self) -> AsyncGenerator[list[JSONObject]]:
+        lag = await self._own_lag()
         for peer in self._consensus.peers():
             if peer == self._consensus.peer_id:
                 continue
             line: JSONObject = {"peer": str(peer), "compared": [], "count": 0, "error": ""}
+            if lag:
+                yield [line | {"error": lag}]
+                continue
             async with AsyncExitStack() as stack:
                 try:
                     result = await stack.enter_async_context(self._check.compare(peer))
@@ -57,6 +63,15 @@ class CheckHandlers:
                 yield [line | {"compared": result.fields, "count": result.count}]
                 for page in result.differences():
                     yield [_to_json(peer, difference) for difference in page]
+
+    async def _own_lag(self) -> str:
+        """Return why this peer's pinset is too old to be compared, or "". Without a leader, none is newer."""
+        try:
+            if self._consensus.status().core.leader is not None:
+                await self._consensus.wait_for_sync(timeout_s=limits.PINSET_LAG_S)
+        except RaftError as error:
+            return f"the peer that was asked lags: {error}"
+        return ""
 
 
 def _to_json(peer: PeerID, difference: Difference) -> JSONObject:

@@ -184,6 +184,11 @@ OLD, NEW = (pin(CID_V0, timestamp=f"{year}-01-01T00:00:00Z") for year in (2025, 
         (NEW, OLD, NEW),
         (OLD, NEW | {"max_depth": 0}, OLD),
         (OLD | {"max_depth": 0}, OLD, OLD),
+        (
+            OLD | {"max_depth": 0},
+            NEW | {"expire_at": "2026-01-02T00:00:00Z"},
+            OLD | {"max_depth": 0},
+        ),
     ],
 )
 @pytest.mark.parametrize("leader", [A, B])

@@ -20,7 +20,7 @@ from node.tracker.pin_info import encode_pin_info
 from pinstate.cid import parse_cid, raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
-from raft_over_libp2p.errors import MalformedMessage, StorageError
+from raft_over_libp2p.errors import MalformedMessage, ProposalRefused, StorageError
 from tests.node.fakes import CID_ABSENT, CID_V0, CID_V1, B, FakeConsensus
 from tests.node.watched_pins import WatchedPins, numbered_pins, traced_peak
 
@@ -71,6 +71,18 @@ async def test_member_first_applies_what_the_comparing_peer_has_applied() -> Non
     await compare_with(client, FakeConsensus(applied=41))
 
     assert [41] == other.awaited
+
+
+async def test_member_that_lags_sends_no_pins() -> None:
+    async def wait_applied(index: int, *, timeout_s: float) -> None:
+        raise ProposalRefused(f"entry {index} was not applied")
+
+    client = FakeClient(
+        member_streams(SimpleNamespace(raft=SimpleNamespace(wait_applied=wait_applied)))
+    )
+
+    with pytest.raises(ProposalRefused, match="it lags: entry 41"):
+        await compare_with(client, FakeConsensus(applied=41))
 
 
 async def compare_with_python_peer(here: Sequence[Pin], there: Sequence[Pin]) -> SimpleNamespace:

@@ -16,6 +16,7 @@ from node.rpc.wire import ServiceID
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
+from raft_over_libp2p.errors import ProposalRefused
 from tests.node.fakes import (
     CID_V0,
     CID_V1,
@@ -65,6 +66,17 @@ async def test_members_are_compared_one_after_another(tmp_path: Path) -> None:
         (line["fields"], line["here"]["name"], line["there"] and line["there"]["name"])
         for line in differences
     ]
+
+
+async def test_peer_that_lags_compares_nothing(tmp_path: Path) -> None:
+    consensus = FakeConsensus(PinState([PIN]), error=ProposalRefused("not in sync within 10 s"))
+    app = build_app(fake_backend(consensus, api_config(tmp_path), rpc=OneReachablePeer([])))
+
+    async with client_of(app) as client:
+        lines = [json.loads(line) for line in (await client.get("/raft/check")).text.splitlines()]
+
+    error = "the peer that was asked lags: not in sync within 10 s"
+    assert [error, error] == [line["error"] for line in lines]
 
 
 async def _nothing() -> AsyncIterator[bytes]:
