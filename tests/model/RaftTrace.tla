@@ -93,10 +93,12 @@ Append_(l) ==
     LET i == l.i
         sent == reign[l.term][l.from].log
         n == Len(l.entries)
+        \* Go may state a commit beyond its request. Learns knows it only as far as the log.
+        commit == IF l.from \in Unseen THEN Min(l.commit, Len(sent)) ELSE l.commit
         was == /\ sent # <<>>
                /\ l.prev + n <= Len(sent)
                /\ SubSeq(sent, l.prev + 1, l.prev + n) = l.entries
-               /\ l.commit \in SentCommits(l.term, l.from, l.prev + n)
+               /\ commit \in SentCommits(l.term, l.from, l.prev + n)
         taken == AfterAppend(i, l.term, sent, l.prev, n, l.commit)
         heard == [InTerm(s[i], l.term) EXCEPT !.role = "Follower"]
         new == IF was /\ l.term >= s[i].term /\ Fits(taken, l.at) THEN taken

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 import os
-import subprocess
+import shutil
 from pathlib import Path
 
 import pytest
@@ -30,11 +31,17 @@ def start_on_small_disk(daemon: Daemon, folder: str) -> None:
 def leave_free(daemon: Daemon, folder: str, mebibytes: int | None) -> None:
     """Fill the disk with a file, or with None remove that file."""
     disk = Path(f"/proc/{daemon.process.pid}/root{daemon.folder / folder}")
-    (disk / "ballast").unlink(missing_ok=True)
-    if mebibytes is not None:
-        space = os.statvfs(disk)
-        size = space.f_bavail * space.f_frsize - mebibytes * 2**20 - 2**18
-        subprocess.run(["fallocate", "-l", str(size), disk / "ballast"], check=True)
+    if mebibytes is None:
+        (disk / "ballast").unlink()
+        return
+    with (disk / "ballast").open("ab", buffering=0) as ballast:
+        # The daemon takes space meanwhile, so measure again after each step.
+        while (excess := shutil.disk_usage(disk).free - mebibytes * 2**20 - 2**18) > 0:
+            try:
+                ballast.write(bytes(min(excess, 2**20)))
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
 
 
 def reported(daemon: Daemon, asked: Daemon) -> tuple[object, ...]:
