@@ -34,7 +34,7 @@ def entries_of(multiaddrs: Iterable[str]) -> tuple[str, ...]:
 
 
 def founder_problems(multiaddrs: Sequence[str]) -> Iterator[str]:
-    """Yield what is wrong with a list of valid multiaddrs."""
+    """Yield each reason why ``multiaddrs``, which are well-formed, cannot be a list of founders."""
     entries = entries_of(multiaddrs)
     if len(entries) == 1 or len(entries) > MAX_FOUNDERS:
         yield f"needs from 2 to {MAX_FOUNDERS} addresses, and every peer gets the same ones"

@@ -48,7 +48,7 @@ def had_logged_address(config: NodeConfig, own: str, stored: Peerstore) -> bool:
 def check_for_loss(config: NodeConfig, own: str, stored: Peerstore) -> None:
     """Notice that the peer has no Raft data, although the log once had its address.
 
-    This also covers a folder of release 0.2, which has no member file.
+    Release 0.2 wrote no ``raft.member``, so only the address shows that its peer was a member.
 
     Raises:
         FolderError: the peer would found a second cluster.

@@ -128,7 +128,7 @@ async def _remove_self(
                 doubt = earlier_doubt
                 if isinstance(error, NotAMember) and not doubt:
                     return Departure(Outcome.NOT_DONE, "it is no member")
-                # A conflict says more than the timeout of the last attempt.
+                # Report why the removal was refused, and not that a later attempt timed out.
                 if isinstance(error, ChangeConflict) or not isinstance(refusal, ChangeConflict):
                     refusal = error
             else:

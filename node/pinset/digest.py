@@ -32,7 +32,7 @@ _ZERO_TIME: Final = bytes.fromhex("8092b8c398feffffff01")
 
 
 class Checkpoint(NamedTuple):
-    """The digest of a pinset that includes the log up to an entry."""
+    """The digest of the pinset after the entry at ``log_index`` was applied."""
 
     log_index: int
     term: int

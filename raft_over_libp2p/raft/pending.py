@@ -218,7 +218,11 @@ class PendingProposals:
             self._expire_due(trio.current_time())
 
     def _expire_due(self, now: float) -> None:
-        """A variable of :meth:`expire` would keep the last proposal alive, with its results."""
+        """Fail the proposals whose deadline has passed.
+
+        :meth:`expire` never returns. If it had this loop, its loop variable would keep a finished
+        proposal and its results in memory.
+        """
         for proposal, deadline in self._deadlines.items():
             if deadline <= now:
                 proposal.set_error(proposal.timeout_error())

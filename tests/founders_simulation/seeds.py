@@ -201,7 +201,7 @@ def is_founded(world: World) -> bool:
 
 
 def is_whole(world: World) -> bool:
-    """Tell whether all machines run, and each knows that exactly they are members, in their roles."""
+    """Tell whether every peer has a leader, and a committed configuration of just the present peers."""
     peers = {str(machine.peer) for machine in world.machines}
     voters = {str(machine.peer) for machine in world.machines if not machine.is_non_voter}
     cores = [machine.consensus.status().core for machine in world.running()]

@@ -17,7 +17,7 @@ _WRITE_WITHIN_S = 60
 
 
 async def shrink(cluster: Cluster) -> None:
-    """Kill a minority of the voters, and ask for changes. Writes must go on without the dead."""
+    """Kill a minority of the voters, and remove or demote members. Writes must still commit."""
     rng, journal = cluster.rng, cluster.journal
     leader = await _working_leader(cluster)
     others = [each for each in _voters(leader) if each is not leader]

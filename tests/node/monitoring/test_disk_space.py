@@ -14,7 +14,7 @@ MIB = 2**20
 
 @pytest.fixture
 def disks(monkeypatch) -> dict:
-    """The size and the free space of each folder's disk, in MiB."""
+    """A fake of ``disk_usage``. A test maps each folder to its disk's size and free space, in MiB."""
     sizes = {}
 
     def disk_usage(folder):
