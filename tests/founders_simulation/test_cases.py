@@ -226,3 +226,15 @@ async def test_two_clusters_behind_one_list_are_reported_and_not_joined(world: W
     assert conflict in obstacle(new)
     assert all(any(conflict in line for line in each.process.said) for each in (a, b))
     assert partner.peer not in a.consensus.peers()
+
+
+@in_a_world
+async def test_peer_that_only_announces_a_place_replaces_nobody(world: World) -> None:
+    a, _, down = await founded(world)
+    down.crash()
+    claimant = world.add(ip_address(7), announced=down.address)
+    await restart(claimant)
+    await trio.sleep(30)
+
+    assert down.peer in a.consensus.peers()
+    assert f"it does not reach this peer at {down.address}" in obstacle(claimant)
