@@ -56,6 +56,7 @@ _SETUP: Final = """
     CREATE TRIGGER IF NOT EXISTS one_less AFTER DELETE ON pins BEGIN
         UPDATE totals SET pins = pins - 1;
     END;
+    CREATE TABLE IF NOT EXISTS damaged (cid BLOB PRIMARY KEY, since INTEGER, error TEXT) WITHOUT ROWID;
     -- The table of release 0.2 names no history. That release ignores the new tables.
     CREATE TABLE IF NOT EXISTS pinned (cid BLOB PRIMARY KEY) WITHOUT ROWID;
     INSERT OR IGNORE INTO pins (cid) SELECT cid FROM pinned;
@@ -170,17 +171,17 @@ class PinRecord:
 
     def get(self, cid: bytes) -> Entry | None:
         """Return the entry of ``cid``, if there is one."""
-        rows = self._read(f"{_SELECT} WHERE cid = ?", cid)
+        rows = self.read(f"{_SELECT} WHERE cid = ?", cid)
         return Entry(*rows[0]) if rows else None
 
     def entries(self, cids: Sequence[bytes]) -> dict[bytes, Entry]:
         """Return the entries of a page of CIDs."""
-        rows = self._read(f"{_SELECT} WHERE cid IN ({marks(len(cids))})", *cids) if cids else []
+        rows = self.read(f"{_SELECT} WHERE cid IN ({marks(len(cids))})", *cids) if cids else []
         return {row[0]: Entry(*row) for row in rows}
 
     def outlines(self, after: bytes, last: bytes) -> list[tuple[bytes, bool]]:
         """Return a page of the CIDs up to ``last``, and whether each is an ordinary current entry."""
-        return self._read(
+        return self.read(
             "SELECT cid, history = number AND NOT is_upload AND NOT joined_expired "
             "FROM pins, history WHERE cid > ? AND cid <= ? ORDER BY cid LIMIT ?",
             after,
@@ -192,21 +193,22 @@ class PinRecord:
         """Yield all entries, a few at a time. The record may change meanwhile."""
         query = f"{_SELECT} WHERE cid > ? ORDER BY cid LIMIT {limits.RECORD_PAGE_PINS}"
         last = b""
-        while page := [Entry(*row) for row in self._read(query, last)]:
+        while page := [Entry(*row) for row in self.read(query, last)]:
             last = page[-1].cid
             yield page
 
     @property
     def earlier_count(self) -> int:
         """The number of entries that are not of the current history."""
-        return int(self._read("SELECT earlier_pins FROM history")[0][0])
+        return int(self.read("SELECT earlier_pins FROM history")[0][0])
 
     @property
     def is_searched(self) -> bool:
         """Whether :meth:`end_search` was called in the current history."""
-        return bool(self._read("SELECT is_searched FROM history")[0][0])
+        return bool(self.read("SELECT is_searched FROM history")[0][0])
 
-    def _read(self, query: str, *parameters: object) -> list[Any]:
+    def read(self, query: str, *parameters: object) -> list[Any]:
+        """Return the rows of ``query``."""
         try:
             return self._reader.execute(query, parameters).fetchall()
         except sqlite3.Error as error:
@@ -218,7 +220,7 @@ class PinRecord:
         """Make ``history`` the current one, while the peer is in sync. Tell whether it is a new one."""
         if history == self._history:
             return False
-        [(log_id, cluster_id, index)] = self._read(
+        [(log_id, cluster_id, index)] = self.read(
             "SELECT log_id, cluster_id, applied_index FROM history"
         )
         is_same_log = log_id == history.log_id
@@ -233,7 +235,7 @@ class PinRecord:
             statement += (
                 ", number = number + 1, is_searched = 0, earlier_pins = (SELECT pins FROM totals)"
             )
-        await self._write(statement, (history.log_id, history.cluster_id))
+        await self.write(statement, (history.log_id, history.cluster_id))
         self._history = history
         return not is_same
 
@@ -241,7 +243,7 @@ class PinRecord:
         self, cids: Sequence[bytes], mode: PinMode, *, is_named: bool, is_upload: bool
     ) -> None:
         """Record pins of the current history, before they are made."""
-        await self._write_each(
+        await self.write_each(
             "INSERT INTO pins SELECT column1, number, ?, ?, ?, 0 FROM ({cids}), history WHERE true "
             "ON CONFLICT (cid) DO UPDATE SET "
             "history = excluded.history, mode = excluded.mode, is_named = excluded.is_named, "
@@ -253,15 +255,15 @@ class PinRecord:
     async def add_found(self, cids: Sequence[bytes]) -> None:
         """Record pins that have this peer's name on the IPFS daemon. Their history is not known."""
         statement = "INSERT OR IGNORE INTO pins (cid, is_named) SELECT column1, 1 FROM ({cids})"
-        await self._write_each(statement, (), cids)
+        await self.write_each(statement, (), cids)
 
     async def end_search(self) -> None:
         """Record that :meth:`add_found` has got all such pins."""
-        await self._write("UPDATE history SET is_searched = 1", ())
+        await self.write("UPDATE history SET is_searched = 1", ())
 
     async def join(self, cids: Sequence[bytes], mode: PinMode, *, is_expired: bool) -> None:
         """Move the entries of ``cids`` into the current history, because its pinset contains them."""
-        await self._write_each(
+        await self.write_each(
             "UPDATE pins SET history = (SELECT number FROM history), "
             "mode = ifnull(mode, ?), is_upload = 0, "
             "joined_expired = ? AND (joined_expired OR history < (SELECT number FROM history)) "
@@ -272,32 +274,33 @@ class PinRecord:
 
     async def leave(self, cid: bytes) -> None:
         """Take a pin out of the current history, so that only the operator can remove it."""
-        await self._write("UPDATE pins SET history = 0 WHERE cid = ?", (cid,))
+        await self.write("UPDATE pins SET history = 0 WHERE cid = ?", (cid,))
 
     async def set_upload(self, cid: bytes, *, is_upload: bool) -> None:
         """Change ``Entry.is_upload``."""
-        await self._write("UPDATE pins SET is_upload = ? WHERE cid = ?", (is_upload, cid))
+        await self.write("UPDATE pins SET is_upload = ? WHERE cid = ?", (is_upload, cid))
 
     async def remove(self, cid: bytes) -> None:
         """Forget ``cid``, after it was unpinned."""
-        await self._write("DELETE FROM pins WHERE cid = ?", (cid,))
+        await self.write("DELETE FROM pins WHERE cid = ?", (cid,))
 
     async def remove_earlier(self, cids: Sequence[bytes]) -> None:
         """Forget those of ``cids`` that are not of the current history."""
         statement = (
             "DELETE FROM pins WHERE cid IN ({cids}) AND history < (SELECT number FROM history)"
         )
-        await self._write_each(statement, (), cids)
+        await self.write_each(statement, (), cids)
 
-    async def _write_each(
+    async def write_each(
         self, statement: str, parameters: Sequence[object], cids: Sequence[bytes]
     ) -> None:
         """Run ``statement`` with a table of ``cids``, at most a few hundred, in place of ``{cids}``."""
         if cids:
             table = f"VALUES {marks(len(cids), '(?)')}"
-            await self._write(statement.format(cids=table), (*parameters, *cids))
+            await self.write(statement.format(cids=table), (*parameters, *cids))
 
-    async def _write(self, statement: str, parameters: Sequence[object]) -> None:
+    async def write(self, statement: str, parameters: Sequence[object]) -> None:
+        """Run ``statement``, and return when its transaction is committed."""
         await trio.lowlevel.checkpoint_if_cancelled()
         transaction = self._next
         transaction.writes.append((statement, parameters))

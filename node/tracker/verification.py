@@ -1,0 +1,66 @@
+"""What a holder finds when it verifies a pin, and how a status tells of damage.
+
+A holder *verifies* a pin by reading every block that the pin covers, without the network, and with every
+hash checked. Only a missing block or a wrong hash is damage.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from enum import StrEnum
+from typing import Final, NamedTuple, Protocol, runtime_checkable
+
+DAMAGED: Final = "the copy is damaged"
+"""Begins the error of a damaged copy, whose status is PIN_ERROR. Other members compare it."""
+UNHEALABLE: Final = f"{DAMAGED}, and cannot be healed in place"
+"""Begins that error if the pin needs another holder."""
+NO_SOURCE: Final = f"{DAMAGED}, and no member has the block"
+"""Begins that error if the holder has asked all members for a block in vain."""
+
+
+class Finding(StrEnum):
+    """The result of a verification. The values are sent between members."""
+
+    WHOLE = "whole"
+    HEALED = "healed"
+    """The copy was damaged, and a verification after the healing found it whole."""
+    DAMAGED = "damaged"
+    PENDING = "pending"
+    """The verification or the healing goes on. Ask again."""
+    NOT_CHECKED = "not_checked"
+    """The copy could not be read for another reason than damage, or the member has no pin of it."""
+    UNSUPPORTED = "unsupported"
+    """The holder cannot verify. Its status alone decides whether it has a copy."""
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether every block was read."""
+        return self in {Finding.WHOLE, Finding.HEALED}
+
+
+class Verification(NamedTuple):
+    """The result for one pin on one holder."""
+
+    finding: Finding
+    reason: str = ""
+    """Why the copy is damaged, or was not checked."""
+
+
+@runtime_checkable
+class Verifies(Protocol):
+    """A tracker that can verify and heal its copies."""
+
+    async def verify(
+        self, cids: Sequence[bytes], *, max_age_s: float, wait_s: float, heals: bool = True
+    ) -> Mapping[bytes, Verification]:
+        """Return a result for each of ``cids``, from a verification that began at most ``max_age_s`` ago.
+
+        What is not finished after ``wait_s`` is PENDING, and goes on in the background. The caller asks
+        again with a ``max_age_s`` that has grown by the time since. Damage is always recorded. Without
+        ``heals``, its healing does not begin before the next retry of failed pins.
+        """
+        ...
+
+    def has_made(self, cid: bytes) -> bool:
+        """Tell whether this tracker pinned ``cid`` after the latest write of its pin. False if in doubt."""
+        ...
