@@ -8,7 +8,7 @@ Its time does not grow with the number of other pins.
 from __future__ import annotations
 
 from collections import Counter
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 import trio
 
@@ -21,6 +21,12 @@ from pinstate.pin import NANOSECONDS_PER_S
 
 NEW_PIN_S: Final = 600.0
 """Until a pin has this age, a copy that is being fetched does not count as missing."""
+
+
+class _Condition(NamedTuple):
+    name: Literal["complete", "too_few", "none", "unknown", "new", "meta"]
+    copies: int
+    """The copies that holders confirmed."""
 
 
 class CensusRound:
@@ -41,12 +47,12 @@ class CensusRound:
 
         The caller syncs before it takes the ``later`` version, because members may have been ahead.
         """
-        found = Counter[str]()
+        found = Counter[_Condition]()
         for changes in changed_pins(asked, later):
             for old, new in changes:
                 if old and not old.is_meta:
                     found[self._condition(old)] -= 1
-                    found["new"] += new is not None
+                    found[_Condition("new", 0)] += new is not None
             await self._rest()
         for lacks in self._missing.lacks():
             for cid, lacking, fetching in lacks:
@@ -61,12 +67,18 @@ class CensusRound:
             for placement, count in counts:
                 found[self._condition(placement)] += count
             await self._rest()
+        totals = Counter[str]()
+        for condition, count in found.items():
+            totals[condition.name] += count
         return CopyCounts(
-            complete=found["complete"],
-            too_few=found["too_few"],
-            none=found["none"],
-            unknown=found["unknown"],
-            new=found["new"],
+            complete=totals["complete"],
+            too_few=totals["too_few"],
+            none=totals["none"],
+            unknown=totals["unknown"],
+            new=totals["new"],
+            certain_copies=min(
+                (each.copies for each in +found if each.name not in {"new", "meta"}), default=None
+            ),
             unknown_members=self._missing.reasons,
             holders=tuple(sorted(self._missing.holders)),
         )
@@ -83,13 +95,11 @@ class CensusRound:
             count -= max((members & users).bit_count() - 1, 0)
         return count
 
-    def _condition(
-        self, placement: Placement, lacking: int = 0, fetching: int = 0
-    ) -> Literal["complete", "too_few", "none", "unknown", "new", "meta"]:
+    def _condition(self, placement: Placement, lacking: int = 0, fetching: int = 0) -> _Condition:
         """``fetching`` are those of the ``lacking`` members that fetch a recent pin."""
         missing = self._missing
         if placement.is_meta:
-            return "meta"
+            return _Condition("meta", 0)
         if placement.is_everywhere:
             holders = ((1 << len(missing.members)) - 1) & ~missing.without_ipfs
             wanted = max(self._copies(holders), 1)
@@ -102,9 +112,9 @@ class CensusRound:
         possible = self._copies(holders & ~lacking)
         stored = self._copies(holders & ~lacking & ~missing.unknown)
         if stored >= wanted:
-            return "complete"
+            return _Condition("complete", stored)
         if stored + (holders & fetching).bit_count() >= wanted:
-            return "new"
+            return _Condition("new", stored)
         if not possible:
-            return "none"
-        return "too_few" if stored and possible < wanted else "unknown"
+            return _Condition("none", stored)
+        return _Condition("too_few" if stored and possible < wanted else "unknown", stored)

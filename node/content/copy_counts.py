@@ -27,6 +27,8 @@ class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
     """Pins whose condition depends on a member that did not tell."""
     new: _Count = 0
     """Recent pins whose holders are still fetching them, and pins that changed during the count."""
+    certain_copies: _Count | None = None
+    """The fewest confirmed copies of any pin that is not new. None without such pins, and from release 0.3."""
     unknown_members: dict[str, str] = msgspec.field(default_factory=dict)
     """Why members did not tell, by their IDs."""
     holders: tuple[str, ...] = ()

@@ -135,6 +135,25 @@ async def test_pin_is_counted_by_what_its_holders_report(
         assert {condition: 1} == await cluster.count()
 
 
+@pytest.mark.parametrize(
+    ("status", "copies"), [("pinned", 2), ("cluster_error", 1), ("pin_error", 1), ("pinning", 1)]
+)
+async def test_certain_copies_are_those_of_the_worst_pin_that_is_not_new(
+    autojump_clock, status: str, copies: int
+) -> None:
+    async with counting() as cluster:
+        await cluster.pin("", 1, "sharded file", type=PinType.META)
+        await cluster.pin("c", 1, "new", timestamp=NOW_NS)
+        cluster.trackers[2].held = TrackerStatus.PINNING
+        assert None is (await cluster.censuses[0].count()).certain_copies
+
+        await cluster.pin("ab", 2, "two holders")
+        await cluster.pin("", -1, "everywhere")
+        cluster.trackers[1].held = TrackerStatus[status.upper()]
+
+        assert copies == (await cluster.censuses[0].count()).certain_copies
+
+
 async def test_recent_pin_is_new_until_its_holder_fails(autojump_clock) -> None:
     async with counting() as cluster:
         await cluster.pin("b", 1, timestamp=NOW_NS)
