@@ -58,6 +58,8 @@ def _row(component: Component, setting: Setting) -> list[str]:
     variable = f"`{component.variable(setting)}`"
     name = f"`{setting.key}`<br>{variable if _has_variable(setting) else 'no variable'}"
     default = f"Default: `{json.dumps(setting.default)}`"
+    if setting.of_new_peer is not None:
+        default += f"; `init` writes `{json.dumps(setting.of_new_peer)}`"
     if setting.when_absent is not None:
         default += f"; in a section without this key: `{json.dumps(setting.when_absent)}`"
     return [name, setting.effect.value, f"{setting.meaning}<br>{default}"]

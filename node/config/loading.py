@@ -92,7 +92,10 @@ def load_config(
         proxy=_api_config("ipfsproxy", folder, service, tables),
         proxy_target=proxy_target(tables),
         ipfs=_ipfs_config(tables["ipfs_connector", "ipfshttp"]),
-        tracker=TrackerConfig(**_same_names(TrackerConfig, tables["pin_tracker", "stateless"])),
+        tracker=TrackerConfig(
+            **_same_names(TrackerConfig, tables["pin_tracker", "stateless"]),
+            scrub_interval_s=own["scrub_interval"],
+        ),
         metrics=_metrics_config(service, tables),
         metrics_multiaddr=stats["prometheus_endpoint"] if stats["enable_stats"] else "",
         data_folder=folder.path / (raft["data_folder"] or "raft"),
@@ -213,6 +216,7 @@ def _cluster_config(folder: Folder, table: _Values, own: _Values) -> ClusterConf
         pin_recover_interval_s=table["pin_recover_interval"],
         disable_repinning=table["disable_repinning"],
         leave_on_shutdown=table["leave_on_shutdown"],
+        repair_after_s=own["repair_after"],
     )
 
 

@@ -29,12 +29,15 @@ class ServiceJSON:
 
     @staticmethod
     def default(path: Path) -> ServiceJSON:
-        """Return a file with all defaults, except for the keys that Go omits when they are empty."""
+        """Return the file of a new peer. It lacks only the keys that Go omits when they are empty."""
         service = ServiceJSON(path, {})
         for component in COMPONENTS:
             # The proxy exposes all of Kubo's API, so an operator must enable it explicitly.
             if component is not IPFSPROXY:
                 service._add_defaults(component)
+            for setting in component.settings:
+                if setting.of_new_peer is not None:
+                    service.set(component.path, setting.key, setting.of_new_peer)
         return service
 
     @staticmethod

@@ -63,6 +63,8 @@ class ClusterConfig:
     no_announce_multiaddrs: tuple[str, ...] = ()
     """Addresses, and networks such as ``/ip4/10.0.0.0/ipcidr/8``, that this peer does not announce."""
     leave_on_shutdown: bool = False
+    repair_after_s: float = 0.0
+    """A pin that has lacked copies for this time gets new holders; 0 for never."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,6 +100,8 @@ class TrackerConfig:
     """Pins older than this wait behind newer ones."""
     priority_pin_max_retries: int
     """Pins that failed more often wait behind the others."""
+    scrub_interval_s: float = 0.0
+    """Each pin is verified once in this time; 0 for never."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

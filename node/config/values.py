@@ -135,13 +135,18 @@ def _number(setting: Setting, value: JSONValue) -> int:
 
 
 def _duration(setting: Setting, value: JSONValue) -> float:
+    if setting.is_off_when_zero and type(value) is int and value == 0:
+        return 0.0
     if not isinstance(value, str):
         raise _not_allowed(setting, value)
     seconds = parse_duration(value)
+    if setting.is_off_when_zero and seconds == 0:
+        return 0.0
     if seconds > 0:
         seconds = max(seconds, _SHORTEST_S)
     if setting.minimum is not None and seconds < setting.minimum:
-        raise _not_allowed(setting, value, f"a duration of at least {setting.minimum:g} s")
+        off = ', or "0s" for off' if setting.is_off_when_zero else ""
+        raise _not_allowed(setting, value, f"a duration of at least {setting.minimum:g} s{off}")
     return seconds
 
 

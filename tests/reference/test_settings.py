@@ -100,7 +100,8 @@ async def test_changed_setting_has_its_stated_effect(name: str, tmp_path: Path) 
     read = partial(load_config, Folder(tmp_path), {})
     _write(tmp_path, values)
     first, events, levels = read(), Events(), []
-    _write(tmp_path, values | {name: _other_value(setting, values.get(name, setting.default))})
+    value = values.get(name, setting.of_new_peer or setting.default)
+    _write(tmp_path, values | {name: _other_value(setting, value)})
 
     with bind_servers(first) as servers:
         apis = [ReloadableAPI(servers[each], each.config_in, lambda _: None) for each in servers]

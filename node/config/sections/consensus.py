@@ -13,6 +13,7 @@ from node.config.sections.setting import (
     duration,
     flag,
     optional_text,
+    period,
     with_effect,
 )
 
@@ -177,6 +178,18 @@ RAFT_NODE: Final = Component(
             "",
             "A second secret with which peers can connect, while `cluster.secret` is being "
             "changed.",
+        ),
+        period(
+            "scrub_interval",
+            "720h",
+            "This peer reads every block of each of its pins once in this time, and heals damaged "
+            "copies. At least `1s`; `0s` is off.",
+        ),
+        period(
+            "repair_after",
+            "10m",
+            "A pin that has lacked copies for this time gets new holders, as with `pin repair`. "
+            "`cluster.disable_repinning` does not prevent that. At least `1s`; `0s` is off.",
         ),
         *with_effect(
             Effect.RELOADED,

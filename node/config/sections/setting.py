@@ -65,6 +65,10 @@ class Setting:
 
     Set only where Go does not use the default.
     """
+    is_off_when_zero: bool = False
+    """A duration of 0 is allowed although it is below ``minimum``."""
+    of_new_peer: JSONValue = None
+    """The value that a new peer gets in its file, if that is not ``default``."""
 
     @property
     def env_name(self) -> str:
@@ -98,6 +102,13 @@ def duration(key: str, default: str, meaning: str, *, minimum: float = 0.001) ->
     """Return a duration. Zero means the default, unless ``minimum`` allows it."""
     return Setting(
         key, Kind.DURATION, default, meaning, minimum=minimum, is_unset_when_zero=minimum != 0
+    )
+
+
+def period(key: str, of_new_peer: str, meaning: str) -> Setting:
+    """Return a duration of background work that is off unless the peer's file or environment sets it."""
+    return Setting(
+        key, Kind.DURATION, "0s", meaning, minimum=1, is_off_when_zero=True, of_new_peer=of_new_peer
     )
 
 

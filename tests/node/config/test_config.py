@@ -77,8 +77,12 @@ def test_the_default_file_says_what_the_defaults_are(tmp_path: Path) -> None:
     service.write()
     full = load_config(Folder(tmp_path), {})
     (tmp_path / "service.json").write_text('{"api": {"restapi": {}, "pinsvcapi": {}}}')
+    off_when_absent = {
+        "consensus.raft_node.scrub_interval": "720h",
+        "consensus.raft_node.repair_after": "10m",
+    }
 
-    assert full == load_config(Folder(tmp_path), {})
+    assert full == load_config(Folder(tmp_path), {}, settings=off_when_absent)
 
 
 @pytest.mark.parametrize(
