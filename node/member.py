@@ -20,6 +20,7 @@ from node.content.duties import Duties
 from node.content.holders import Holders
 from node.content.informer import Informer
 from node.content.intake import Intake
+from node.content.member_trackers import MemberTrackers
 from node.content.metric_store import TOPIC, MetricStore
 from node.content.own_allocator import OwnAllocator
 from node.content.services import ContentServices
@@ -121,7 +122,8 @@ class Member:
         )
         custody = None
         if isinstance(self._tracker, IPFSTracker):
-            self._tracker.rely_on(Holders(consensus, self.client))
+            trackers = MemberTrackers(consensus.peer_id, self._tracker, self.client)
+            self._tracker.rely_on(Holders(consensus, trackers))
             custody = self._tracker.custody
         self._intake = Intake(consensus.peer_id, self.client, config.folder.draining)
         self._informer = Informer(

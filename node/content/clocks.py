@@ -16,9 +16,8 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.holders import ask_status
+from node.content.member_trackers import MemberTrackers
 from node.content.pin_survey import CALL_FAILED
-from node.rpc.client import RpcClient
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S
@@ -38,13 +37,17 @@ class Clocks:
     """
 
     def __init__(
-        self, consensus: Consensus, client: RpcClient, *, clock: Callable[[], int] = time.time_ns
+        self,
+        consensus: Consensus,
+        trackers: MemberTrackers,
+        *,
+        clock: Callable[[], int] = time.time_ns,
     ) -> None:
         self.offsets_s: Mapping[PeerID, float] = {}
         """The members whose clock is off, and how far each is ahead of the majority. If no majority
         agrees, they are compared with this peer."""
         self._consensus = consensus
-        self._client = client
+        self._trackers = trackers
         self._clock = clock
         self._likely: int | None = None
         """The majority's reading, or else the median. None unless a majority answered."""
@@ -99,7 +102,7 @@ class Clocks:
 
         async def ask(peer: PeerID) -> None:
             with suppress(*CALL_FAILED):
-                info = await ask_status(self._client, peer, _NEVER_PINNED)
+                info = await self._trackers.status(peer, _NEVER_PINNED, timeout_s=limits.CONFIRM_S)
                 if info.status == TrackerStatus.UNPINNED and info.since:
                     readings[peer] = info.since - _elapsed_ns()  # A slow answer makes it earlier.
 

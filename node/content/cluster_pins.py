@@ -25,7 +25,7 @@ from node.content.moves import Moves, has_surplus
 from node.content.replacing import marked, unmarked
 from node.content.shards import parts_of
 from node.rpc.client import RpcClient
-from node.tracker.interface import PinInfo, PinTracker
+from node.tracker.interface import PinTracker
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import (
@@ -83,7 +83,7 @@ class ClusterPins(ClusterStatus):
         """``allocate_by`` and ``rank`` are those of ``Moves``."""
         super().__init__(consensus, directory, client, tracker, ipfs, clock=clock, scratch=scratch)
         self.moves = Moves(consensus, monitor, self.holders, allocate_by, rank)
-        self.clocks = Clocks(consensus, client, clock=clock)
+        self.clocks = Clocks(consensus, self.trackers, clock=clock)
         self.is_follower = is_follower
         self._is_go_in_term: dict[int, bool] = {}
         self._turns: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
@@ -314,10 +314,6 @@ class ClusterPins(ClusterStatus):
         """Return a pinset with all acknowledged writes, under any leader. Raises ``RaftError``."""
         await self._sync(trio.current_time() + timeout_s)
         return self._state()
-
-    async def own_status(self, cid: bytes) -> PinInfo:
-        """Return what this peer's tracker reports. This is cheaper than a local :meth:`status`."""
-        return await self._tracker.status(cid)
 
     def _get(self, cid: bytes) -> Pin:
         pin = self.find(cid)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -14,14 +14,10 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import pinset_of
-from node.content.holders import Holders, Inquiry, as_holder_of
-from node.content.member_trackers import (
-    FETCHING,
-    has_no_tracker,
-    is_without_ipfs,
-    with_failure_shown,
-)
-from node.content.orphans import Orphans, status_in_shortage
+from node.content.copies import FETCHING, as_holder_of, is_without_ipfs, with_failure_shown
+from node.content.holders import Holders, Inquiry
+from node.content.member_trackers import MemberTrackers, has_no_tracker
+from node.content.orphans import Orphans
 from node.content.pin_survey import (
     CALL_FAILED,
     GlobalPinInfo,
@@ -38,13 +34,10 @@ from node.pinset.search import PinIndex
 from node.rpc.client import RpcClient
 from node.rpc.limits import MAX_GARBAGE_REPLY_BYTES
 from node.rpc.methods import (
-    PIN_TRACKER_RECOVER,
-    PIN_TRACKER_STATUS,
     REPO_GC_LOCAL,
 )
-from node.rpc.wire import EMPTY_STRUCT, ServiceID, encode_bytes
+from node.rpc.wire import EMPTY_STRUCT
 from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
-from node.tracker.pin_info import decode_pin_info
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
@@ -76,7 +69,8 @@ class ClusterStatus:
         self._tracker = tracker
         self._ipfs = ipfs
         self._clock = clock
-        self.holders = Holders(consensus, client, tracker)
+        self.trackers = MemberTrackers(consensus.peer_id, tracker, client)
+        self.holders = Holders(consensus, self.trackers)
         self.surveyor = Surveyor(consensus, directory, client, tracker, folder=scratch, clock=clock)
 
     @property
@@ -102,13 +96,11 @@ class ClusterStatus:
         file, the status of this peer reports that part. The members in ``failures`` are known not
         to answer, and are not asked.
         """
-        return await self._ask_holders(
-            cid, PIN_TRACKER_STATUS, self._tracker.status, is_local, failures
-        )
+        return await self._ask_holders(cid, self.trackers.status, is_local, failures)
 
     async def recover(self, cid: bytes, *, is_local: bool = False) -> GlobalPinInfo:
         """Have the members that hold ``cid`` retry failed operations, and return the new status."""
-        return await self._ask_holders(cid, PIN_TRACKER_RECOVER, self._tracker.recover, is_local)
+        return await self._ask_holders(cid, self.trackers.recover, is_local)
 
     def status_all(
         self,
@@ -158,8 +150,7 @@ class ClusterStatus:
     async def _ask_holders(
         self,
         cid: bytes,
-        method: ServiceID,
-        ask_self: Callable[[bytes], Awaitable[PinInfo]],
+        call: Callable[[PeerID, bytes], Awaitable[PinInfo]],
         is_local: bool,  # noqa: FBT001 - passed on from public methods
         failures: Mapping[PeerID, str] | None = None,
     ) -> GlobalPinInfo:
@@ -173,26 +164,26 @@ class ClusterStatus:
         }
         asked = [peer for peer in members if is_local or not idle[peer]]
 
+        def failure(peer: PeerID, reason: str) -> PinInfo:
+            return self._info_of(peer, cid, TrackerStatus.CLUSTER_ERROR, reason)
+
         async def ask(peer: PeerID) -> None:
             if failures and peer in failures:
-                infos[peer] = self._info_of(peer, cid, TrackerStatus.CLUSTER_ERROR, failures[peer])
+                infos[peer] = failure(peer, failures[peer])
                 return
             try:
-                info = await (
-                    ask_self(cid) if peer == own else self._call_tracker(peer, method, cid)
-                )
-                infos[peer] = with_failure_shown(info)
+                infos[peer] = with_failure_shown(await call(peer, cid))
             except CALL_FAILED as error:
                 if pin or not has_no_tracker(error):
-                    infos[peer] = self._info_of(
-                        peer, cid, TrackerStatus.CLUSTER_ERROR, reason_of(error)
-                    )
+                    infos[peer] = failure(peer, reason_of(error))
 
         async with trio.open_nursery() as nursery:
             for peer in asked:
                 nursery.start_soon(ask, peer)
         if pin and not is_local:
-            self._complete(pin, asked, infos)
+            without_ipfs = [peer for peer in asked if is_without_ipfs(infos[peer])]
+            infos |= {peer: as_holder_of(pin, infos[peer]) for peer in asked}
+            Orphans(own, members, without_ipfs).complete(pin, infos, failure)
             if pin.type == PinType.META:
                 infos[own] = self._info_of(own, cid, *await self._status_of_parts(pin))
         return GlobalPinInfo(cid, pin or Pin(), infos)
@@ -225,23 +216,6 @@ class ClusterStatus:
             problem = f"no member reports its part {part.cid_text} as stored{reasons}"
             return TrackerStatus.CLUSTER_ERROR, problem
         return TrackerStatus.SHARDED, ""
-
-    def _complete(self, pin: Pin, asked: Sequence[PeerID], infos: dict[PeerID, PinInfo]) -> None:
-        """Add to the ``infos`` of all members what none of them reports."""
-        without_ipfs = [peer for peer in asked if is_without_ipfs(infos[peer])]
-        for peer in asked:
-            infos[peer] = as_holder_of(pin, infos[peer])
-        orphans = Orphans(self._consensus.peer_id, list(infos), without_ipfs)
-        for peer, reason in orphans.errors_of(pin).items():
-            infos[peer] = self._info_of(peer, pin.cid, TrackerStatus.CLUSTER_ERROR, reason)
-        for peer, reason in orphans.shortage_of(pin).items():
-            if (info := infos.get(peer)) and not info.error:
-                infos[peer] = replace(info, status=status_in_shortage(info.status), error=reason)
-
-    async def _call_tracker(self, peer: PeerID, method: ServiceID, cid: bytes) -> PinInfo:
-        argument = encode_bytes(cid)
-        reply = await self._client.call(peer, method, argument, timeout_s=limits.STATUS_S)
-        return replace(decode_pin_info(reply), peer=peer)
 
     def _info_of(self, peer: PeerID, cid: bytes, status: TrackerStatus, error: str = "") -> PinInfo:
         """Return a status that ``peer`` did not report itself."""

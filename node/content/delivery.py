@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass
-from functools import partial
 from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
@@ -20,9 +19,8 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.holders import is_version_of
+from node.content.copies import distinct, is_copy, needed_everywhere
 from node.content.pin_survey import CALL_FAILED, reason_of
-from node.content.settling import settled
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import hash_of
 from node.ipfs.repo_info import decode_repo_stat, encode_block
@@ -30,14 +28,10 @@ from node.ipfs.store import TAKES_NO_BLOCKS
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import (
     BLOCK_STREAM,
-    PIN_TRACKER_RECOVER,
-    PIN_TRACKER_SETTLED,
-    PIN_TRACKER_STATUS,
     REPO_STAT,
 )
-from node.rpc.wire import EMPTY_STRUCT, ServiceID, encode_bytes
+from node.rpc.wire import EMPTY_STRUCT
 from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
-from node.tracker.pin_info import decode_pin_info
 from pinstate.pin import Pin
 
 if TYPE_CHECKING:
@@ -254,7 +248,7 @@ class Delivery:
 
         def copies() -> int:
             working = self._daemons(p for p in peers if not isinstance(failed.get(p), _NoDaemon))
-            return max(1, min(limits.EVERYWHERE_COPIES, working) if needed < 0 else needed)
+            return needed_everywhere(working) if needed < 0 else max(1, needed)
 
         async with trio.open_nursery() as nursery:
             for holder in holders:
@@ -274,13 +268,11 @@ class Delivery:
 
     def _daemons(self, peers: Iterable[PeerID]) -> int:
         """Count the IPFS daemons of the holders ``peers``."""
-        reports = ((peer, self._holders[peer].reported) for peer in peers)
-        return len(
-            {
-                (info and info.ipfs_id) or self._directory.latest(p).ipfs.id or p
-                for p, info in reports
-            }
-        )
+        return len(distinct(peers, self._ipfs_id_of))
+
+    def _ipfs_id_of(self, peer: PeerID) -> str:
+        info = self._holders[peer].reported
+        return (info and info.ipfs_id) or self._directory.latest(peer).ipfs.id
 
     def _holder(self, peer: PeerID) -> _Holder:
         known = self._directory.latest(peer)
@@ -299,29 +291,18 @@ class Delivery:
             nursery.cancel_scope.cancel()
 
     async def _is_stored(self, pin: Pin, holder: _Holder) -> bool:
-        method = PIN_TRACKER_SETTLED if holder.can_wait else PIN_TRACKER_STATUS
-        info = holder.reported = await self._ask_tracker(holder, method)
+        info = holder.reported = await self._report_of(holder)
         current = self._pins.find(pin.cid)
         if current is None or (current.allocations, current.mode) != (pin.allocations, pin.mode):
             raise _GaveUp("the pin was changed meanwhile")
-        if info is None or info.status != TrackerStatus.PINNED:
-            return False
-        # A Go member that lags may report an earlier pin, which it is about to remove.
-        return is_version_of(info.pin, pin) or is_version_of(info.pin, current)
+        return info is not None and is_copy(info, pin, current)
 
-    async def _ask_tracker(self, holder: _Holder, method: ServiceID) -> PinInfo | None:
+    async def _report_of(self, holder: _Holder) -> PinInfo | None:
+        ask = self._pins.trackers.settled if holder.can_wait else self._pins.trackers.status
         try:
-            if holder.peer != self._own:
-                reply = await self._client.call(
-                    holder.peer, method, encode_bytes(self._cid), timeout_s=limits.STATUS_S
-                )
-                return decode_pin_info(reply)
-            if method == PIN_TRACKER_RECOVER:
-                return (await self._pins.recover(self._cid, is_local=True)).peers[self._own]
-            return await settled(partial(self._pins.own_status, self._cid))
+            return await ask(holder.peer, self._cid)
         except CALL_FAILED as error:
-            if isinstance(error, RemoteError) and method == PIN_TRACKER_SETTLED:
-                holder.can_wait = False
+            holder.can_wait &= not isinstance(error, RemoteError)
             return None
 
     async def _supply(self, holder: _Holder) -> None:
@@ -352,7 +333,8 @@ class Delivery:
             if not (holder.has_blocks and holder.reports(QUEUED)):
                 with suppress(_TakesNoBlocks):
                     await self._send_blocks(holder)
-        await self._ask_tracker(holder, PIN_TRACKER_RECOVER)
+        with suppress(*CALL_FAILED):
+            await self._pins.trackers.recover(holder.peer, self._cid)
 
     async def _wait_for_fetch(self, holder: _Holder) -> None:
         """Wait while the repository of ``holder`` grows. A status does not tell a pin's progress."""

@@ -1,19 +1,30 @@
-"""Asks the pin tracker of any member, this peer's included."""
+"""Asks the pin tracker of any member, this peer's included. No other module calls these methods."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Final, TypeVar
 
 from keys.peer_id import PeerID
 from node import limits
+from node.content.copies import FAILED as FAILED  # noqa: PLC0414
+from node.content.copies import FETCHING as FETCHING  # noqa: PLC0414
+from node.content.copies import is_without_ipfs as is_without_ipfs  # noqa: PLC0414
+from node.content.settling import settled
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.iteration import closing
-from node.rpc.methods import PIN_TRACKER_STATUS, PIN_TRACKER_STATUS_ALL, RECOVER_ALL_LOCAL
+from node.rpc.methods import (
+    PIN_TRACKER_RECOVER,
+    PIN_TRACKER_SETTLED,
+    PIN_TRACKER_STATUS,
+    PIN_TRACKER_STATUS_ALL,
+    RECOVER_ALL_LOCAL,
+)
 from node.rpc.wire import ErrorType, ServiceID, encode_bytes
-from node.tracker.interface import ANY_ERROR, PinInfo, PinTracker, TrackerStatus
+from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
 from pinstate import go_msgpack
 from pinstate.pin import PinMode
@@ -21,10 +32,6 @@ from pinstate.state import PinState
 
 _T = TypeVar("_T")
 
-FAILED: Final = ANY_ERROR | TrackerStatus.UNEXPECTEDLY_UNPINNED
-"""The statuses that are errors."""
-FETCHING: Final = TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING
-UNPINNING: Final = TrackerStatus.UNPIN_QUEUED | TrackerStatus.UNPINNING | TrackerStatus.UNPIN_ERROR
 SILENCE_PER_PIN_S: Final = 0.0005
 """A member sends nothing while it checks pins that a filter leaves out. It may take this long for each."""
 
@@ -43,24 +50,10 @@ def has_no_tracker(error: Exception) -> bool:
     )
 
 
-def is_without_ipfs(info: PinInfo) -> bool:
-    """Tell whether a member calls a pin remote that its own pinset does not allocate elsewhere."""
-    allocations = info.pin.allocations
-    return info.status is TrackerStatus.REMOTE and (
-        not allocations or info.peer.multihash in allocations
-    )
-
-
 def may_be_stored_directly(info: PinInfo, state: PinState) -> bool:
     """Tell whether a listed status needs a second question: Go lists all direct pins as lost."""
     pin = state.get(info.cid) if info.status is TrackerStatus.UNEXPECTEDLY_UNPINNED else None
     return pin is not None and (pin.mode == PinMode.DIRECT or pin.max_depth == 0)
-
-
-def with_failure_shown(info: PinInfo) -> PinInfo:
-    """Return ``info`` with PIN_ERROR if the pin waits because of an error, such as a dead IPFS daemon."""
-    is_stuck = info.error and info.status & FETCHING
-    return replace(info, status=TrackerStatus.PIN_ERROR) if is_stuck else info
 
 
 class MemberTrackers:
@@ -71,13 +64,28 @@ class MemberTrackers:
         self.own_tracker = tracker
         self._client = client
 
-    async def status(self, peer: PeerID, cid: bytes) -> PinInfo:
-        """Return the status of ``cid`` on ``peer``."""
+    async def status(
+        self, peer: PeerID, cid: bytes, *, timeout_s: float = limits.STATUS_S
+    ) -> PinInfo:
+        """Return the status of ``cid`` on ``peer``. ``timeout_s`` applies to other members."""
         if peer == self._own:
             return await self.own_tracker.status(cid)
-        reply = await self._client.call(
-            peer, PIN_TRACKER_STATUS, encode_bytes(cid), timeout_s=limits.STATUS_S
-        )
+        return await self._call(peer, PIN_TRACKER_STATUS, cid, timeout_s)
+
+    async def recover(self, peer: PeerID, cid: bytes) -> PinInfo:
+        """Have ``peer`` retry a failed operation on ``cid``, and return the new status."""
+        if peer == self._own:
+            return await self.own_tracker.recover(cid)
+        return await self._call(peer, PIN_TRACKER_RECOVER, cid, limits.STATUS_S)
+
+    async def settled(self, peer: PeerID, cid: bytes) -> PinInfo:
+        """Return the status of a new pin after a short wait for its end. A Go member refuses this."""
+        if peer == self._own:
+            return await settled(partial(self.own_tracker.status, cid))
+        return await self._call(peer, PIN_TRACKER_SETTLED, cid, limits.STATUS_S)
+
+    async def _call(self, peer: PeerID, method: ServiceID, cid: bytes, timeout_s: float) -> PinInfo:
+        reply = await self._client.call(peer, method, encode_bytes(cid), timeout_s=timeout_s)
         return replace(decode_pin_info(reply), peer=peer)
 
     @asynccontextmanager

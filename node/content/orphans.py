@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 from keys.errors import InvalidPeerID
 from keys.peer_id import PeerID
-from node.tracker.interface import TrackerStatus
+from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.pin import Pin, PinType
 
 _REPAIR: Final = "run `raft-node pin repair`"
@@ -31,7 +32,26 @@ class Orphans:
         self.storing = self._members - {peer.multihash for peer in without_ipfs}
         """The multihashes of the members that have an IPFS daemon."""
 
-    def errors_of(self, pin: Pin) -> dict[PeerID, str]:
+    def complete(
+        self,
+        pin: Pin,
+        infos: dict[PeerID, PinInfo],
+        failure: Callable[[PeerID, str], PinInfo],
+    ) -> None:
+        """Add the errors of ``pin`` to ``infos``. ``failure`` makes a CLUSTER_ERROR with a reason."""
+        for peer, reason in self._errors_of(pin).items():
+            infos[peer] = failure(peer, reason)
+        count, least = len(pin.allocations or ()), pin.replication_factor_min
+        if pin.type == PinType.META or not 0 < count < least:
+            return
+        reason = f"the pin has {count} of {least} needed holders; add members and {_REPAIR}"
+        own = infos.get(self._own)
+        if own is None or (own.status == TrackerStatus.REMOTE and not own.error):
+            infos[self._own] = failure(self._own, reason)
+        elif not own.error:  # The error must not hide a copy.
+            infos[self._own] = replace(own, error=reason)
+
+    def _errors_of(self, pin: Pin) -> dict[PeerID, str]:
         """Return the reason for each holder that will never store ``pin``.
 
         A status needs a peer, so this peer stands in if the pin has no holder.
@@ -48,17 +68,3 @@ class Orphans:
         if not errors and self.storing.isdisjoint(pin.allocations or ()):
             return {self._own: _NOT_ALLOCATED}
         return errors
-
-    def shortage_of(self, pin: Pin) -> dict[PeerID, str]:
-        """Return an error for this peer's entry if ``pin`` has holders, but too few."""
-        count, least = len(pin.allocations or ()), pin.replication_factor_min
-        if pin.type == PinType.META or not 0 < count < least:
-            return {}
-        return {
-            self._own: f"the pin has {count} of {least} needed holders; add members and {_REPAIR}"
-        }
-
-
-def status_in_shortage(status: int) -> TrackerStatus:
-    """Return the status of the entry that tells of too few holders. It must not hide a copy."""
-    return TrackerStatus.CLUSTER_ERROR if status == TrackerStatus.REMOTE else TrackerStatus(status)

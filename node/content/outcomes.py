@@ -9,7 +9,7 @@ from typing import Final
 import trio
 
 from node.content.cluster_status import ClusterStatus
-from node.content.member_trackers import FAILED
+from node.content.copies import FAILED, distinct
 from node.content.pin_survey import GlobalPinInfo, Survey
 from node.content.replacing import MARK_KEY, successor_of
 from node.content.surveyor import mark_hits
@@ -35,7 +35,8 @@ _SCHEMA: Final = "CREATE TABLE pins (created_ms INTEGER PRIMARY KEY, cid BLOB, o
 
 def outcome_of(info: GlobalPinInfo) -> str:
     """Return the state of a pin, which is stored if enough peers hold it, or one and no other will soon."""
-    copies = {p.ipfs_id or p.peer for p in info.peers.values() if p.status is TrackerStatus.PINNED}
+    pinned = (peer for peer, each in info.peers.items() if each.status is TrackerStatus.PINNED)
+    copies = distinct(pinned, lambda peer: info.peers[peer].ipfs_id)
     if 0 < info.pin.replication_factor_min <= len(copies):
         return "pinned"
     found = TrackerStatus(0)

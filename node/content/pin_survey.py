@@ -17,7 +17,8 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.orphans import Orphans, status_in_shortage
+from node.content.copies import is_holder as is_holder  # noqa: PLC0414
+from node.content.orphans import Orphans
 from node.content.status_table import Reports, StatusTable
 from node.errors import IPFSError
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
@@ -195,16 +196,11 @@ class Survey:
         return member.info(pin.cid, status, since, "" if idle else member.failure)
 
     def _with_orphans(self, pin: Pin, infos: dict[PeerID, PinInfo]) -> dict[PeerID, PinInfo]:
-        if self.orphans is None:
-            return infos
-        for peer, reason in self.orphans.errors_of(pin).items():
-            status = TrackerStatus.CLUSTER_ERROR
-            infos[peer] = self._member(peer).info(pin.cid, status, self.time, reason)
-        for peer, reason in self.orphans.shortage_of(pin).items():
-            info = infos.get(peer)
-            if not (info and info.error):
-                status = status_in_shortage(info.status if info else TrackerStatus.REMOTE)
-                infos[peer] = self._member(peer).info(pin.cid, status, self.time, reason)
+        def failure(peer: PeerID, reason: str) -> PinInfo:
+            return self._member(peer).info(pin.cid, TrackerStatus.CLUSTER_ERROR, self.time, reason)
+
+        if self.orphans:
+            self.orphans.complete(pin, infos, failure)
         return infos
 
     def _member(self, peer: PeerID) -> Surveyed:
@@ -255,11 +251,6 @@ def _one_by_one(survey: Survey) -> Iterator[GlobalPinInfo | None]:
             if peers := survey.peers_of(pin):
                 yield GlobalPinInfo(cid, pin, peers)
         yield None
-
-
-def is_holder(peer: PeerID, pin: Pin) -> bool:
-    """Tell whether ``peer`` is to hold the content of ``pin``."""
-    return pin.is_everywhere or peer.multihash in (pin.allocations or ())
 
 
 def status_without_asking(peer: PeerID, pin: Pin) -> TrackerStatus | None:

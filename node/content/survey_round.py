@@ -29,15 +29,12 @@ import trio
 from node import limits
 from node.consensus.interface import pinset_of
 from node.consensus.lineage import catch_up, is_one_history, lineage_of
-from node.content.holders import as_holder_of
+from node.content.copies import FETCHING, UNPINNING, as_holder_of, with_failure_shown
 from node.content.member_trackers import (
-    FETCHING,
     SILENCE_PER_PIN_S,
-    UNPINNING,
     MemberTrackers,
     may_be_stored_directly,
     silence_s,
-    with_failure_shown,
 )
 from node.content.pin_survey import CALL_FAILED, Surveyed, reason_of, status_without_asking
 from node.content.status_table import StatusTable

@@ -11,13 +11,8 @@ import trio
 
 from keys.peer_id import PeerID
 from node.consensus.interface import pinset_of
-from node.content.member_trackers import (
-    FAILED,
-    FETCHING,
-    UNPINNING,
-    MemberTrackers,
-    is_without_ipfs,
-)
+from node.content.copies import FAILED, FETCHING, UNPINNING, is_without_ipfs
+from node.content.member_trackers import MemberTrackers
 from node.content.orphans import Orphans
 from node.content.pin_survey import (
     CALL_FAILED,

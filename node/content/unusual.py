@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, Protocol, runtime_checkable
 
 from keys.peer_id import PeerID
 from node.consensus.lineage import catch_up, lineage_of
-from node.content.member_trackers import FAILED, FETCHING, with_failure_shown
+from node.content.copies import FAILED, FETCHING, with_failure_shown
 from node.rpc.iteration import closing
 from node.rpc.limits import MAX_RPC_ERROR_BYTES
 from node.rpc.methods import PIN_TRACKER_UNUSUAL

@@ -31,9 +31,8 @@ import trio
 from keys.peer_id import PeerID
 from node.content.allocation import CannotAllocate, NotEnoughPeers
 from node.content.cluster_pins import ClusterPins, PinConflict
+from node.content.copies import is_holder, is_version_of
 from node.content.delivery import BlockSource, Delivery, TooFewCopies
-from node.content.holders import is_version_of
-from node.content.pin_survey import is_holder
 from node.errors import IPFSError
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
 from raft_over_libp2p.errors import OutcomeUnknown, RaftError

@@ -71,7 +71,7 @@ FAULTS = (
     _fault(
         "allocated counts as stored",
         "content.holders:Holders.reporting",
-        "info.status == TrackerStatus.PINNED",
+        "is_copy(info, pin, self._current(pin))",
         "True",
         *_LOST,
         world=_world("upload", "move", faults=("partition_kubos",)),

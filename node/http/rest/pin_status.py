@@ -12,7 +12,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from node import limits
-from node.content.member_trackers import FAILED
+from node.content.copies import FAILED
 from node.http.backend import Backend
 from node.http.concurrent import call_each
 from node.http.errors import APIError

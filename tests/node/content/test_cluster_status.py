@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.content.member_trackers import FAILED, FETCHING
+from node.content.copies import FAILED, FETCHING
 from node.errors import IPFSError
 from node.rpc.client import CallNotSent, RemoteError
 from node.rpc.peer_description import IPFSDescription

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from node.content.cluster_pins import PinConflict
-from node.content.holders import is_version_of
+from node.content.copies import is_version_of
 from node.content.intake import Intake
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer

@@ -12,7 +12,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.consensus.lineage import is_one_history
-from node.content.member_trackers import FAILED
+from node.content.copies import FAILED
 from node.content.pin_status import pin_status_of, pin_statuses
 from node.content.pin_survey import PinSurvey, Survey
 from node.errors import IPFSError
