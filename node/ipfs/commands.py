@@ -44,10 +44,11 @@ class Commands:
         read: Callable[[dict[str, Any]], T],
         *,
         timeout_s: float | None = None,
+        http: HTTPClient | None = None,
     ) -> T:
         """Run a command with one answer, and return what ``read`` makes of it."""
-        timeout_s = timeout_s or self._request_timeout_s
-        async with self._http.post(command, query, timeout_s=timeout_s) as exchange:
+        timeout_s, http = timeout_s or self._request_timeout_s, http or self._http
+        async with http.post(command, query, timeout_s=timeout_s) as exchange:
             answers = [answer async for answer in exchange]
         with checked(command, answers):
             return read(answers[-1] if answers else {})

@@ -325,9 +325,15 @@ class IPFSDaemon(BlockCommands):
 
     # -- the daemon itself
 
+    @property
+    def restarts(self) -> int:
+        """How often :meth:`identity` has found that the daemon was started again, however quickly."""
+        return self._http.apart.hang_ups
+
     async def identity(self) -> IPFSDescription:
         """Return the peer ID and the addresses of the daemon."""
-        answer = await self._ask("id", {}, dict)
+        # Other commands close their connections when they are cancelled, which would hide a restart.
+        answer = await self._ask("id", {}, dict, http=self._http.apart)
         version = re.match(r"(?:kubo|go-ipfs)/0\.(\d{1,4})\.", str(answer.get("AgentVersion")))
         self.tells_names = not version or int(version[1]) >= _FIRST_KUBO_WITH_NAMES
         with checked("id", answer):

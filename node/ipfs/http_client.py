@@ -46,11 +46,22 @@ class HTTPClient:
         self._connect = connect
         self._host = host
         self._idle: list[DaemonStream] = []
+        self._apart: HTTPClient | None = None
+        self.hang_ups = 0
+        """How often the daemon has closed all idle connections. Kubo does that only when it stops."""
+
+    @property
+    def apart(self) -> HTTPClient:
+        """A second client of the same daemon, with connections of its own."""
+        self._apart = self._apart or HTTPClient(self._connect, self._host)
+        return self._apart
 
     def close(self) -> None:
         """Close the connections that no request uses."""
         while self._idle:
             socket_of(self._idle.pop()).close()
+        if self._apart:
+            self._apart.close()
 
     @asynccontextmanager
     async def post(
@@ -148,6 +159,7 @@ class HTTPClient:
             if not socket_of(stream).is_readable():
                 return stream
             socket_of(stream).close()  # The daemon has closed it.
+            self.hang_ups += not self._idle
         return None
 
 

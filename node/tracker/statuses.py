@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import AsyncGenerator, Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import replace
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final
 
 import trio
 
-from node.errors import IPFSError
+from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import HeldPin, IPFSDaemon, short_question
 from node.rpc.peer_description import IPFSDescription
 from node.tracker import limits
@@ -98,6 +98,9 @@ class Statuses:
                 with short_question():
                     held = await self._ipfs.held(cid)
             except IPFSError as error:
+                if pin and await self._concerns_one_cid(error):
+                    info = self.info(cid, pin, None)
+                    return replace(info, status=TrackerStatus.PIN_ERROR, error=str(error))
                 outage = str(error)
         after = self._operations.get(cid)
         if operation := after or before:
@@ -107,6 +110,14 @@ class Statuses:
         is_held = bool(is_current and held and pin and covers(held.mode, pin))
         info = self.info(cid, pin, operation, is_held=is_held, outage=outage)
         return self._unpinned(info, held, outage) if info.status == TrackerStatus.UNPINNED else info
+
+    async def _concerns_one_cid(self, error: IPFSError) -> bool:
+        """Tell whether the daemon works despite ``error``, as it does if a denylist names the CID."""
+        if not isinstance(error, IPFSUnavailable):
+            with suppress(IPFSError), short_question():
+                await self._ipfs.identity()
+                return True
+        return False
 
     def _unpinned(self, info: PinInfo, held: HeldPin | None, outage: str) -> PinInfo:
         """Add to the status of a CID that is not in the pinset whether its pin is really gone."""

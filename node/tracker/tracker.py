@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AsyncExitStack, aclosing, suppress
+from contextlib import AsyncExitStack, aclosing
 from pathlib import Path
 from time import time_ns
 from typing import TYPE_CHECKING, Final
@@ -12,10 +12,10 @@ import trio
 
 from node import limits
 from node.config.settings import TrackerConfig
-from node.errors import IPFSError
-from node.ipfs.daemon import IPFSDaemon, short_question
+from node.ipfs.daemon import IPFSDaemon
 from node.tracker.comparisons import Comparisons
 from node.tracker.custody import Custody
+from node.tracker.daemon_watch import DaemonWatch
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from node.tracker.queues import Operations
 from node.tracker.releases import Witnesses
@@ -92,6 +92,14 @@ class IPFSTracker:
             peername=peername,
             clock=clock,
         )
+        self._watch = DaemonWatch(
+            consensus,
+            ipfs,
+            self.custody.histories,
+            comparisons=self._comparisons,
+            statuses=self._statuses,
+            workers=self._workers,
+        )
 
     @property
     def failures(self) -> tuple[int, str]:
@@ -131,7 +139,7 @@ class IPFSTracker:
                 nursery = await stack.enter_async_context(trio.open_nursery())
                 nursery.start_soon(self._comparisons.run)  # Statuses need it before the first sync.
                 if await self._get_ready():
-                    nursery.start_soon(self._watch_daemon)
+                    nursery.start_soon(self._watch.run)
                     nursery.start_soon(self._workers.run)
                     async for change in changes:
                         self._follow(change)
@@ -198,10 +206,15 @@ class IPFSTracker:
 
         After a start, an outage or a snapshot, no list counts until the daemon has given a new one. A
         call waits for that list only if a ``wanted`` status depends on it.
+
+        A pin that the daemon has lost is reported as lost, and is queued at once.
         """
         unusual = ~USUAL if wanted is None else wanted & ~USUAL
         async with aclosing(self._statuses.pages(unusual, is_fresh=is_fresh)) as pages:
             async for page in pages:
+                for info in page:
+                    if info.status is TrackerStatus.UNEXPECTEDLY_UNPINNED:
+                        self._workers.plan(info.cid, self._share.wanted(info.cid))
                 yield page
 
     def usual(self, pin: Pin) -> PinInfo:
@@ -258,43 +271,8 @@ class IPFSTracker:
 
     # -- the IPFS daemon
 
-    async def _watch_daemon(self) -> None:
-        """Find out when the daemon stops, comes back or was replaced."""
-        has_comparison_failed = False
-        while True:
-            try:
-                await self._check_daemon()
-                if self._comparisons.is_due:
-                    if not has_comparison_failed:  # New pins do not wait for a long comparison.
-                        self._resume(with_unpins=False)
-                    has_comparison_failed = True
-                    await self._comparisons.repair()
-                has_comparison_failed = False
-                self._resume(with_unpins=True)
-            except (IPFSError, StorageError) as error:
-                self._report_outage(error)
-                with suppress(StorageError):  # The next turn tries again.
-                    await self.custody.histories.release_first_pinset()
-            await trio.sleep(limits.IPFS_CHECK_INTERVAL_S)
-
-    async def _check_daemon(self) -> None:
-        with short_question():
-            identity = await self._ipfs.identity()
-        if identity.id != self._statuses.identity.id:
-            self._comparisons.doubt()
-        self._statuses.identity, self._workers.releases.ipfs_id = identity, identity.id
-        with suppress(ProposalRefused):  # This peer is shut down.
-            if self._consensus.raft.is_in_sync:  # The cluster may have got its ID.
-                await self.custody.histories.enter_history()
-
-    def _resume(self, *, with_unpins: bool) -> None:
-        self._statuses.outage = ""
-        self._workers.resume(with_unpins=with_unpins)
-
     def _report_outage(self, error: Exception) -> None:
-        self._statuses.outage = str(error)
-        self._comparisons.doubt()
-        self._workers.pause()
+        self._watch.report_outage(error)
 
     def _report_loss(self, error: StorageError) -> None:
         """Handle the loss of a scratch database. The next comparison finds its work again."""

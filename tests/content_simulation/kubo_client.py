@@ -33,6 +33,8 @@ class KuboClient:
     def __init__(self, kubo: KuboModel) -> None:
         self._kubo = kubo
         self._is_closed = False
+        self.hang_ups = 0
+        self.apart = self
 
     def close(self) -> None:
         self._is_closed = True

@@ -1,0 +1,93 @@
+"""Notices when the IPFS daemon stops, comes back or was replaced, and has its pins compared again."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import trio
+
+from node import limits
+from node.errors import IPFSError
+from node.ipfs.daemon import IPFSDaemon, short_question
+from node.tracker.comparisons import Comparisons
+from node.tracker.histories import Histories
+from node.tracker.statuses import Statuses
+from node.tracker.workers import Workers
+from raft_over_libp2p.errors import ProposalRefused, StorageError
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+
+class DaemonWatch:
+    """Pauses the workers during an outage, and resumes them after it."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        ipfs: IPFSDaemon,
+        histories: Histories,
+        *,
+        comparisons: Comparisons,
+        statuses: Statuses,
+        workers: Workers,
+    ) -> None:
+        self.on_stop: list[Callable[[], None]] = []
+        """Called when the daemon may have stopped: at each error of an outage, and after a restart."""
+        self._consensus = consensus
+        self._ipfs = ipfs
+        self._histories = histories
+        self._comparisons = comparisons
+        self._statuses = statuses
+        self._workers = workers
+        self._restarts = 0
+
+    async def run(self) -> None:
+        """Check the daemon regularly, until cancelled."""
+        has_comparison_failed = False
+        while True:
+            try:
+                await self._check()
+                if self._comparisons.is_due:
+                    if not has_comparison_failed:  # New pins do not wait for a long comparison.
+                        self._resume(with_unpins=False)
+                    has_comparison_failed = True
+                    await self._comparisons.repair()
+                has_comparison_failed = False
+                self._resume(with_unpins=True)
+            except (IPFSError, StorageError) as error:
+                self.report_outage(error)
+                with suppress(StorageError):  # The next turn tries again.
+                    await self._histories.release_first_pinset()
+            await trio.sleep(limits.IPFS_CHECK_INTERVAL_S)
+
+    def report_outage(self, error: Exception) -> None:
+        """Begin no operation until the daemon answers again."""
+        self._statuses.outage = str(error)
+        self._note_stop()
+
+    async def _check(self) -> None:
+        with short_question():
+            identity = await self._ipfs.identity()
+        known_id = self._statuses.identity.id
+        if known_id and (identity.id, self._ipfs.restarts) != (known_id, self._restarts):
+            self._note_stop()
+        elif not known_id and identity.id:
+            self._comparisons.doubt()
+        self._restarts = self._ipfs.restarts
+        self._statuses.identity, self._workers.releases.ipfs_id = identity, identity.id
+        with suppress(ProposalRefused):  # This peer is shut down.
+            if self._consensus.raft.is_in_sync:  # The cluster may have got its ID.
+                await self._histories.enter_history()
+
+    def _note_stop(self) -> None:
+        self._comparisons.doubt()
+        self._workers.pause()
+        for listener in self.on_stop:
+            listener()
+
+    def _resume(self, *, with_unpins: bool) -> None:
+        self._statuses.outage = ""
+        self._workers.resume(with_unpins=with_unpins)
