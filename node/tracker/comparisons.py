@@ -214,9 +214,12 @@ class Comparisons:
         for mode in PinMode:
             async with aclosing(self._ipfs.pin_pages(mode, with_names=searches)) as pages:
                 async for page in pages:
-                    comparison.listed.add([cid for cid, _ in page], mode)
+                    cids = [cid for cid, _ in page]
+                    comparison.listed.add(cids, mode)
                     if searches:
                         await self._histories.search(page)
+                    elif comparison.repairs and self._ipfs.tells_names:
+                        await self._histories.search_forgotten(cids)
         if searches:
             await self._histories.end_search()
 

@@ -17,9 +17,10 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from node import limits
+from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.pinlist.owner_mark import NAME_PREFIX
-from node.tracker.record import Entry, PinRecord
+from node.tracker.record import Entry, PinRecord, marks
 from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoState, StorageError
@@ -134,6 +135,24 @@ class Histories:
     async def search(self, named_pins: Sequence[tuple[bytes, str]]) -> None:
         """Record those of a page of the daemon's pins that have this peer's name."""
         await self.record.add_found([cid for cid, name in named_pins if name == self.pin_name])
+
+    async def search_forgotten(self, cids: Sequence[bytes]) -> None:
+        """Record those of a page of the daemon's pins that this peer had removed, and that have its name.
+
+        Such pins return with an older copy of the repository. Raises ``IPFSUnavailable``, too.
+        """
+        query = f"SELECT cid FROM forgotten WHERE cid IN ({marks(len(cids))})"  # noqa: S608 - only marks
+        for (cid,) in self.record.read(query, *cids):
+            try:  # The list may be older than the removal.
+                held = await self._ipfs.held(cid)
+            except IPFSUnavailable:
+                raise
+            except IPFSError:  # A denylist may name this CID.
+                continue
+            if held and held.name == self.pin_name:
+                await self.record.add_found([cid])
+            elif held:  # The pin is the operator's, so the next comparison need not ask again.
+                await self.record.write("DELETE FROM forgotten WHERE cid = ?", (cid,))
 
     async def end_search(self) -> None:
         """Record that :meth:`search` has seen all pins of the daemon."""

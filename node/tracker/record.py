@@ -57,6 +57,15 @@ _SETUP: Final = """
         UPDATE totals SET pins = pins - 1;
     END;
     CREATE TABLE IF NOT EXISTS damaged (cid BLOB PRIMARY KEY, since INTEGER, error TEXT) WITHOUT ROWID;
+    -- The latest million pins that were forgotten. They return if somebody restores the daemon's repository.
+    CREATE TABLE IF NOT EXISTS forgotten (number INTEGER PRIMARY KEY, cid BLOB UNIQUE);
+    CREATE TRIGGER IF NOT EXISTS note_forgotten AFTER DELETE ON pins BEGIN
+        INSERT INTO forgotten (cid) VALUES (old.cid);
+        DELETE FROM forgotten WHERE number <= (SELECT max(number) FROM forgotten) - 1000000;
+    END;
+    CREATE TRIGGER IF NOT EXISTS known_again AFTER INSERT ON pins BEGIN
+        DELETE FROM forgotten WHERE cid = new.cid;
+    END;
     -- The table of release 0.2 names no history. That release ignores the new tables.
     CREATE TABLE IF NOT EXISTS pinned (cid BLOB PRIMARY KEY) WITHOUT ROWID;
     INSERT OR IGNORE INTO pins (cid) SELECT cid FROM pinned;

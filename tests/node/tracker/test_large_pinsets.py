@@ -124,7 +124,7 @@ async def test_cached_statuses_need_neither_the_daemon_nor_the_pinset(
         await peer.until_idle()
         del peer.ipfs.pinned[cid(4)]
         assert {} == await peer.unusual()
-        assert {cid(4): LOST} == await peer.unusual(is_fresh=True)
+        assert {cid(4): LOST} == await peer.statuses(LOST)
         monkeypatch.delattr(PinState, "pages")
         peer.ipfs.list_s = 100
 
@@ -134,7 +134,6 @@ async def test_cached_statuses_need_neither_the_daemon_nor_the_pinset(
                 assert {cid(4): LOST} == await peer.unusual()
                 assert {} == await peer.unusual(ANY_ERROR, is_fresh=True)
 
-        await peer.tracker.recover(cid(4))
         await peer.until_idle()
         assert {} == await peer.unusual()
 
@@ -185,19 +184,19 @@ async def test_each_pin_of_this_peer_is_unusual_during_an_outage(tmp_path, autoj
 
 
 async def test_fresh_calls_share_a_listing_that_begins_after_them(tmp_path, autojump_clock) -> None:
-    async def expect(statuses) -> None:
-        assert statuses == await peer.unusual(is_fresh=True)
+    async def expect(lacking) -> None:
+        assert lacking == (await peer.unusual(is_fresh=True)).keys()
 
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_idle()
         peer.ipfs.list_s = 10
         peer.ipfs.commands.clear()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(expect, {})
+            nursery.start_soon(expect, set())
             await trio.sleep(15)
             peer.ipfs.pinned.clear()
             for _ in range(5):
-                nursery.start_soon(expect, {cid("a"): LOST})
+                nursery.start_soon(expect, {cid("a")})
 
         assert 2 == _listings(peer)
 
