@@ -2,21 +2,39 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from hashlib import sha256
 
-from pinstate.cid import raw_sha256_cid
+from node.errors import IPFSError
+from pinstate.cid import raw_sha256_cid, read_varint
 
 CHUNK_BYTES = 8
 ADD_OPTIONS = {"chunker": f"size-{CHUNK_BYTES}", "cid-version": "1"}
 MULTIPART = "multipart/form-data; boundary=boundary"
 
+_RAW = b"\x01\x55\x12\x20"
 _DAG_PB = b"\x01\x70\x12\x20"
 _LINK = b"\x12\x2a\x0a\x24"
-_LINK_BYTES = 44
 
 
 def node_cid(block: bytes) -> bytes:
     return _DAG_PB + sha256(block).digest()
+
+
+def as_raw(cid: bytes) -> bytes:
+    return _RAW + cid[-32:]
+
+
+def as_node(cid: bytes) -> bytes:
+    return _DAG_PB + cid[-32:]
+
+
+def is_raw(cid: bytes) -> bool:
+    return cid.startswith(_RAW)
+
+
+def is_intact(cid: bytes, block: bytes) -> bool:
+    return cid.endswith(sha256(block).digest())
 
 
 def split(data: bytes) -> tuple[bytes, dict[bytes, bytes]]:
@@ -29,10 +47,19 @@ def split(data: bytes) -> tuple[bytes, dict[bytes, bytes]]:
     return node_cid(root), {raw_sha256_cid(c): c for c in chunks} | {node_cid(root): root}
 
 
-def links_of(block: bytes) -> list[bytes]:
-    """Return the CIDs that ``block`` refers to, each once."""
-    starts = (n for n in range(0, len(block), _LINK_BYTES) if block.startswith(_LINK, n))
-    return list(dict.fromkeys(block[start + 4 : start + 40] for start in starts))
+@lru_cache(1024)
+def links_of(cid: bytes, block: bytes) -> tuple[bytes, ...]:
+    """Return the CIDs that ``block`` refers to, each once. An empty block is a node without links."""
+    if is_raw(cid):
+        return ()
+    links, start = [], 0
+    while block.startswith(b"\x12", start):
+        size_bytes, start = read_varint(block, start + 1)
+        links.append(block[start + 2 : start + 2 + block[start + 1]])
+        start += size_bytes
+    if block[start : start + 1] not in {b"", b"\x0a"}:
+        raise IPFSError("protobuf: (PBNode) invalid wireType, expected 2, got 7")
+    return tuple(dict.fromkeys(links))
 
 
 def multipart(data: bytes) -> bytes:

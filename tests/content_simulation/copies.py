@@ -59,7 +59,8 @@ class Copies:
             self._destroyed_at[machine, cid] = self._unpinned_at[machine, cid] = trio.current_time()
             self.operator_pins.discard((machine, cid))
         machine.kubo.pins.clear()
-        machine.kubo.collect_garbage()
+        machine.kubo.blocks.clear()
+        machine.kubo.restart()
 
     def holders(self, pin: Pin) -> list[Machine]:
         """Return the machines that store ``pin``, or that a fault has just robbed of it."""

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterable, AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager
+from functools import cached_property
 
 import trio
 
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.http_client import Query
 from tests.content_simulation.kubo import Answers, KuboModel, Request
+
+_CLOSED = "the IPFS daemon does not answer: it closed the connection"
 
 
 class _Exchange:
@@ -26,6 +29,9 @@ class _Exchange:
         answer = await anext(self._answers, None)
         return [] if answer is None else [answer]
 
+    async def read(self) -> bytes:
+        return b"".join([piece async for piece in self._answers])
+
 
 class KuboClient:
     """Has the methods of ``HTTPClient``."""
@@ -34,21 +40,32 @@ class KuboClient:
         self._kubo = kubo
         self._is_closed = False
         self.hang_ups = 0
-        self.apart = self
+        self._idle: list[int] = []
+        """For each idle connection, the run of the daemon that accepted it."""
+
+    @cached_property
+    def apart(self) -> KuboClient:
+        return KuboClient(self._kubo)
 
     def close(self) -> None:
-        self._is_closed = True
+        self._is_closed = self.apart._is_closed = True
 
     @asynccontextmanager
     async def post(
         self, command: str, query: Query, *, timeout_s: float, body: bytes = b"", **_: str
     ) -> AsyncIterator[_Exchange]:
+        starts = self._kubo.starts
+        self.hang_ups += bool(self._idle) and starts not in self._idle
+        self._idle = [idle for idle in self._idle if idle == starts][1:]
         async with aclosing(self._answers(command, Request(query, body), timeout_s)) as answers:
             yield _Exchange(answers)
+        self._idle.append(starts)
 
-    async def read(self, command: str, query: Query, *, timeout_s: float) -> bytes:
+    async def read(
+        self, command: str, query: Query, *, timeout_s: float, keep_bytes: int | None = None
+    ) -> bytes:
         async with self.post(command, query, timeout_s=timeout_s) as answers:
-            return await anext(answers)
+            return (await answers.read())[:keep_bytes]
 
     async def post_each(
         self, command: str, queries: Sequence[Query], *, timeout_s: float
@@ -56,7 +73,8 @@ class KuboClient:
         errors = []
         for query in queries:
             try:
-                await self.read(command, query, timeout_s=timeout_s)
+                async with self.post(command, query, timeout_s=timeout_s) as answers:
+                    await anext(answers)
             except IPFSUnavailable:
                 raise
             except IPFSError as error:
@@ -74,17 +92,29 @@ class KuboClient:
                 yield answer
 
     async def _answers(self, command: str, request: Request, timeout_s: float) -> Answers:
+        kubo, starts = self._kubo, self._kubo.starts
         await self._travel(timeout_s)
-        async with aclosing(self._kubo.run(command, request)) as answers:
+        if kubo.starts != starts:
+            raise IPFSUnavailable(_CLOSED)
+        async with aclosing(kubo.run(command, request)) as answers:
             while True:
                 with trio.move_on_after(timeout_s) as waiting:
-                    answer = await anext(answers, None)
+                    kubo.connections[waiting] = None
+                    try:
+                        answer = await anext(answers, None)
+                    finally:
+                        del kubo.connections[waiting]
+                if not waiting.cancelled_caught:
+                    if answer is None:
+                        return
+                    await self._travel(timeout_s)  # So a command may be done, but get no answer.
+                if kubo.starts != starts:
+                    raise IPFSUnavailable(_CLOSED)
                 if waiting.cancelled_caught:
                     raise IPFSUnavailable("the IPFS daemon does not answer in time")
-                if answer is None:
-                    return
-                await self._travel(timeout_s)  # So a command may be done, but get no answer.
                 yield answer
+                if kubo.starts != starts:
+                    raise IPFSUnavailable(_CLOSED)
 
     async def _travel(self, timeout_s: float) -> None:
         kubo = self._kubo

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import trio
 
+from tests.content_simulation.blockstore import DISK_BYTES
 from tests.content_simulation.cluster import Cluster
-from tests.content_simulation.kubo import DISK_BYTES
 from tests.content_simulation.machine import Machine
 
 
@@ -79,6 +79,8 @@ class Nemesis:
     async def stop_kubo(self, machine: Machine, lasts_s: float) -> None:
         kubo = machine.kubo
         kubo.is_up, kubo.is_frozen = False, self._rng.random() < 0.3
+        if not kubo.is_frozen:
+            kubo.restart()
         self._note(machine, "has a dead Kubo", "that hangs" if kubo.is_frozen else "")
         await trio.sleep(lasts_s)
         self._note(machine, "has a running Kubo")

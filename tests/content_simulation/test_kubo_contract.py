@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import math
+import re
+from base64 import b32encode
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import closing, contextmanager
 from hashlib import sha256
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import pytest
+import trio
 
 from node.errors import IPFSError
 from node.ipfs.car import Block
@@ -17,7 +20,16 @@ from node.ipfs.daemon import IPFSDaemon, http_client
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from pinstate.pin import PinMode
 from tests.chaos.namespaces import missing_for_namespaces
-from tests.content_simulation.blocks import ADD_OPTIONS, CHUNK_BYTES, MULTIPART, multipart, split
+from tests.content_simulation.blocks import (
+    ADD_OPTIONS,
+    CHUNK_BYTES,
+    MULTIPART,
+    as_node,
+    as_raw,
+    multipart,
+    split,
+)
+from tests.content_simulation.blockstore import DAMAGES
 from tests.content_simulation.kubo import KuboModel
 from tests.content_simulation.kubo_client import KuboClient
 from tests.interop.conftest import go_binaries  # noqa: F401 - a fixture
@@ -35,11 +47,48 @@ class API:
         )
         self.daemon = IPFSDaemon(self.client, CONFIG)
 
-    def lose_block(self, block: bytes) -> None:
-        if isinstance(self._kubo, Kubo):
-            next(f for f in self._kubo.folder.rglob("*.data") if f.read_bytes() == block).unlink()
+    def damage(self, cid: bytes, kind: str) -> None:
+        """Change the file of a block. With the kind "unreadable", the file cannot be opened."""
+        kubo = self._kubo
+        if isinstance(kubo, KuboModel):
+            kubo.unreadable.add(cid) if kind == "unreadable" else kubo.damage(cid, kind)
+            return
+        file = next(kubo.folder.rglob(b32encode(cid[2:]).decode().rstrip("=") + ".data"))
+        block = file.read_bytes()
+        file.unlink()
+        if kind == "unreadable":
+            file.symlink_to(file.name)
+        elif (left := DAMAGES[kind](block)) is not None:
+            file.write_bytes(left)
+
+    def restart(self) -> None:
+        if isinstance(self._kubo, KuboModel):
+            self._kubo.restart()
         else:
-            del self._kubo.blocks[raw_sha256_cid(block)]
+            self._kubo.stop()
+            self._kubo.start()
+
+    async def clear(self) -> None:
+        """Remove all pins and blocks, so that the damage of one test does not reach the next."""
+        for kind in ("recursive", "direct"):
+            for pin in await self.ask("pin/ls", type=kind, stream="true"):
+                await self.ask("pin/rm", pin["Cid"])
+        await self.ask("repo/gc")
+
+    async def export(self, cid: bytes) -> bytes:
+        query = {"arg": cid_text(cid), "offline": "true"}
+        return await self.client.read("dag/export", query, timeout_s=30)
+
+    async def verify_repository(self, **query: str) -> list[str]:
+        """Return the messages of ``repo/verify``. An error comes last."""
+        texts = []
+        try:
+            async with self.client.post("repo/verify", query, timeout_s=30) as answers:
+                async for answer in answers:
+                    texts += filter(None, [answer["Msg"]])
+        except IPFSError as error:
+            texts.append(f"error: {error}")
+        return texts
 
     async def ask(self, command: str, *cids: str, **query: str) -> list[dict[str, Any]]:
         async with self.client.post(command, {"arg": cids, **query}, timeout_s=30) as answers:
@@ -228,7 +277,8 @@ async def test_second_pin_overwrites_the_name(kubo: API, data: bytes) -> None:
 async def test_cancelled_second_pin_removes_the_first(kubo: API, data: bytes) -> None:
     cid = await kubo.add(data)
     await kubo.ask("pin/add", cid)
-    kubo.lose_block(data[:CHUNK_BYTES])  # So the second pin cannot end before it is cancelled.
+    # So the second pin cannot end before it is cancelled.
+    kubo.damage(raw_sha256_cid(data[:CHUNK_BYTES]), "missing")
 
     async with kubo.client.post(
         "pin/add", {"arg": cid, "progress": "true"}, timeout_s=30
@@ -365,3 +415,245 @@ async def test_full_disk_refuses_new_blocks_and_keeps_its_pins(
         await small.daemon.pin(parse_cid(wanted), max_depth=-1)
         assert await small.is_complete(wanted)
         assert await small.is_complete(kept)
+
+
+# -- damaged blocks
+
+
+class File(NamedTuple):
+    root: bytes
+    leaf: bytes
+    blocks: dict[bytes, bytes]
+
+    @property
+    def text(self) -> str:
+        return cid_text(self.root)
+
+
+@pytest.fixture
+async def file(kubo: API, data: bytes) -> AsyncIterator[File]:
+    """The only pin of ``kubo``."""
+    await kubo.clear()
+    await kubo.ask("pin/add", await kubo.add(data))
+    root, blocks = split(data)
+    yield File(root, list(blocks)[1], blocks)
+    await kubo.clear()
+
+
+async def test_export_is_a_car_that_begins_with_the_root(kubo: API, file: File) -> None:
+    *leaves, root = map(Block._make, file.blocks.items())
+
+    assert car(file.root, root, *leaves) == await kubo.export(file.root)
+
+
+@pytest.mark.parametrize(
+    ("kind", "reason"),
+    [
+        ("missing", r"block was not found locally \(offline\): ipld: could not find {0} \(curr"),
+        ("empty", r"hash mismatch!  bafkrei\w+ \(actual\) != {0} \(expected\)$"),
+        ("altered", r"hash mismatch!  bafkrei\w+ \(actual\) != {0} \(expected\)$"),
+        ("unreadable", r"open /\S+\.data: too many"),
+    ],
+)
+async def test_export_names_a_bad_leaf(kubo: API, file: File, kind: str, reason: str) -> None:
+    kubo.damage(file.leaf, kind)
+
+    start = 'walk failed: error traversing node at "Links/1/Hash": could not load link "{0}": '
+    with pytest.raises(IPFSError, match=f"^{start}{reason}".format(cid_text(file.leaf))):
+        await kubo.export(file.root)
+    assert [("recursive", "")] == await kubo.pins_of(file.text)
+
+
+@pytest.mark.parametrize("kind", ["empty", "altered"])
+async def test_export_does_not_check_the_hash_of_its_root(kubo: API, file: File, kind: str) -> None:
+    for cid in (file.root, file.leaf):
+        kubo.damage(cid, kind)
+
+        left = Block(cid, DAMAGES[kind](file.blocks[cid]))
+        assert (await kubo.export(cid)).startswith(car(cid, left))
+
+
+@pytest.mark.parametrize(
+    ("kind", "error"),
+    [
+        ("missing", r"^block was not found locally \(offline\): ipld: could not find {0}$"),
+        ("garbled", r"^root blk load failed: protobuf: \(PBNode\) invalid wireType"),
+        ("misleading", '"Links/0/Hash": could not load link "bafkrei.*could not find'),
+    ],
+)
+async def test_export_fails_at_a_bad_root(kubo: API, file: File, kind: str, error: str) -> None:
+    kubo.damage(file.root, kind)
+
+    with pytest.raises(IPFSError, match=error.format(file.text)):
+        await kubo.export(file.root)
+
+
+async def test_put_of_a_missing_block_is_skipped_until_a_read_fails(kubo: API, file: File) -> None:
+    async def pieces() -> AsyncIterator[bytes]:
+        yield car(file.root, good)
+
+    good = Block(file.leaf, file.blocks[file.leaf])
+    kubo.damage(file.leaf, "missing")
+
+    await kubo.daemon.put_blocks([good])
+    await kubo.daemon.import_car(pieces())
+    with pytest.raises(IPFSError, match="not found locally"):
+        await kubo.daemon.get_block(file.leaf)
+    await kubo.daemon.put_blocks([good])
+
+    assert good.data == await kubo.daemon.get_block(file.leaf)
+
+
+@pytest.mark.parametrize("part", ["root", "leaf"])
+async def test_altered_block_needs_a_drop_and_a_failed_read(
+    kubo: API, file: File, part: str
+) -> None:
+    cid = getattr(file, part)
+    good, raw = (cid, file.blocks[cid]), as_raw(cid)
+    found = (
+        f"block {cid_text(raw)} was corrupt (block in storage has different hash than requested)"
+    )
+    kubo.damage(cid, "altered")
+
+    await kubo.daemon.put_blocks([good])
+    assert DAMAGES["altered"](good[1]) == await kubo.daemon.get_block(cid)
+    plain = [found, "error: verify complete, 1 blocks corrupt"]
+    assert plain == await kubo.verify_repository()
+    assert plain == await kubo.verify_repository(unknown="true")  # as "drop" is to an old Kubo
+    dropped = [f"{found}, removed", "verify complete, 1 blocks corrupt, 1 removed"]
+    assert dropped == await kubo.verify_repository(drop="true")
+    await kubo.daemon.put_blocks([good])
+    assert ["verify complete, all blocks validated."] == await kubo.verify_repository()
+    with pytest.raises(IPFSError, match="not found locally"):
+        await kubo.daemon.get_block(raw)
+    await kubo.daemon.put_blocks([good])
+
+    assert good[1] == await kubo.daemon.get_block(cid)
+
+
+async def test_drop_deletes_a_block_that_cannot_be_opened(kubo: API, file: File) -> None:
+    kubo.damage(file.leaf, "unreadable")
+
+    found, _ = await kubo.verify_repository(drop="true")
+
+    assert re.fullmatch(rf"block {cid_text(file.leaf)} was corrupt \(open .*\), removed", found)
+    with pytest.raises(IPFSError, match="not found locally"):
+        await kubo.daemon.get_block(file.leaf)
+
+
+async def test_only_a_block_without_a_pin_can_be_removed(kubo: API, file: File) -> None:
+    async def refusal(cid: bytes) -> str:
+        [answer] = await kubo.ask("block/rm", cid_text(cid))
+        return answer.get("Error", "")
+
+    kubo.damage(file.leaf, "altered")
+    assert f"pinned via {file.text}" == await refusal(file.leaf)
+    assert "pinned: recursive" == await refusal(file.root)
+    await kubo.ask("pin/rm", file.text)
+
+    assert "" == await refusal(file.leaf)
+    assert f"ipld: could not find {cid_text(file.leaf)}" == await refusal(file.leaf)
+    await kubo.daemon.put_blocks([(file.leaf, file.blocks[file.leaf])])
+    assert await kubo.export(file.root)
+
+
+async def test_pinned_block_can_be_removed_under_another_codec(kubo: API, file: File) -> None:
+    for cid, alias in ((file.leaf, as_node(file.leaf)), (file.root, as_raw(file.root))):
+        assert [{"Hash": cid_text(alias)}] == await kubo.ask("block/rm", cid_text(alias))
+        assert not await kubo.daemon.has_blocks([cid])
+
+
+@pytest.mark.parametrize(("part", "kind"), [("leaf", "altered"), ("root", "empty")])
+async def test_pin_checks_no_hash(kubo: API, file: File, part: str, kind: str) -> None:
+    await kubo.ask("pin/rm", file.text)
+    kubo.damage(getattr(file, part), kind)
+
+    assert [{"Pins": [file.text]}] == await kubo.ask("pin/add", file.text, offline="true")
+
+
+async def test_garbled_root_cannot_be_pinned(kubo: API, file: File) -> None:
+    kubo.damage(file.root, "garbled")
+
+    with pytest.raises(IPFSError, match=r"^pin: protobuf: \(PBNode\)"):
+        await kubo.ask("pin/add", file.text)
+    assert [("recursive", "")] == await kubo.pins_of(file.text)
+
+
+async def test_update_reads_no_block_of_the_old_version(kubo: API, file: File, data: bytes) -> None:
+    new = await kubo.add(data + b"new")
+    kubo.damage(file.leaf, "missing")
+
+    await kubo.ask("pin/update", file.text, new, unpin="false")
+
+    assert [("recursive", "")] == await kubo.pins_of(new)
+    assert not await kubo.is_complete(new)
+
+
+async def test_fetch_heals_a_missing_block_but_no_altered_one(
+    pair: tuple[API, API], file: File, data: bytes
+) -> None:
+    near, far = pair
+    await far.add(data)
+    other = next(iter(file.blocks))
+    near.damage(file.leaf, "missing")
+    near.damage(other, "altered")
+
+    await near.daemon.fetch_dag(file.root, timeout_s=30)
+
+    assert file.blocks[file.leaf] == await near.daemon.get_block(file.leaf)
+    assert file.blocks[other] != await near.daemon.get_block(other)
+
+
+@pytest.mark.slow
+async def test_fetch_refuses_altered_bytes(pair: tuple[API, API], file: File) -> None:
+    near, far = pair
+    near.damage(file.leaf, "altered")
+    await far.daemon.fetch_block(file.root)
+
+    with trio.move_on_after(0.5):
+        await far.daemon.fetch_block(file.leaf)
+
+    assert not await far.daemon.has_blocks([file.leaf])
+
+
+async def test_garbage_collection_removes_the_leaves_of_an_empty_root(
+    kubo: API, file: File
+) -> None:
+    kubo.damage(file.root, "empty")
+
+    assert {"Key": {"/": cid_text(file.leaf)}} in await kubo.ask("repo/gc")
+
+
+@pytest.mark.parametrize("kind", ["missing", "garbled", "unreadable"])
+async def test_garbage_collection_ends_at_a_bad_root(kubo: API, file: File, kind: str) -> None:
+    kubo.damage(file.root, kind)
+    blocks = kubo.daemon.collect_garbage()
+
+    assert (await anext(blocks)).error.startswith(f"could not retrieve links for {file.text}: ")
+    assert (await anext(blocks)).error.startswith("garbage collection aborted")
+    with pytest.raises(IPFSError, match=r"^encountered errors during gc run$"):
+        await anext(blocks)
+    assert await kubo.daemon.has_blocks([file.leaf])
+
+
+@pytest.mark.slow
+async def test_restart_closes_connections_and_forgets_the_cache(
+    pair: tuple[API, API], daemons: list[Any], file: File
+) -> None:
+    near, _ = pair
+    near.damage(file.leaf, "altered")
+    await near.daemon.identity()
+    query = {"arg": cid_text(raw_sha256_cid(b"nowhere")), "progress": "true"}
+
+    async with near.client.post("pin/add", query, timeout_s=30) as answers:
+        await anext(answers)
+        near.restart()
+        with pytest.raises(IPFSError):
+            _ = [answer async for answer in answers]
+    if isinstance(daemons[0], Kubo):
+        daemons[0].connect(daemons[1])
+    await near.daemon.put_blocks([(file.leaf, file.blocks[file.leaf])])
+
+    assert await near.export(file.root)
+    await near.daemon.identity()
+    assert 1 == near.daemon.restarts

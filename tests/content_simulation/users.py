@@ -85,7 +85,7 @@ class Users:
             for cid in self._rng.sample(self._cids, min(5, len(self._cids))):
                 blocks = split(FILES[cid])[1]
                 for each in self._cluster.machines:
-                    each.kubo.blocks |= self._rng.choice([*[blocks] * 6, {cid: blocks[cid]}, {}])
+                    each.kubo.add_blocks(self._rng.choice([*[blocks] * 6, {cid: blocks[cid]}, {}]))
                 nursery.start_soon(self._pin, cid, None, machine)
 
     async def pin_again(self) -> None:
@@ -218,7 +218,7 @@ class Users:
         # A store cannot tell a second pin of a CID from the first.
         if is_quiet and not (machine.has_store and self._pinset.was_requested(cid)):
             self._journal.note(machine, "gets an operator's pin", cid_text(cid))
-            kubo.blocks |= split(FILES[cid])[1]
+            kubo.add_blocks(split(FILES[cid])[1])
             kubo.pins[cid] = KuboPin("recursive", self._rng.choice(["", "mine"]))
             self._cluster.copies.operator_pins.add((machine, cid))
 
@@ -229,7 +229,7 @@ class Users:
         """Return a file. Most are on one Kubo until its next garbage collection."""
         cid = self._rng.choice(self._cids)
         if self._rng.random() < 0.9:
-            self._rng.choice(self._cluster.machines).kubo.blocks |= split(FILES[cid])[1]
+            self._rng.choice(self._cluster.machines).kubo.add_blocks(split(FILES[cid])[1])
         return cid
 
     def _options(self, write: Write) -> dict[str, object]:
