@@ -12,6 +12,7 @@ from typing import Final, TypeVar
 from keys.peer_id import PeerID
 from node import limits
 from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
+from node.tracker.verification import Finding, Verification
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 
 _Member = TypeVar("_Member", bound=Hashable)
@@ -20,6 +21,8 @@ FAILED: Final = ANY_ERROR | TrackerStatus.UNEXPECTEDLY_UNPINNED
 """The statuses that are errors."""
 FETCHING: Final = TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING
 UNPINNING: Final = TrackerStatus.UNPIN_QUEUED | TrackerStatus.UNPINNING | TrackerStatus.UNPIN_ERROR
+_DENIED: Final = "blocked and cannot be provided"
+"""Kubo's error for a CID on its denylist. Go peers and release 0.3 report it as CLUSTER_ERROR."""
 
 # -- one report
 
@@ -47,6 +50,11 @@ def is_copy(report: PinInfo, *versions: Pin) -> bool:
     )
 
 
+def is_verified(verification: Verification) -> bool:
+    """Tell whether a holder's copy may be relied on. A holder that cannot verify counts by its status."""
+    return verification.finding.is_whole or verification.finding is Finding.UNSUPPORTED
+
+
 def has_applied(report: PinInfo, pin: Pin) -> bool:
     """Tell whether the member that sent ``report`` has this version of ``pin``, stored or not."""
     if report.status & (TrackerStatus.UNPINNED | UNPINNING):
@@ -63,6 +71,11 @@ def is_without_ipfs(report: PinInfo) -> bool:
     return report.status is TrackerStatus.REMOTE and (
         not allocations or report.peer.multihash in allocations
     )
+
+
+def is_outage(report: PinInfo) -> bool:
+    """Tell whether the member's IPFS daemon fails for all pins, and not only for a CID on its denylist."""
+    return report.status is TrackerStatus.CLUSTER_ERROR and _DENIED not in report.error
 
 
 def as_holder_of(pin: Pin, report: PinInfo) -> PinInfo:

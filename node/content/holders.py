@@ -1,8 +1,17 @@
-"""Asks the members to which pins are allocated whether they really store the content."""
+"""Asks the members to which pins are allocated whether they really store the content.
+
+A member that is about to give up a copy needs :meth:`Holders.verified`, which keeps these invariants:
+
+1. A holder counts only if it reports the pin, then a verification since the move began, and then the pin
+   again. The first report shows that the holder verifies this version. The last one is fresh.
+2. Only a holder that cannot verify counts without a verification. A timeout or an error is no evidence.
+3. No call waits for a long verification. The holder keeps its progress, and the caller keeps the time at
+   which the move began. So this module has no state.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
@@ -11,10 +20,17 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.copies import distinct, is_copy, is_holder, is_without_ipfs
+from node.content.copies import (
+    distinct,
+    is_copy,
+    is_holder,
+    is_outage,
+    is_verified,
+    is_without_ipfs,
+)
 from node.content.member_trackers import MemberTrackers, has_no_tracker
 from node.content.pin_survey import CALL_FAILED
-from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.interface import PinInfo
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError
 
@@ -35,7 +51,7 @@ class Inquiry:
         """Remember what the status of one of its pins shows about ``member``."""
         if info.ipfs_id:
             self.ipfs_ids[member] = info.ipfs_id
-        if info.status == TrackerStatus.CLUSTER_ERROR:
+        if is_outage(info):
             self.failed.add(member)
         elif is_without_ipfs(info):
             self.without_ipfs.add(member)
@@ -55,21 +71,49 @@ class Holders:
     async def confirmed(
         self, pins: Sequence[Pin], *, apart_from: str = ""
     ) -> dict[bytes, frozenset[bytes]]:
-        """Return the result of :meth:`reporting` with one member for each IPFS daemon.
-
-        A pin gets no holders if one of them uses the IPFS daemon with the ID ``apart_from``.
-        """
+        """Return the result of :meth:`reporting` with one member for each IPFS daemon."""
         inquiry = Inquiry()
         found = await self.reporting(pins, inquiry)
         sharing = [PeerID(peer) for peer, ipfs in inquiry.ipfs_ids.items() if ipfs == apart_from]
+        shared = [pin.cid for pin in pins if any(is_holder(peer, pin) for peer in sharing)]
+        return _distinct(pins, found, inquiry) | dict.fromkeys(shared, frozenset())
 
-        def copies(pin: Pin) -> frozenset[bytes]:
-            if any(is_holder(peer, pin) for peer in sharing):
-                return frozenset()
-            staying_first = (*(pin.allocations or ()), *sorted(found[pin.cid]))
-            return inquiry.distinct(peer for peer in staying_first if peer in found[pin.cid])
+    async def verified(
+        self,
+        pins: Sequence[Pin],
+        began: Mapping[bytes, float],
+        *,
+        staying: Mapping[bytes, Collection[bytes]] | None = None,
+        apart_from: str = "",
+    ) -> dict[bytes, frozenset[bytes]]:
+        """Return the result of :meth:`confirmed`, but only the holders that have verified their copies.
 
-        return {pin.cid: copies(pin) for pin in pins}
+        Args:
+            pins: the pins that are moved.
+            began: by CID, a time on trio's clock at or after the start of the move. Pass the same time
+                again, so that a long verification goes on.
+            staying: by CID, the only members that are to verify and to count.
+            apart_from: a pin gets no holders if one of them uses the IPFS daemon with this ID.
+
+        """
+        inquiry = Inquiry()
+        reported = await self._reporting(pins, inquiry, staying)
+        whole: dict[bytes, set[bytes]] = {pin.cid: set() for pin in pins}
+
+        async def verify(peer: PeerID) -> None:
+            asked = {cid: began[cid] for cid in whole if peer.multihash in reported[cid]}
+            with suppress(*CALL_FAILED):
+                for cid, verification in (await self._trackers.verify(peer, asked)).items():
+                    if is_verified(verification):
+                        whole[cid].add(peer.multihash)
+
+        async with trio.open_nursery() as nursery:
+            for peer in self._consensus.peers():
+                nursery.start_soon(verify, peer)
+        found = await self._reporting(pins, inquiry, whole)
+        sharing = [PeerID(peer) for peer, ipfs in inquiry.ipfs_ids.items() if ipfs == apart_from]
+        shared = [pin.cid for pin in pins if any(is_holder(peer, pin) for peer in sharing)]
+        return _distinct(pins, found, inquiry) | dict.fromkeys(shared, frozenset())
 
     async def reporting(
         self, pins: Sequence[Pin], inquiry: Inquiry
@@ -78,6 +122,11 @@ class Holders:
 
         A member counts only if it knows this version of the pin, or the current one.
         """
+        return await self._reporting(pins, inquiry, None)
+
+    async def _reporting(
+        self, pins: Sequence[Pin], inquiry: Inquiry, among: Mapping[bytes, Collection[bytes]] | None
+    ) -> dict[bytes, frozenset[bytes]]:
         found: dict[bytes, set[bytes]] = {pin.cid: set() for pin in pins}
 
         async def ask(peer: PeerID, waiting: Iterator[Pin]) -> None:
@@ -96,6 +145,8 @@ class Holders:
         async with trio.open_nursery() as nursery:
             for peer in members:
                 allocated = [pin for pin in pins if is_holder(peer, pin)]
+                if among is not None:
+                    allocated = [pin for pin in allocated if peer.multihash in among[pin.cid]]
                 waiting = iter(allocated)
                 for _ in allocated[: limits.MAX_CONCURRENT_STATUSES]:
                     nursery.start_soon(ask, peer, waiting)
@@ -105,3 +156,15 @@ class Holders:
         with suppress(RaftError):
             return self._consensus.state().get(pin.cid) or pin
         return pin
+
+
+def _distinct(
+    pins: Sequence[Pin], found: Mapping[bytes, frozenset[bytes]], inquiry: Inquiry
+) -> dict[bytes, frozenset[bytes]]:
+    """Keep one member for each IPFS daemon. The staying holders come first in the allocations."""
+
+    def copies(pin: Pin) -> frozenset[bytes]:
+        ordered = (*(pin.allocations or ()), *sorted(found[pin.cid]))
+        return inquiry.distinct(peer for peer in ordered if peer in found[pin.cid])
+
+    return {pin.cid: copies(pin) for pin in pins}

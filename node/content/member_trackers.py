@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar
+
+import trio
 
 from keys.peer_id import PeerID
 from node import limits
@@ -14,6 +16,7 @@ from node.content.copies import FAILED as FAILED  # noqa: PLC0414
 from node.content.copies import FETCHING as FETCHING  # noqa: PLC0414
 from node.content.copies import is_without_ipfs as is_without_ipfs  # noqa: PLC0414
 from node.content.settling import settled
+from node.content.verify_service import verify
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.iteration import closing
 from node.rpc.methods import (
@@ -21,19 +24,35 @@ from node.rpc.methods import (
     PIN_TRACKER_SETTLED,
     PIN_TRACKER_STATUS,
     PIN_TRACKER_STATUS_ALL,
+    PIN_TRACKER_VERIFY,
     RECOVER_ALL_LOCAL,
+)
+from node.rpc.verify import (
+    MAX_AGE_S,
+    MAX_VERIFY_PINS,
+    VerifyRequest,
+    decode_verify_reply,
+    encode_verify,
 )
 from node.rpc.wire import ErrorType, ServiceID, encode_bytes
 from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
+from node.tracker.verification import Finding, Verification
 from pinstate import go_msgpack
 from pinstate.pin import PinMode
 from pinstate.state import PinState
+from raft_over_libp2p.errors import MalformedMessage
 
 _T = TypeVar("_T")
 
+VERIFY_WAIT_S: Final = 1.0
+"""For a member to verify a batch. Longer verifications go on, and are asked about again."""
 SILENCE_PER_PIN_S: Final = 0.0005
 """A member sends nothing while it checks pins that a filter leaves out. It may take this long for each."""
+_FINDINGS: Final = {finding.value: finding for finding in Finding}
+_CANNOT_VERIFY: Final = Verification(
+    Finding.UNSUPPORTED, "a Go peer, or one of release 0.3 or earlier, cannot verify"
+)
 
 
 def silence_s(state: PinState) -> float:
@@ -42,7 +61,12 @@ def silence_s(state: PinState) -> float:
 
 
 def has_no_tracker(error: Exception) -> bool:
-    """Tell whether ``error`` comes from a member of the first release, which holds no content."""
+    """Tell whether the ``error`` of a status call comes from release 0.1, which holds no content."""
+    return lacks_method(error)
+
+
+def lacks_method(error: Exception) -> bool:
+    """Tell whether ``error`` says that the member does not have the called method."""
     return (
         isinstance(error, RemoteError)
         and error.error_type is ErrorType.SERVER
@@ -83,6 +107,44 @@ class MemberTrackers:
         if peer == self._own:
             return await settled(partial(self.own_tracker.status, cid))
         return await self._call(peer, PIN_TRACKER_SETTLED, cid, limits.STATUS_S)
+
+    async def verify(
+        self, peer: PeerID, began: Mapping[bytes, float], *, heals: bool = True
+    ) -> dict[bytes, Verification]:
+        """Have ``peer`` verify the CIDs in ``began``, and return the results after a short wait.
+
+        A verification counts if it began at or after the given time on trio's clock. So a call with the
+        same times continues the PENDING ones. A member without the method finds UNSUPPORTED.
+        """
+        cids, found = list(began), dict[bytes, Verification]()
+        for start in range(0, len(cids), MAX_VERIFY_PINS):
+            page, now = cids[start : start + MAX_VERIFY_PINS], trio.current_time()
+            ages = [(cid, min(max(0.0, now - began[cid]), MAX_AGE_S)) for cid in page]
+            request = VerifyRequest(pins=ages, wait_s=VERIFY_WAIT_S, heals=heals)
+            found.update(zip(page, await self._verify(peer, request), strict=True))
+        return found
+
+    async def _verify(self, peer: PeerID, request: VerifyRequest) -> list[Verification]:
+        timeout_s = request.wait_s + limits.CONFIRM_S
+        try:
+            if peer == self._own:
+                with trio.fail_after(timeout_s):
+                    reply = await verify(self.own_tracker, request)
+            else:
+                argument = encode_verify(request)
+                reply = decode_verify_reply(
+                    await self._client.call(peer, PIN_TRACKER_VERIFY, argument, timeout_s=timeout_s)
+                )
+        except RemoteError as error:
+            if not lacks_method(error):
+                raise
+            return [_CANNOT_VERIFY] * len(request.pins)
+        if len(reply.results) != len(request.pins):
+            raise MalformedMessage(f"{len(reply.results)} results for {len(request.pins)} pins")
+        return [
+            Verification(_FINDINGS.get(finding, Finding.NOT_CHECKED), reason)
+            for finding, reason in reply.results
+        ]
 
     async def _call(self, peer: PeerID, method: ServiceID, cid: bytes, timeout_s: float) -> PinInfo:
         reply = await self._client.call(peer, method, encode_bytes(cid), timeout_s=timeout_s)

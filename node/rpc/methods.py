@@ -56,6 +56,8 @@ PIN_TRACKER_UNUSUAL: Final = ServiceID("PinTracker", "Unusual")
 """Stream the statuses that do not follow from the pinset (``node.rpc.unusual``)."""
 PIN_TRACKER_SETTLED: Final = ServiceID("PinTracker", "Settled")
 """Return the status of a new pin after a short wait for its end (``node.content.settling``)."""
+PIN_TRACKER_VERIFY: Final = ServiceID("PinTracker", "Verify")
+"""Verify and heal a batch of copies (``node.rpc.verify``)."""
 FOUNDER_REPORT: Final = ServiceID("Cluster", "FounderReport")
 """Return how far the called peer is in the founding by a list (``node.peers.founders``)."""
 TAKE_PLACE: Final = ServiceID("Cluster", "TakePlace")

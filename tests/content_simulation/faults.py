@@ -70,7 +70,7 @@ FAULTS = (
     # Make before break.
     _fault(
         "allocated counts as stored",
-        "content.holders:Holders.reporting",
+        "content.holders:Holders._reporting",
         "is_copy(info, pin, self._current(pin))",
         "True",
         *_LOST,

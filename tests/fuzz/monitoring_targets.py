@@ -1,4 +1,4 @@
-"""What members tell each other about their disks, versions and pinsets."""
+"""What members tell each other about their disks, versions, pinsets and copies."""
 
 from __future__ import annotations
 
@@ -6,7 +6,15 @@ from node.monitoring.member_version import version_of
 from node.monitoring.pinset_overview import pinset_views
 from node.rpc.peer_report import DiskReport, PeerReport, PinsetReport, decode_report, encode_report
 from node.rpc.pinset_digests import PinsetDigests, decode_digests, encode_digests
+from node.rpc.verify import (
+    VerifyReply,
+    VerifyRequest,
+    decode_verify_reply,
+    decode_verify_request,
+    encode_verify,
+)
 from node.rpc.wire import decode_bytes, encode_bytes
+from pinstate.cid import raw_sha256_cid
 from raft_over_libp2p.errors import MalformedMessage
 from tests.fuzz.target import Target
 
@@ -21,6 +29,26 @@ def member_report(data: bytes) -> None:
     assert version_of(report, "").version
     for view in pinset_views({"a": report.pinsets}).values():
         assert view["verdict"] == "equal" or view["differs_from"]
+
+
+def verify_request(data: bytes) -> None:
+    request = decode_verify_request(encode_bytes(data))
+    assert decode_verify_request(encode_verify(request)) == request
+
+
+def verify_reply(data: bytes) -> None:
+    reply = decode_verify_reply(encode_bytes(data))
+    assert decode_verify_reply(encode_verify(reply)) == reply
+
+
+def _verify_requests() -> list[bytes]:
+    pins = [(raw_sha256_cid(b"a"), 0.0), (raw_sha256_cid(b"b"), 61.5)]
+    return [decode_bytes(encode_verify(VerifyRequest(pins=pins, wait_s=1.0, heals=False)))]
+
+
+def _verify_replies() -> list[bytes]:
+    results = [("whole", ""), ("damaged", "a block is missing")]
+    return [decode_bytes(encode_verify(VerifyReply(results=results)))]
 
 
 def _digests() -> list[bytes]:
@@ -43,4 +71,6 @@ def _reports() -> list[bytes]:
 TARGETS = (
     Target("rpc-pinset-digests", pinset_digests, _digests, (MalformedMessage,)),
     Target("rpc-member-report", member_report, _reports, (MalformedMessage,)),
+    Target("rpc-verify-request", verify_request, _verify_requests, (MalformedMessage,)),
+    Target("rpc-verify-reply", verify_reply, _verify_replies, (MalformedMessage,)),
 )

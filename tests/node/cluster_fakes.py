@@ -13,14 +13,17 @@ import trio
 from keys.peer_id import PeerID
 from node.content.cluster_pins import ClusterPins
 from node.content.metric_store import Metric
+from node.content.verify_service import verify
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
 from node.rpc.client import CallNotSent, RemoteError
-from node.rpc.methods import PIN_TRACKER_UNUSUAL
+from node.rpc.methods import PIN_TRACKER_UNUSUAL, PIN_TRACKER_VERIFY
 from node.rpc.peer_description import IPFSDescription, PeerDescription
+from node.rpc.verify import decode_verify_request, encode_verify
 from node.rpc.wire import ErrorType, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
+from node.tracker.verification import Finding, Verification
 from pinstate.cid import raw_sha256_cid
 from pinstate.log_op import LogOp
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
@@ -253,6 +256,8 @@ class Client:
         timeout_s: float,
         max_reply_bytes: int = 0,
     ) -> bytes:
+        if service_id == PIN_TRACKER_VERIFY and (peer, str(service_id)) not in self.replies:
+            raise RemoteError("rpc: can't find method Verify", ErrorType.SERVER)
         self.calls.append((peer, str(service_id), argument))
         with trio.move_on_after(timeout_s):
             return await self._given(self.replies.get((peer, str(service_id))))
@@ -304,6 +309,12 @@ class Member:
     clock_offsets_s: dict[PeerID, int] = field(default_factory=dict)
 
     ipfs_ids: dict[PeerID, str] = field(default_factory=dict)
+    findings: dict[tuple[PeerID, bytes], Finding] = field(default_factory=dict)
+    """What members find when they verify a CID, if it is not whole."""
+    verify_s: dict[bytes, float] = field(default_factory=dict)
+    """How long the verification of a CID takes."""
+    verifications: list[tuple[PeerID, bytes, float]] = field(default_factory=list)
+    """The member, the CID and the start of each verification."""
 
     def answer_statuses(self) -> Member:
         """Let all members store their pins at once, and tell their status unless they are silent."""
@@ -325,12 +336,39 @@ class Member:
             )
 
         async def call(
-            peer: PeerID, _method: ServiceID, argument: bytes, *, timeout_s: float
+            peer: PeerID, method: ServiceID, argument: bytes, *, timeout_s: float
         ) -> bytes:
+            if method == PIN_TRACKER_VERIFY:
+                tracker = SimpleNamespace(verify=partial(self._verify, peer), has_made=bool)
+                return encode_verify(await verify(tracker, decode_verify_request(argument)))
             return encode_pin_info(await status(peer, decode_bytes(argument)))
 
         self.client.call, self.tracker.status = call, partial(status, self.consensus.peer_id)
+        self.tracker.verify = partial(self._verify, self.consensus.peer_id)
+        self.tracker.has_made = bool
         return self
+
+    async def _verify(
+        self, peer: PeerID, cids: list[bytes], *, max_age_s: float, wait_s: float, heals: bool
+    ) -> dict[bytes, Verification]:
+        if peer in self.monitor.silent:
+            raise CallNotSent("connection refused")
+        now = trio.current_time()
+        starts = {cid: at for member, cid, at in self.verifications if member == peer}
+        for cid in cids:
+            if cid not in starts or starts[cid] < now - max_age_s - 1e-6:
+                starts[cid] = now
+                self.verifications.append((peer, cid, now))
+        ends = {cid: starts[cid] + self.verify_s.get(cid, 0) for cid in cids}
+        await trio.sleep_until(min(now + wait_s, max(ends.values())))
+
+        def finding(cid: bytes) -> Finding:
+            if ends[cid] > trio.current_time():
+                return Finding.PENDING
+            found = self.findings.get((peer, cid), Finding.WHOLE)
+            return Finding.DAMAGED if found is Finding.HEALED and not heals else found
+
+        return {cid: Verification(finding(cid)) for cid in cids}
 
     def store_sharded_file(self, cid: bytes) -> list[Pin]:
         """Store a sharded file on this member. The others are down.

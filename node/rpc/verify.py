@@ -1,0 +1,69 @@
+"""The messages of ``PinTracker.Verify``, by which a Python member verifies a batch of its copies.
+
+Each message is msgpack inside one byte string of the RPC. Readers ignore unknown fields. Ages are relative,
+so the clocks of the members need not agree. A slow connection only asks for a later verification.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, TypeAlias
+
+import msgspec
+from msgspec import Meta, Struct
+
+from node.rpc.wire import decode_bytes, encode_bytes
+from pinstate.cid import check_cid_bytes
+from raft_over_libp2p.errors import MalformedMessage
+
+MAX_VERIFY_PINS: Final = 256
+"""In one call. With ``MAX_REASON_BYTES``, the reply fits into ``MAX_RPC_MESSAGE_BYTES``."""
+MAX_REASON_BYTES: Final = 512
+MAX_VERIFY_WAIT_S: Final = 5.0
+"""A waiting call occupies a slot of the RPC."""
+MAX_AGE_S: Final = 1e9
+
+_Age: TypeAlias = Annotated[float, Meta(ge=0, le=MAX_AGE_S)]
+_Text: TypeAlias = Annotated[str, Meta(max_length=MAX_REASON_BYTES)]
+
+
+class VerifyRequest(Struct, frozen=True, kw_only=True):
+    """The arguments of ``Verifies.verify``."""
+
+    pins: Annotated[list[tuple[bytes, _Age]], Meta(max_length=MAX_VERIFY_PINS)]
+    """Each CID, with the number of seconds since its verification may have begun."""
+    wait_s: Annotated[float, Meta(ge=0, le=MAX_VERIFY_WAIT_S)] = 0.0
+    heals: bool = True
+
+
+class VerifyReply(Struct, frozen=True, kw_only=True):
+    """The finding and the reason for each pin, in the order of the request."""
+
+    results: Annotated[list[tuple[_Text, _Text]], Meta(max_length=MAX_VERIFY_PINS)]
+
+
+_REQUESTS: Final = msgspec.msgpack.Decoder(VerifyRequest)
+_REPLIES: Final = msgspec.msgpack.Decoder(VerifyReply)
+
+
+def encode_verify(message: VerifyRequest | VerifyReply) -> bytes:
+    """Return ``message`` as an argument or a reply."""
+    return encode_bytes(msgspec.msgpack.encode(message))
+
+
+def decode_verify_request(data: bytes) -> VerifyRequest:
+    """Return the request in an argument, or raise ``MalformedMessage``."""
+    try:
+        request = _REQUESTS.decode(decode_bytes(data))
+        for cid, _ in request.pins:
+            check_cid_bytes(cid)
+    except (ValueError, msgspec.DecodeError, RecursionError) as error:
+        raise MalformedMessage(f"malformed request to verify pins: {error}") from error
+    return request
+
+
+def decode_verify_reply(data: bytes) -> VerifyReply:
+    """Return the results in a reply, or raise ``MalformedMessage``."""
+    try:
+        return _REPLIES.decode(decode_bytes(data))
+    except (ValueError, msgspec.DecodeError, RecursionError) as error:
+        raise MalformedMessage(f"malformed results of a verification: {error}") from error
