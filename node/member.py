@@ -26,6 +26,7 @@ from node.content.own_allocator import OwnAllocator
 from node.content.services import ContentServices
 from node.content.settling import settled_method
 from node.content.unusual import unusual_stream
+from node.content.verify_service import verify_method
 from node.http.backend import Backend
 from node.http.server.http_stream import HTTP_PROTOCOL, HTTPStream
 from node.http.server.server import APIServer
@@ -240,6 +241,7 @@ class Member:
             )
             | content.methods()
             | settled_method(backend.consensus, backend.tracker)
+            | verify_method(backend.tracker)
             | self._intake.methods()
             | self._overview.methods()
             | self._census.methods()
