@@ -7,7 +7,7 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-all docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos fuzz bench bench-embedding install-check picture lock clean
+.PHONY: run test test-all docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check picture lock clean
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
@@ -101,6 +101,10 @@ interop-cluster: $(VENV)/.dev
 MINUTES ?= 10
 chaos: $(VENV)/.dev
 	@$(BIN)/python -m tests.chaos --minutes $(MINUTES) $(ARGS)
+
+# Five real peers with Kubo under uploads, moves, kills, lost machines and damaged blocks. Needs root and go.
+chaos-content: $(VENV)/.dev
+	@$(BIN)/python -m tests.content_chaos --minutes $(MINUTES) $(ARGS)
 
 # Every decoder, guided by coverage; needs atheris (the command says how). TARGET=name, SECONDS=n each.
 TARGET ?= all

@@ -109,6 +109,12 @@ class Kubo:
                 self._process.wait()
             self._process = None
 
+    def kill(self) -> None:
+        """End the daemon with SIGKILL if it runs."""
+        if self._process is not None:
+            self._process.kill()
+        self.stop()
+
     def run(self, *arguments: str, stdin: bytes = b"") -> str:
         """Run ``ipfs`` with ``arguments``, and return its output."""
         done = subprocess.run(

@@ -1,0 +1,106 @@
+"""One run: the clients and the faults, a wait for the cluster to heal itself, and the verdict."""
+
+from __future__ import annotations
+
+import json
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from pinstate.cid import cid_text
+from tests.content_chaos.journal import Journal
+from tests.content_chaos.machines import Failed, Machines, open_machines
+from tests.content_chaos.nemesis import FAULTS, Nemesis
+from tests.content_chaos.verdict import Verdict, is_settled, judge
+from tests.content_chaos.workload import Workload
+
+_LOOK_PAUSE_S: Final = 3.0
+_MAX_STATUSES: Final = 20
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    folder: Path
+    seed: int
+    seconds: float
+    settle_s: float
+    """The longest wait for all copies after the last fault."""
+    scrub_interval: str
+    repair_after: str
+
+
+def run(plan: Plan, journal: Journal) -> Verdict:
+    """Run a cluster in the network namespace of this thread."""
+    environment = {
+        "CLUSTER_RAFTNODE_SCRUBINTERVAL": plan.scrub_interval,
+        "CLUSTER_RAFTNODE_REPAIRAFTER": plan.repair_after,
+    }
+    with open_machines(plan.folder, environment) as machines:
+        for machine in machines.all:
+            journal.write("member", f"{machine}, {machine.peer_id}, {machine.kubo.folder.name}")
+        workload = Workload(machines, journal, plan.seed, plan.seconds)
+        nemesis = Nemesis(machines, workload, journal, plan.seed)
+        clients = workload.clients()
+        with ThreadPoolExecutor(len(clients)) as threads:
+            running = [threads.submit(client) for client in clients]
+            try:
+                for client in running:  # A client ends early only with an exception.
+                    client.add_done_callback(lambda _: workload.is_over.set())
+                nemesis.run(plan.seconds)
+            finally:
+                workload.is_over.set()
+        for client in running:
+            client.result()
+        _settle(plan, machines, workload, nemesis, journal)
+        verdict = _judge(machines, workload, nemesis)
+        verdict.faults = sum(journal.counts[kind] for kind in FAULTS)
+        verdict.errors += nemesis.crashes
+        return verdict
+
+
+def _settle(
+    plan: Plan, machines: Machines, workload: Workload, nemesis: Nemesis, journal: Journal
+) -> None:
+    began = time.monotonic()
+    journal.write("faults end")
+    unsettled = workload.acknowledged
+    while unsettled and time.monotonic() < began + plan.settle_s:
+        time.sleep(_LOOK_PAUSE_S)
+        nemesis.watch()
+        workload.cancel_drains()
+        with suppress(Failed):
+            pinset = machines.pinset()
+            stores = {machine.peer_id: machine.store() for machine in machines.living()}
+            # Look at all uploads again only when the known ones have settled.
+            for uploads in (unsettled, workload.acknowledged):
+                unsettled = [u for u in uploads if not is_settled(u, pinset, stores, nemesis.links)]
+                if unsettled:
+                    break
+            journal.write("waiting", f"{len(unsettled)} pins lack copies, or are being moved")
+    for upload in unsettled[:_MAX_STATUSES]:
+        with suppress(Failed):
+            status = machines.serving()[0].ask(f"GET /pins/{cid_text(upload.root)}", timeout_s=30)
+            journal.write("unsettled", json.dumps(status))
+    journal.write("wait ends", f"after {time.monotonic() - began:.0f} s")
+
+
+def _judge(machines: Machines, workload: Workload, nemesis: Nemesis) -> Verdict:
+    """Judge the disks as they are now. The peers end first, so that no copy moves during the reads."""
+    try:
+        pinset = machines.pinset()
+    except Failed as error:
+        return Verdict(errors=[f"no peer returns the pinset after the faults: {error}"])
+    living = {machine.peer_id: machine for machine in machines.living()}
+    for machine in living.values():
+        machine.kill(peer=True, kubo=False)
+    stores = {peer_id: machine.store() for peer_id, machine in living.items()}
+    return judge(
+        workload.acknowledged,
+        pinset,
+        stores,
+        nemesis.links,
+        lambda holder, root, path: living[holder].read(root, path),
+    )

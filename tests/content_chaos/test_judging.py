@@ -1,0 +1,139 @@
+"""Which faults the content chaos allows itself, and how it judges the end of a run."""
+
+from __future__ import annotations
+
+import hashlib
+import random
+from pathlib import Path
+
+import pytest
+
+from node.ipfs.dag_pb import Kind, Link, Node, UnixFS, encode_node
+from pinstate.cid import raw_sha256_cid
+from tests.content_chaos.disks import DAMAGES, block_file, damage, learn_links, read_good
+from tests.content_chaos.last_copies import EVERYWHERE, Placement, Store, is_expendable
+from tests.content_chaos.uploads import Upload, content, make_upload
+from tests.content_chaos.verdict import Verdict, is_settled, judge
+
+ROOT, NODE, LEFT, RIGHT = (raw_sha256_cid(bytes([number])) for number in range(4))
+LINKS = {ROOT: (NODE, RIGHT), NODE: (LEFT,)}
+PIECES = ((1, 10), (2, 5))
+
+
+def store(*bad: bytes, pinned=(ROOT,)) -> Store:
+    return Store(pinned, lambda cid: cid not in bad)
+
+
+EMPTY = store(ROOT, NODE, LEFT, RIGHT, pinned=())
+
+
+@pytest.mark.parametrize(
+    ("block", "allocations", "others", "expected"),
+    [
+        pytest.param(LEFT, "ab", [store(), EMPTY], True, id="another holder is whole"),
+        pytest.param(LEFT, "ab", [store(RIGHT), EMPTY], True, id="different damage"),
+        pytest.param(LEFT, "ab", [store(LEFT), EMPTY], False, id="the same damage"),
+        pytest.param(LEFT, "ab", [store(NODE), EMPTY], False, id="the other copy may be collected"),
+        pytest.param(NODE, "ab", [store(LEFT), EMPTY], False, id="the last copy is below the node"),
+        pytest.param(LEFT, "ab", [EMPTY, store()], False, id="the other copy is being given up"),
+        pytest.param(LEFT, "ab", [store(pinned=()), EMPTY], False, id="the other copy has no pin"),
+        pytest.param(LEFT, "ab", [store(pinned=None), EMPTY], False, id="the other Kubo is down"),
+        pytest.param(LEFT, "abc", [store(), EMPTY], True, id="a move waits for its new holder"),
+        pytest.param(LEFT, "abc", [store(), store(LEFT)], False, id="a move may trust both"),
+        pytest.param(
+            LEFT, "abc", [store(), store(LEFT, pinned=None)], False, id="a move trusts a lost one"
+        ),
+        pytest.param(ROOT, "bc", [store(LEFT), store(RIGHT)], True, id="two keep all blocks"),
+    ],
+)
+def test_fault_spares_the_last_copy_that_the_cluster_must_keep(
+    block, allocations, others, expected
+) -> None:
+    stores = dict(zip("abc", [store(), *others], strict=True))
+    placement = Placement(2, frozenset(allocations))
+
+    assert expected == is_expendable(
+        block, "a", root=ROOT, placement=placement, stores=stores, links=LINKS
+    )
+
+
+def test_machine_with_a_damaged_root_is_not_lost_with_the_last_copy_of_a_leaf() -> None:
+    stores = {"a": store(ROOT), "b": store(LEFT)}
+    pin = {"root": ROOT, "placement": Placement(EVERYWHERE), "stores": stores, "links": LINKS}
+
+    assert not is_expendable(ROOT, "a", **pin)
+
+
+def judged(placement: Placement | None, *stores: Store, factor=2, unknown=()) -> tuple[int, int]:
+    """Return the numbers of lost and short files. A damaged store returns wrong bytes."""
+    upload = Upload({"": PIECES}, {}, factor, set(unknown), ROOT)
+    by_name = dict(zip("abc", stores, strict=False))
+    pinset = {ROOT: placement} if placement else {}
+
+    def read(holder: str, root: bytes, path: str) -> bytes:
+        is_whole = all(map(by_name[holder].is_good, (ROOT, NODE, LEFT, RIGHT)))
+        return content(PIECES) if is_whole else bytes(15)
+
+    verdict = judge([upload], pinset, by_name, LINKS, read)
+    assert 1 == verdict.files
+    assert is_settled(upload, pinset, by_name, LINKS) == (not verdict.lost and not verdict.short)
+    return len(verdict.lost), len(verdict.short)
+
+
+def test_file_is_short_unless_enough_holders_and_all_living_ones_return_it() -> None:
+    two = Placement(2, frozenset("ab"))
+
+    assert (0, 0) == judged(two, store(), store(), EMPTY)
+    assert (0, 1) == judged(two, store(), store(LEFT), store())
+    assert (0, 1) == judged(two, store(), store(pinned=()))
+    assert (0, 1) == judged(two, store(LEFT), store(RIGHT))
+    assert (0, 1) == judged(Placement(2, frozenset({"a", "gone"})), store(), store())
+    assert (0, 1) == judged(Placement(EVERYWHERE), store(), store(), EMPTY, factor=EVERYWHERE)
+
+
+def test_file_needs_the_acknowledged_factor_unless_another_was_requested() -> None:
+    two = Placement(2, frozenset("ab"))
+
+    assert (0, 1) == judged(two, store(), store(), factor=3)
+    assert (0, 0) == judged(two, store(), store(), factor=3, unknown=[2])
+
+
+def test_file_is_lost_without_its_pin_or_without_a_block() -> None:
+    assert (1, 0) == judged(None, store(), store())
+    assert (1, 0) == judged(Placement(2, frozenset("ab")), store(LEFT), store(LEFT), EMPTY)
+
+
+def test_run_is_good_only_if_it_tested_something_and_found_nothing() -> None:
+    bad = [Verdict(0, 1), Verdict(1, 0), Verdict(1, 1, errors=["a crash"])]
+    bad += [Verdict(1, 1, lost=["a"]), Verdict(9, 4, short=["a", "b"])]
+
+    assert Verdict(1, 1).is_good
+    assert not any(verdict.is_good for verdict in bad)
+    assert "content chaos: 9 files, 4 faults, 0 lost, 2 short of copies" == str(bad[-1])
+
+
+def put(repository: Path, cid: bytes, data: bytes) -> None:
+    block_file(repository, cid).parent.mkdir(parents=True, exist_ok=True)
+    block_file(repository, cid).write_bytes(data)
+
+
+@pytest.mark.parametrize("kind", DAMAGES)
+def test_damaged_node_is_no_good_block_and_its_links_come_from_another_disk(kind, tmp_path) -> None:
+    node = encode_node(Node([Link(b"", LEFT, 1)], {UnixFS.KIND: Kind.FILE}))
+    cid, disks, links = b"\x12\x20" + hashlib.sha256(node).digest(), [tmp_path, tmp_path / "b"], {}
+    for disk in disks:
+        put(disk, cid, node)
+
+    assert [True, False] == [damage(tmp_path, cid, kind, random.Random(1)) for _ in range(2)]
+
+    assert [None, node] == [read_good(disk, cid) for disk in disks]
+    learn_links(links, cid, disks)
+    assert {cid: (LEFT,)} == links
+
+
+def test_seed_determines_the_uploads_and_some_of_them_share_pieces() -> None:
+    first, second = ([make_upload(d) for _ in range(40)] for d in map(random.Random, (1, 1)))
+    pieces = [piece for upload in first for piece in set().union(*upload.files.values())]
+
+    assert first == second
+    assert len(set(pieces)) < len(pieces)

@@ -1,0 +1,145 @@
+"""The clients: uploads, moves, drains and garbage collection. None of them asks for a repair."""
+
+from __future__ import annotations
+
+import random
+import time
+from collections.abc import Callable
+from functools import partial
+from threading import Event, Lock
+from typing import Final
+
+from pinstate.cid import cid_text, parse_cid
+from tests.content_chaos.journal import Journal
+from tests.content_chaos.last_copies import EVERYWHERE
+from tests.content_chaos.machines import Failed, Machine, Machines
+from tests.content_chaos.uploads import FACTORS, Upload, make_upload
+
+_UPLOADERS: Final = 2
+_MAX_UPLOADS: Final = 600
+_MAX_CONTENT_BYTES: Final = 150_000_000
+"""Both limits are spread over the run, and include the uploads that fail."""
+_LONG_CALL_S: Final = 40.0
+
+
+class Workload:
+    """Each of :meth:`clients` runs in a thread of its own, until ``is_over`` is set."""
+
+    def __init__(self, machines: Machines, journal: Journal, seed: int, seconds: float) -> None:
+        self.acknowledged: list[Upload] = []
+        self.is_over = Event()
+        self.collecting = Lock()
+        """Is held during a garbage collection."""
+        self.uploading_since: dict[int, float] = {}
+        """When the request of each busy uploader began."""
+        self.wanted_moves: list[tuple[Upload, Machine]] = []
+        """The next moves: each pin is to get that machine as a holder."""
+        self._machines = machines
+        self._journal = journal
+        self._seed = seed
+        self._seconds = seconds
+        self._drained: set[Machine] = set()
+
+    def clients(self) -> list[Callable[[], None]]:
+        loops = [partial(self._upload_files, number) for number in range(_UPLOADERS)]
+        loops += [self._move_pins, self._drain_members, self._collect_garbage]
+        return [
+            partial(loop, random.Random(f"{self._seed} {number}"))
+            for number, loop in enumerate(loops)
+        ]
+
+    def cancel_drains(self) -> bool:
+        """Try to let all members take pins again, and tell whether they do."""
+        for machine in list(self._drained):
+            asked = machine if machine.is_peer_up else self._machines.serving()[0]
+            request = partial(asked.ask, f"DELETE /raft/drain/{machine.peer_id}")
+            if machine.is_gone or self._try("cancel", str(machine), request):
+                self._drained.remove(machine)
+        return not self._drained
+
+    def _try(self, kind: str, details: str, request: Callable[[], object]) -> bool:
+        began = time.monotonic()
+        try:
+            request()
+        except Failed as error:
+            self._journal.write(
+                f"{kind} failed", f"{details}, after {time.monotonic() - began:.1f} s: {error}"
+            )
+            return False
+        self._journal.write(kind, f"{details}, after {time.monotonic() - began:.1f} s")
+        return True
+
+    def _upload_files(self, number: int, dice: random.Random) -> None:
+        pause_s = 0.0
+        while not self.is_over.wait(pause_s):
+            upload, asked = make_upload(dice), dice.choice(self._machines.serving())
+            self.uploading_since[number] = time.monotonic()
+            details = f"{upload.size_bytes} bytes, factor {upload.factor}, at {asked}"
+            if self._try("upload", details, partial(self._send, upload, upload.factor, asked)):
+                self.acknowledged.append(upload)
+                self._journal.write("acknowledged", f"{cid_text(upload.root)}, {details}")
+            del self.uploading_since[number]
+            share = max(1 / _MAX_UPLOADS, upload.size_bytes / _MAX_CONTENT_BYTES)
+            pause_s = max(1.0, share * _UPLOADERS * self._seconds)
+
+    def _send(self, upload: Upload, factor: int, asked: Machine) -> None:
+        query = {**upload.options, "replication": factor, "stream-channels": "false"}
+        (added,) = asked.ask(
+            "POST /add", params=query, files=upload.parts(), timeout_s=_LONG_CALL_S
+        )
+        upload.root = parse_cid(next(each["cid"] for each in added if each["name"] == "upload"))
+
+    def _move_pins(self, dice: random.Random) -> None:
+        """Change factors and holders. Only this client writes a pin again, so its writes are in order."""
+        while not self.is_over.wait(dice.uniform(0.5, 3)):
+            if not self.acknowledged:
+                continue
+            asked, factor = dice.choice(self._machines.serving()), dice.choice(FACTORS)
+            upload, named = dice.choice(self.acknowledged), dice.sample(self._machines.all, 3)
+            kind = dice.choice(("new factor", "new holders", "new holders", "second upload"))
+            if self.wanted_moves:
+                upload, first = self.wanted_moves.pop(0)
+                kind, factor, named = "new holders", 2, list(dict.fromkeys([first, *named]))
+            named = named[:factor] if kind == "new holders" and factor != EVERYWHERE else []
+            query = {"replication": factor}
+            if named:
+                query["user-allocations"] = ",".join(machine.peer_id for machine in named)
+            cid = cid_text(upload.root)
+            request = partial(asked.ask, f"POST /pins/{cid}", params=query)
+            if kind == "second upload":
+                request = partial(self._send, upload, factor, asked)
+            details = f"{cid}, factor {factor} {' '.join(map(str, named))}, at {asked}"
+            if self._try(kind, details, request):
+                upload.factor = factor
+            else:
+                upload.unknown_factors.add(factor)
+
+    def _drain_members(self, dice: random.Random) -> None:
+        """Drain one member at a time. Some drains are cancelled before they have finished."""
+        while not self.is_over.wait(dice.uniform(10, 30)):
+            if self.cancel_drains():
+                machine = dice.choice(self._machines.all)
+                self._drained.add(machine)
+                self._journal.write("drain begins", str(machine))
+                self._try("drain", str(machine), partial(self._drain, machine, dice))
+                self.is_over.wait(dice.uniform(0, 5))
+                self.cancel_drains()
+
+    def _drain(self, machine: Machine, dice: random.Random) -> None:
+        deadline = time.monotonic() + dice.choice((0, 10, 30))
+        asked = dice.choice(self._machines.serving())
+        request = f"POST /raft/drain/{machine.peer_id}?retry=false"
+        while not (last := asked.ask(request, timeout_s=_LONG_CALL_S)[-1]).get("is_done"):
+            if time.monotonic() > deadline or self.is_over.wait(2):
+                raise Failed(f"interrupted at {last}"[:600])
+
+    def _collect_garbage(self, dice: random.Random) -> None:
+        while not self.is_over.wait(dice.uniform(3, 12)):
+            machine = dice.choice(self._machines.serving())
+            with self.collecting:
+                if dice.random() < 0.5:
+                    request = partial(machine.ask, "POST /ipfs/gc", timeout_s=_LONG_CALL_S)
+                    self._try("cluster's collection", f"at {machine}", request)
+                else:
+                    request = partial(machine.ask_kubo, "repo/gc", timeout_s=_LONG_CALL_S)
+                    self._try("Kubo's collection", f"on {machine}", request)
