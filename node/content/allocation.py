@@ -3,14 +3,18 @@
 A peer can hold content if it published all metrics that ``allocator.balanced.allocate_by`` names. A
 peer without a working IPFS daemon publishes no free space, so it gets no content.
 
-Peers that hold the content already are kept. If there are too few, the peers that the user named
-come next, and then the others. These are grouped by the value of the first metric, such as
-``tag:group``. Each group in turn gives its best peer, which is the one with the most free space.
+The peers that the user named come first, and then those that hold the content already. If these are too
+few, the others follow. They are grouped by the value of the first metric, such as ``tag:group``. The group
+with the fewest holders gives its best peer, which is the one with the most free space.
+
+Go differs in two points. It ignores the groups of kept and named holders, and it ignores the named peers
+if the pin has enough holders.
 """
 
 from __future__ import annotations
 
 import hashlib
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import chain, zip_longest
 from typing import TYPE_CHECKING, TypeAlias
@@ -34,6 +38,11 @@ class NotEnoughPeers(CannotAllocate):
     """Too few members can hold content; the message says how many can."""
 
 
+def able_peers(metrics: Metrics) -> set[bytes]:
+    """Return the members that take new pins."""
+    return set.intersection(*map(set, metrics.values()))
+
+
 def choose_allocations(
     pin: Pin,
     current: Sequence[bytes],
@@ -45,9 +54,8 @@ def choose_allocations(
 ) -> tuple[bytes, ...]:
     """Return the multihashes of the peers that are to hold the content of ``pin``.
 
-    The result is empty if every peer is to hold it, and ``current`` if enough of these peers are
-    left. ``excluded`` peers get no content. With ``fill``, only ``replication_factor_max`` is enough.
-    ``rank`` replaces the order by metrics.
+    The result is empty if every peer is to hold it. It is ``current`` if enough of these peers are left,
+    and no named peer is missing. ``excluded`` peers get no content. ``rank`` replaces the order by metrics.
 
     Raises:
         NotEnoughPeers: fewer peers than the pin needs can hold content.
@@ -55,38 +63,83 @@ def choose_allocations(
     """
     if pin.is_everywhere:
         return ()
-    able = set.intersection(*map(set, metrics.values())).difference(excluded)
-    wanted = pin.user_allocations or ()
+    least, most = pin.replication_factor_min, pin.replication_factor_max
+    able = able_peers(metrics).difference(excluded)
+    named = able.intersection(pin.user_allocations or ())
     kept = [peer for peer in current if peer in able]
-    if len(kept) > pin.replication_factor_max:
-        kept.sort(key=lambda peer: peer not in wanted)
-        return tuple(kept[: pin.replication_factor_max])
-    can_fill = fill and len(kept) < min(pin.replication_factor_max, len(able))
-    if len(kept) >= pin.replication_factor_min and not can_fill:
+    if fill and len(kept) < most:
+        least = max(least, min(len(kept) + 1, len(able)))
+    if least <= len(kept) <= most and named.issubset(kept):
         return tuple(current)
-    needed = pin.replication_factor_min - len(kept)
-    missing = pin.replication_factor_max - len(kept)
-    # The order decides between equal peers, and spreads the pins. Go chooses at random.
-    others = sorted(able.difference(kept), key=lambda peer: hashlib.sha256(pin.cid + peer).digest())
+    others, needed = able.difference(kept), least - len(kept)
     if len(others) < needed:
         # The first part is the text of IPFS Cluster.
         raise NotEnoughPeers(
-            f"not enough peers to allocate CID. Needed at least: {needed}. Wanted at most: {missing}. "
+            f"not enough peers to allocate CID. Needed at least: {needed}. "
+            f"Wanted at most: {most - len(kept)}. "
             f"Available candidates: {len(others)}. A candidate is a member with a working IPFS daemon "
             f"that publishes {', '.join(metrics)} and does not hold the CID yet. A member that is full or "
             "drained is no candidate"
         )
-    order = list(metrics.values())
-    named = list(_best_first([peer for peer in others if peer in wanted], order))
-    unnamed = list(_best_first([peer for peer in others if peer not in wanted], order))
-    if rank is not None and len(named) < missing:
-        unnamed = list(rank(pin, [*kept, *named], unnamed))
-        if (accepted := len(named) + len(unnamed)) < needed:
+    chosen: list[bytes] = []
+    for peers in (
+        [peer for peer in kept if peer in named],
+        _by_metrics(pin, others & named, metrics),
+        [peer for peer in kept if peer not in named],
+    ):
+        chosen += _spread(peers, chosen, metrics)[: most - len(chosen)]
+    if needed > 0 and len(chosen) < most:
+        chosen += best_candidates(pin, chosen, others - named, metrics, rank)[: most - len(chosen)]
+        if len(chosen) < least:
             raise NotEnoughPeers(
-                f"the pin needs {needed} more holders, but the allocator accepted only {accepted} of "
-                f"{len(others)} candidates"
+                f"the pin needs {needed} more holders, but the allocator accepted only "
+                f"{len(chosen) - len(kept)} of {len(others)} candidates"
             )
-    return (*kept, *[*named, *unnamed][:missing])
+    return tuple(dict.fromkeys([*(peer for peer in kept if peer in chosen), *chosen]))
+
+
+def best_candidates(
+    pin: Pin, holders: Sequence[bytes], others: Iterable[bytes], metrics: Metrics, rank: Rank | None
+) -> Sequence[bytes]:
+    """Return those of the able ``others`` that may join the ``holders`` of ``pin``, the best first.
+
+    Raises ``NotEnoughPeers`` if ``rank`` fails.
+    """
+    ordered = _spread(_by_metrics(pin, others, metrics), holders, metrics)
+    return rank(pin, holders, ordered) if rank and ordered else ordered
+
+
+def crowding(peer: bytes, holders: Iterable[bytes], metrics: Metrics) -> list[int]:
+    """Count the ``holders`` in the group of ``peer``, for each level of groups from the widest one."""
+    counts = []
+    for metric in metrics.values():
+        own = metric.get(peer)
+        if own is None or not own.is_partitionable:
+            break
+        holders = [each for each in holders if each in metric and metric[each].value == own.value]
+        if not holders:
+            break
+        counts.append(len(holders))
+    return counts
+
+
+def _spread(peers: Iterable[bytes], holders: Iterable[bytes], metrics: Metrics) -> list[bytes]:
+    """Order ``peers`` so that each is from a group with the fewest holders so far. Ties keep their order."""
+    waiting: dict[tuple[str, ...], deque[tuple[int, bytes]]] = {}
+    for place, peer in enumerate(peers):
+        group = tuple(m[peer].value for m in metrics.values() if m[peer].is_partitionable)
+        waiting.setdefault(group, deque()).append((place, peer))
+    holders, ordered = list(holders), list[bytes]()
+    while len(queues := [queue for queue in waiting.values() if queue]) > 1:
+        best = min(queues, key=lambda q: (crowding(q[0][1], holders + ordered, metrics), q[0][0]))
+        ordered.append(best.popleft()[1])
+    return ordered + [peer for queue in queues for _, peer in queue]
+
+
+def _by_metrics(pin: Pin, peers: Iterable[bytes], metrics: Metrics) -> Iterable[bytes]:
+    # The hash decides between equal peers, and spreads the pins. Go chooses at random.
+    shuffled = sorted(peers, key=lambda peer: hashlib.sha256(pin.cid + peer).digest())
+    return _best_first(shuffled, list(metrics.values()))
 
 
 def _best_first(

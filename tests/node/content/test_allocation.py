@@ -75,16 +75,56 @@ def _choose(vector: dict[str, Any]) -> list[str]:
     return [peer.decode() for peer in chosen]
 
 
-def test_allocations_are_those_of_go() -> None:
+def _merit(vector: dict[str, Any], peers: list[str]) -> tuple[int, int]:
+    """Return a higher value for more named holders, and then for fewer holders that share a group."""
+    groups = Counter(vector["tag:group"].get(peer) for peer in peers)
+    return len(set(peers) & set(vector["user_allocations"])), -sum(n * n for n in groups.values())
+
+
+def test_allocations_are_those_of_go_unless_it_ignores_a_name_or_a_group() -> None:
     vectors = [vector for vector in VECTORS_OF_GO if "error" not in vector]
-    assert 100 == len(vectors)
+    better = 0
     for vector in vectors:
-        chosen = _choose(vector)
-        if vector.get("unchanged"):
-            assert vector["current_allocations"] == chosen, vector
-        else:
-            kept = vector["kept_number"]  # Go keeps current peers in any order.
-            assert (vector["kept"], vector["new"]) == (sorted(chosen[:kept]), chosen[kept:]), vector
+        chosen, is_unchanged = _choose(vector), vector.get("unchanged")
+        of_go = vector["current_allocations"] if is_unchanged else vector["kept"] + vector["new"]
+        if set(chosen) != set(of_go):
+            better += 1
+            assert _merit(vector, chosen) > _merit(vector, of_go), vector
+        elif is_unchanged or not (vector["kept"] or vector["user_allocations"]):
+            assert of_go == chosen, vector
+        else:  # Go keeps current peers in any order.
+            assert vector["kept"] == sorted(chosen[: vector["kept_number"]]), vector
+
+    assert (100, 13) == (len(vectors), better)
+
+
+@pytest.mark.parametrize(
+    ("count", "current", "named", "expected"),
+    [
+        pytest.param(2, (), (), (A, C), id="new pin"),
+        pytest.param(2, (B,), (), (B, C), id="kept holder"),
+        pytest.param(2, (), (B,), (B, C), id="named holder"),
+        pytest.param(2, (A, B, D), (), (A, D), id="lower factor"),
+        pytest.param(2, (A, C), (D,), (A, D), id="named holder replaces one of its group"),
+        pytest.param(2, (A, C), (A, B), (A, B), id="names override groups"),
+        pytest.param(1, (A,), (D,), (D,), id="move"),
+        pytest.param(1, (D, A), (D,), (D,), id="repeated move"),
+        pytest.param(1, (D,), (A, D), (D,), id="more names than holders"),
+        pytest.param(1, (A,), (b"down",), (A,), id="named peer takes no pins"),
+    ],
+)
+def test_names_and_groups_count_for_every_holder(count, current, named, expected) -> None:
+    metrics = _metrics({A: 4, B: 3, C: 2, D: 1}, {A: "east", B: "east", C: "west", D: "west"})
+
+    assert expected == choose_allocations(_pin(count, count, named=named), current, metrics)
+
+
+def test_second_level_of_groups_counts_for_a_kept_holder() -> None:
+    racks = _metrics({}, {A: "1", B: "1", C: "2"})["tag:group"]
+    regions = _free_space({A: 3, B: 2, C: 1})
+    metrics = {"region": regions["tag:group"], "rack": racks, "freespace": regions["freespace"]}
+
+    assert (A, C) == choose_allocations(_pin(2, 2), [A], metrics)
 
 
 def test_errors_are_those_of_go() -> None:

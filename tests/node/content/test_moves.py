@@ -51,6 +51,9 @@ def _commits(member: Member) -> list[list[object]]:
         pytest.param(_pin(-1), _pin(1), [OWN, OTHER, THIRD], id="everywhere before"),
         pytest.param(_pin(1, THIRD), _pin(1), [OWN, THIRD], id="full holder"),
         pytest.param(_pin(1, OTHER), _pin(1, OWN), [OWN, OTHER], id="imported allocations"),
+        pytest.param(
+            _pin(1, OTHER), _pin(1, user_allocations=(OWN.multihash,)), [OWN, OTHER], id="named"
+        ),
         pytest.param(_pin(1, OTHER), _pin(1, pin_update=NEW_CID), [OWN, OTHER], id="update"),
     ],
 )
