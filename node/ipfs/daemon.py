@@ -24,9 +24,10 @@ from node import limits
 from node.config.peer_multiaddr import with_one_peer_id
 from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.blocks import BlockCommands, RemovedBlock, RepoStat
+from node.ipfs.blocks import RemovedBlock, RepoStat
 from node.ipfs.commands import checked, http_client, ignore, short_question
 from node.ipfs.http_client import HTTPClient, Query
+from node.ipfs.integrity import IntegrityCommands
 from node.rpc.peer_description import IPFSDescription
 from pinstate import base32
 from pinstate.cid import cid_text, cid_texts, parse_cid
@@ -72,7 +73,7 @@ class NoProviderError(IPFSError):
     """No connected IPFS peer provides the content at the moment."""
 
 
-class IPFSDaemon(BlockCommands):
+class IPFSDaemon(IntegrityCommands):
     """The HTTP API of one IPFS daemon.
 
     Every method raises ``IPFSUnavailable`` if the daemon does not answer, and ``IPFSError`` if it

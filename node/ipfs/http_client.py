@@ -8,6 +8,7 @@ output is read.
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import (
     AsyncIterable,
     AsyncIterator,
@@ -34,6 +35,7 @@ Query: TypeAlias = Mapping[str, object]
 """Arguments of a command. A list is sent as several arguments with the same name."""
 
 _READ_BYTES: Final = 64 * 1024
+_LONG_READ_BYTES: Final = 1024 * 1024
 _OK: Final = 200
 _JSON_OBJECTS: Final = msgspec.json.Decoder(dict[str, Any])
 
@@ -89,10 +91,15 @@ class HTTPClient:
             await exchange.send(self._head(command, query, headers) + body)
             yield exchange
 
-    async def read(self, command: str, query: Query, *, timeout_s: float) -> bytes:
-        """Run a ``command`` that answers with raw data. Raises the errors of :meth:`post`."""
+    async def read(
+        self, command: str, query: Query, *, timeout_s: float, keep_bytes: int | None = None
+    ) -> bytes:
+        """Run a ``command`` that answers with raw data. Raises the errors of :meth:`post`.
+
+        With ``keep_bytes``, the answer may have any size. All of it is read, and its start is returned.
+        """
         async with self.post(command, query, timeout_s=timeout_s) as exchange:
-            return await exchange.read()
+            return await exchange.read(keep_bytes)
 
     async def post_each(
         self, command: str, queries: Sequence[Query], *, timeout_s: float
@@ -175,6 +182,7 @@ class Exchange:
         self._parser = HttpResponseParser(self)
         self._unparsed = bytearray()
         self._body = bytearray()
+        self._keep_bytes = sys.maxsize
         self._status = 0
         self._keeps_alive = True
         self._stream_error = ""
@@ -249,8 +257,10 @@ class Exchange:
                 return self._errors
             await self._receive()
 
-    async def read(self) -> bytes:
-        """Return the whole body of the response, which need not be JSON."""
+    async def read(self, keep_bytes: int | None = None) -> bytes:
+        """Return the body of the response, which need not be JSON, or its first ``keep_bytes``."""
+        if keep_bytes is not None:
+            self._keep_bytes = keep_bytes
         while True:
             self._parse()
             self._check()
@@ -258,11 +268,12 @@ class Exchange:
                 # The parser and this object refer to each other, so they are freed late.
                 body, self._body = self._body, bytearray()
                 return bytes(body[:-1])  # on_message_complete appended a line end.
-            await self._receive()
+            is_long = len(self._body) > _READ_BYTES
+            await self._receive(_LONG_READ_BYTES if is_long else _READ_BYTES)
 
-    async def _receive(self) -> None:
+    async def _receive(self, most_bytes: int = _READ_BYTES) -> None:
         with _reported(), trio.fail_after(self._timeout_s):
-            data = await self._stream.receive_some(_READ_BYTES)
+            data = await self._stream.receive_some(most_bytes)
             if not data:
                 raise ConnectionResetError("it closed the connection")
             self._unparsed += data
@@ -304,7 +315,8 @@ class Exchange:
         self._status = self._parser.get_status_code()
 
     def on_body(self, body: bytes) -> None:
-        self._body += body
+        if (room_bytes := self._keep_bytes - len(self._body)) > 0:
+            self._body += body[:room_bytes]
 
     def on_message_complete(self) -> None:
         self._body += b"\n"

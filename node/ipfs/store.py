@@ -79,6 +79,7 @@ class StoreConnector(IPFSDaemon):
     """Keeps pins in a store. Commands about blocks and paths go to the IPFS daemon, if there is one."""
 
     is_store = True
+    can_verify = False
 
     @classmethod
     @asynccontextmanager

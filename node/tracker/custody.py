@@ -16,7 +16,7 @@ Invariants:
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Final
@@ -28,6 +28,7 @@ from node import limits
 from node.errors import IPFSError
 from node.ipfs.daemon import HeldPin, IPFSDaemon, NoProviderError
 from node.pinlist.owner_mark import NAME_PREFIX
+from node.tracker.damage import Damage
 from node.tracker.histories import Histories, UploadHolds, mode_of
 from node.tracker.record import Entry, PinRecord
 from pinstate.cid import cid_text
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
     from node.consensus import Consensus
 
 _UNPIN_DISABLED: Final = "unpin_disable is set on this peer"
+_MAX_MADE_PINS: Final = 16_384
 
 
 class Custody:
@@ -61,6 +63,11 @@ class Custody:
         self.histories = Histories(
             consensus, ipfs, self._holds, pinset=pinset, review=review, clock=clock
         )
+        self.damage = Damage(clock)
+        self.on_change: Callable[[bytes], None] = lambda _cid: None
+        """Called with a CID whose pin on the daemon was made or removed."""
+        self.made: OrderedDict[bytes, None] = OrderedDict()
+        """Recent pins that the daemon did not have before. It has just found each of their blocks."""
         self._locks: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
 
     @property
@@ -139,6 +146,18 @@ class Custody:
                 origins=pin.origins or (),
                 progress=progress,
             )
+            self._note_made(pin.cid)
+
+    def _note_made(self, cid: bytes) -> None:
+        self.made[cid] = None
+        if len(self.made) > _MAX_MADE_PINS:
+            self.made.popitem(last=False)
+        self.on_change(cid)
+
+    def note_write(self, cid: bytes) -> None:
+        """Note a write of the pin of ``cid``. The pin that an upload has made for that write stays new."""
+        if cid not in self._holds.running:
+            self.made.pop(cid, None)
 
     def may_batch(self, pin: Pin) -> bool:
         """Tell whether :meth:`pin_present` takes ``pin``.
@@ -170,6 +189,7 @@ class Custody:
             if new := [cid for cid in free if cid not in held]:
                 await self._record.add(new, PinMode.RECURSIVE, is_named=True, is_upload=False)
                 for cid in await self._ipfs.pin_present(new, name=self.histories.pin_name):
+                    self._note_made(cid)
                     stored(cid)
 
     async def _claim(self, cid: bytes, mode: PinMode, held: HeldPin | None) -> str:
@@ -215,6 +235,9 @@ class Custody:
     async def _remove(self, entry: Entry, held: HeldPin | None) -> None:
         if held is not None and _is_ours(entry, held):
             await self._ipfs.unpin(entry.cid)
+        self.made.pop(entry.cid, None)
+        self.on_change(entry.cid)
+        await self.damage.give_up(entry.cid)
         await self._record.remove(entry.cid)
 
     def why_it_stays(self, cid: bytes, held: HeldPin) -> str:
@@ -270,11 +293,13 @@ class Custody:
         async with self._lock(cid):
             held = await self._ipfs.held(cid)
             if held is not None and held.mode is PinMode.RECURSIVE:
+                self.made.pop(cid, None)
                 await self._record.set_upload(cid, is_upload=True)
                 return
             name = await self._claim(cid, PinMode.RECURSIVE, held)
             depth = DEPTH_OF_MODE[PinMode.RECURSIVE]
             await self._ipfs.pin(cid, max_depth=depth, name=name, is_offline=True)
+            self._note_made(cid)
 
     def is_kept(self, cid: bytes) -> bool:
         """Tell whether an upload needs the pin of ``cid``."""

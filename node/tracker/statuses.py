@@ -21,6 +21,7 @@ from node.rpc.peer_description import IPFSDescription
 from node.tracker import limits
 from node.tracker.comparisons import Comparisons
 from node.tracker.custody import Custody, covers
+from node.tracker.damage import Mark
 from node.tracker.histories import AFTER_ALL_CIDS
 from node.tracker.interface import QUEUED, USUAL, PinInfo, TrackerStatus
 from node.tracker.operations import Operation
@@ -29,6 +30,7 @@ from node.tracker.share import Share
 from pinstate.pin import Pin, PinType
 from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
+from raft_over_libp2p.errors import StorageError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -88,6 +90,29 @@ class Statuses:
 
     async def status(self, cid: bytes) -> PinInfo:
         """Return the status of ``cid``. If it depends on the daemon, ask the daemon."""
+        info = await self._status(cid)
+        if info.status == TrackerStatus.PINNED and not self._custody.damage.is_open:
+            error = "the record of pins is not open"
+            return replace(info, status=TrackerStatus.CLUSTER_ERROR, error=error)
+        return self.with_damage(info)
+
+    def with_damage(self, info: PinInfo) -> PinInfo:
+        """Return ``info``, unless the copy is damaged or suspect."""
+        try:
+            return self._with_mark(info, self._custody.damage.get(info.cid))
+        except StorageError as error:
+            return replace(info, status=TrackerStatus.CLUSTER_ERROR, error=str(error))
+
+    def _with_mark(self, info: PinInfo, mark: Mark | None) -> PinInfo:
+        if mark is None or self._share.wanted(info.cid) is None:
+            return info
+        if mark.error:
+            return replace(info, status=TrackerStatus.PIN_ERROR, error=mark.error, since=mark.since)
+        if info.status == TrackerStatus.PINNED:
+            return replace(info, status=TrackerStatus.PINNING, since=mark.since)
+        return info
+
+    async def _status(self, cid: bytes) -> PinInfo:
         pin = self._share.catch_up().get(cid)
         held, outage = None, self.outage
         before = self._operations.get(cid)
@@ -178,15 +203,18 @@ class Statuses:
         self, wanted: TrackerStatus, after: bytes, scan: _Scan | None, outage: str
     ) -> tuple[list[PinInfo], bytes]:
         """Return statuses of CIDs that follow ``after``, and the CID up to which that is all."""
-        lost = self._comparisons.lost
+        lost, damage = self._comparisons.lost, self._custody.damage
         others = self._operations.after(after, with_queued=bool(wanted & QUEUED))
         if wanted & _OF_MISSING_PINS:
             others = sorted({*others, *lost.after(after)})
+        if damage:
+            others = sorted({*others, *damage.after(after)})
         most = min(_SCAN_PINS, limits.PAGE_PINS)
         last = others[most - 1] if len(others) >= most else AFTER_ALL_CIDS
         values, last = scan.take(after, last) if scan else ({}, last)
         cids = sorted({*values, *(cid for cid in others if cid <= last)})
         operations, lacking = self._operations.among(cids), lost.among(cids)
+        marks = damage.among(cids)
         state, infos = self._share.state, []
         if scan is None or scan.state is not state:
             values = {}
@@ -194,7 +222,8 @@ class Statuses:
             pin = decode_pin(values[cid], cid) if cid in values else state.get(cid)
             operation = operations.get(cid)
             is_held = not outage and (operation.is_held if operation else cid not in lacking)
-            infos.append(self.info(cid, pin, operation, is_held=is_held, outage=outage))
+            info = self.info(cid, pin, operation, is_held=is_held, outage=outage)
+            infos.append(self._with_mark(info, marks.get(cid)))
         mask = int(wanted)
         return [info for info in infos if mask & int(info.status)], last
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing
 from pathlib import Path
 from time import time_ns
@@ -21,6 +21,8 @@ from node.tracker.queues import Operations
 from node.tracker.releases import Witnesses
 from node.tracker.share import Share
 from node.tracker.statuses import Statuses
+from node.tracker.verification import Finding, Verification
+from node.tracker.verifier import Verifier
 from node.tracker.workers import Workers
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
@@ -100,10 +102,17 @@ class IPFSTracker:
             statuses=self._statuses,
             workers=self._workers,
         )
+        self.damage = self.custody.damage
+        self._verifier = Verifier(ipfs, self._share, self.damage)
+        self.custody.on_change = self._verifier.forget
+        self._watch.on_stop += [self._verifier.forget_all, self.custody.made.clear]
 
     @property
     def failures(self) -> tuple[int, str]:
-        return self._operations.failures
+        count, error = self._operations.failures
+        if self.damage.damaged_count:
+            return count + self.damage.damaged_count, self.damage.latest_error
+        return count, error
 
     @property
     def outage(self) -> str:
@@ -136,11 +145,14 @@ class IPFSTracker:
         try:
             async with AsyncExitStack() as stack:
                 await self._open_record(stack)
+                self.damage.open(self.custody.histories.record)
+                stack.callback(self.damage.close)
                 nursery = await stack.enter_async_context(trio.open_nursery())
                 nursery.start_soon(self._comparisons.run)  # Statuses need it before the first sync.
                 if await self._get_ready():
                     nursery.start_soon(self._watch.run)
                     nursery.start_soon(self._workers.run)
+                    nursery.start_soon(self._verifier.run)
                     async for change in changes:
                         self._follow(change)
                 nursery.cancel_scope.cancel()
@@ -237,7 +249,32 @@ class IPFSTracker:
 
     def _retry(self, cid: bytes) -> PinInfo:
         self._workers.plan(cid, self._share.wanted(cid))
-        return self._statuses.info(cid, self._share.state.get(cid), self._operations.get(cid))
+        info = self._statuses.info(cid, self._share.state.get(cid), self._operations.get(cid))
+        return self._statuses.with_damage(info)
+
+    # -- what ``Verifies`` asks for
+
+    async def verify(
+        self, cids: Sequence[bytes], *, max_age_s: float, wait_s: float, heals: bool = True
+    ) -> Mapping[bytes, Verification]:
+        """See ``Verifies.verify``."""
+        if not self._ipfs.can_verify:
+            return dict.fromkeys(cids, Verification(Finding.UNSUPPORTED))
+        del heals
+        since = trio.current_time() - max_age_s
+        self._catch_up()
+        results = {cid: self._verifier.poll(cid, since) for cid in cids}
+        with trio.move_on_after(wait_s):
+            for cid, result in results.items():
+                results[cid] = result or await self._verifier.result(cid, since)
+        results = {cid: r or self._verifier.poll(cid, since) for cid, r in results.items()}
+        pending = Verification(Finding.PENDING)
+        return {cid: r.verification if r else pending for cid, r in results.items()}
+
+    def has_made(self, cid: bytes) -> bool:
+        """See ``Verifies.has_made``."""
+        self._catch_up()
+        return cid in self.custody.made
 
     # -- following the pinset
 
@@ -252,12 +289,14 @@ class IPFSTracker:
         self._share.state = change.state
         if change.ops is None:
             self._comparisons.doubt()
+            self.custody.made.clear()
             self._workers.plan_running()
             return
         wanted: dict[bytes, Pin | None] = {}
         for op in change.ops:
             if op.type in _PIN_TYPES:
                 is_wanted = op.type == LogOpType.PIN and self._share.contains(op.subject)
+                self.custody.note_write(op.subject.cid)
                 wanted[op.subject.cid] = op.subject if is_wanted else None
         self._workers.plan_changed(wanted)
 

@@ -15,6 +15,7 @@ from urllib.parse import parse_qs
 import trio
 
 from node.config.settings import IPFSConfig
+from node.ipfs.car import Block, encode_header, encode_section
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.http_client import HTTPClient
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
@@ -35,7 +36,9 @@ CONFIG = IPFSConfig(
 
 
 Query: TypeAlias = dict[str, list[str]]
-Answer: TypeAlias = dict[str, object]
+Answer: TypeAlias = dict[str, object] | bytes
+
+_WHOLE = b"stands for the data of any block"
 
 
 class Refused(Exception):
@@ -56,6 +59,13 @@ class FakeIPFS:
     """Content that no IPFS peer provides."""
     incomplete: set[bytes] = field(default_factory=set)
     """Those of ``missing`` whose root block is there."""
+    data: dict[bytes, bytes] = field(default_factory=dict)
+    """The blocks that can be read. Others give an error, or ``stand_in``."""
+    stand_in: bytes = b""
+    torn: set[bytes] = field(default_factory=set)
+    """Content whose root block has a wrong hash."""
+    export_s: dict[bytes, float] = field(default_factory=dict)
+    """How long it takes to read all blocks of a CID."""
     unpinnable: set[bytes] = field(default_factory=set)
     """Content that is malformed."""
     is_down: bool = False
@@ -137,17 +147,33 @@ class FakeIPFS:
         yield {"Peers": [{"Peer": PEER_IDS[1], "Addr": "/ip4/10.0.0.2/tcp/4001"}]}
 
     async def _block_get(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
-        while parse_cid(query["arg"][0]) in self.missing:  # noqa: ASYNC110 - tests change a set
+        cid = parse_cid(query["arg"][0])
+        while "offline" not in query and cid in self.missing:  # noqa: ASYNC110 - tests change a set
             await trio.sleep(0.5)
-        yield {}
+        yield self._read(cid)
+
+    async def _dag_export(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
+        cid = parse_cid(query["arg"][0])
+        yield encode_header(cid)
+        await trio.sleep(self.export_s.get(cid, 0))
+        yield encode_section(Block(cid, self._read(cid)))
+
+    def _read(self, cid: bytes) -> bytes:
+        if cid in self.missing:
+            raise Refused(f"block was not found locally (offline): could not find {cid_text(cid)}")
+        if not (cid in self.data or self.stand_in):
+            raise Refused("the fake daemon does not know the data of this block")
+        return b"torn" if cid in self.torn else self.data.get(cid, self.stand_in)
 
     async def _block_put(self, _query: Query, body: bytes) -> AsyncGenerator[Answer]:
         for _, data in _files_in(body):
             self.blocks.add(raw_sha256_cid(data))
+            self.data[raw_sha256_cid(data)] = data
             yield {"Key": cid_text(raw_sha256_cid(data)), "Size": len(data)}
 
     async def _add(self, _query: Query, body: bytes) -> AsyncGenerator[Answer]:
         for name, data in _files_in(body):
+            self.data[raw_sha256_cid(data)] = data
             yield {"Name": name, "Hash": cid_text(raw_sha256_cid(data)), "Size": str(len(data))}
 
     async def _pin_ls(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
@@ -162,11 +188,13 @@ class FakeIPFS:
                     "Type": mode.name.lower(),
                     "Name": self.names.get(cid, ""),
                 }
-        elif self.pinned.get(parse_cid(query["arg"][0])) is mode:
-            name = self.names.get(parse_cid(query["arg"][0]), "")
-            yield {"Keys": {query["arg"][0]: {"Type": mode.name.lower(), "Name": name}}}
         else:
-            raise Refused(f"path '{query['arg'][0]}' is not pinned")
+            keys = {}
+            for text in query["arg"]:
+                if self.pinned.get(cid := parse_cid(text)) is not mode:
+                    raise Refused(f"path '{text}' is not pinned")
+                keys[text] = {"Type": mode.name.lower(), "Name": self.names.get(cid, "")}
+            yield {"Keys": keys}
 
     async def _pin_rm(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
         with trio.CancelScope(shield=True):
@@ -281,7 +309,8 @@ class _Connection:
         try:
             async with aclosing(self._ipfs.answer(command, query, body)) as answers:
                 async for answer in answers:
-                    line = json.dumps(answer).encode() + b"\n"
+                    is_raw = isinstance(answer, bytes)
+                    line = answer if is_raw else json.dumps(answer).encode() + b"\n"
                     head = b"" if is_begun else _HEAD
                     is_begun = True
                     await self._stream.send_all(head + b"%x\r\n%b\r\n" % (len(line), line))
@@ -313,12 +342,18 @@ def socket_streams() -> tuple[trio.SocketStream, trio.SocketStream]:
     return trio.SocketStream(ours), trio.SocketStream(theirs)
 
 
+class _Client(IPFSDaemon):
+    async def is_intact(self, cid: bytes, data: bytes) -> bool:
+        """Accept ``_WHOLE``, because the fake daemon knows only the CIDs of its content."""
+        return data == _WHOLE or await super().is_intact(cid, data)
+
+
 @asynccontextmanager
 async def fake_ipfs(**config: object) -> AsyncIterator[tuple[FakeIPFS, IPFSDaemon]]:
     """Run a fake daemon, and yield it with a client of it."""
     async with trio.open_nursery() as nursery:
-        fake = FakeIPFS(nursery)
+        fake = FakeIPFS(nursery, stand_in=_WHOLE)
         http = HTTPClient(fake.connect, "localhost")
         with closing(http):
-            yield fake, IPFSDaemon(http, replace(CONFIG, **config))  # type: ignore[arg-type]
+            yield fake, _Client(http, replace(CONFIG, **config))  # type: ignore[arg-type]
         nursery.cancel_scope.cancel()

@@ -190,6 +190,7 @@ async def running(
     async with fake_ipfs(**ipfs_config) as (fake, client), trio.open_nursery() as nursery:
         if ipfs is not None:
             fake.pinned, fake.names, fake.peer_id = ipfs.pinned, ipfs.names, ipfs.peer_id
+            fake.torn = ipfs.torn
         consensus, holders = FakeConsensus(PinState(pins), known_history=history), FakeHolders()
         consensus.is_ready.set()
         tracker = IPFSTracker(

@@ -1,0 +1,151 @@
+"""The commands of an IPFS daemon that find missing and altered blocks.
+
+Kubo 0.42 behaves as follows:
+
+- ``dag/export`` checks the hash of each block except the root. An empty root is a valid node without
+  links, and an altered root may link to blocks that never existed.
+- ``dag/export`` decodes a block before it checks the hash. So an altered block can cause any error.
+- ``block/get`` checks no hash.
+
+So an error of an export only names a suspect. A block is faulty only if a read of its own shows that.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.blocks import BlockCommands, codec_and_multihash, hash_of
+from node.ipfs.car import MAX_BLOCK_BYTES, MAX_HEADER_BYTES
+from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
+
+_HASH_NAMES: Final[Mapping[int, str]] = {
+    0x11: "sha1", 0x12: "sha256", 0x13: "sha512",
+    0x14: "sha3_512", 0x15: "sha3_384", 0x16: "sha3_256", 0x17: "sha3_224",
+}  # fmt: skip
+"""By multihash code. The daemon computes the hashes of other functions."""
+_IDENTITY: Final = 0x00
+_WRONG_HASH: Final = "block in storage has different hash than requested"
+_FAILED_LINK: Final = re.compile(r'could not load link "(\w+)"')
+# The later alternatives are the errors of a block that `ipfs add --nocopy` left in a file.
+_MISSING: Final = re.compile(
+    r"ipld: could not find|block was not found locally|^open .*: no such file or directory$"
+)
+_ALTERED: Final = re.compile(f"{_WRONG_HASH}|^data in file did not match|^(unexpected )?EOF$")
+
+
+class Flaw(StrEnum):
+    """What is wrong with a block."""
+
+    MISSING = "is missing"
+    ALTERED = "has a wrong hash"
+
+
+class Fault(NamedTuple):
+    """A block that makes a copy damaged."""
+
+    cid: bytes
+    flaw: Flaw
+
+    def __str__(self) -> str:
+        return f"block {cid_text(self.cid)} {self.flaw}"
+
+
+class IntegrityCommands(BlockCommands):
+    """The part of ``IPFSDaemon`` that checks blocks. Nothing here uses the network."""
+
+    can_verify = True
+    """False if :meth:`find_fault` must not be called."""
+
+    async def find_fault(self, root: bytes, *, is_recursive: bool) -> Fault | None:
+        """Read all blocks that a pin of ``root`` covers, and return the first faulty one.
+
+        Raises:
+            IPFSError: a block cannot be read for another reason than damage.
+
+        """
+        if not is_recursive:
+            return await self._first_fault([root])
+        try:
+            start = await self._http.read(
+                "dag/export",
+                {"arg": cid_text(root), "offline": "true"},
+                timeout_s=self._request_timeout_s,
+                keep_bytes=MAX_HEADER_BYTES + MAX_BLOCK_BYTES,
+            )
+        except IPFSUnavailable:
+            raise
+        except IPFSError as error:
+            if fault := await self._first_fault([root, *_failed_link(str(error))]):
+                return fault
+            raise
+        data = _first_block(start, root)
+        if data is not None and await self.is_intact(root, data):
+            return None
+        if fault := await self._first_fault([root]):
+            return fault
+        raise IPFSError("the IPFS daemon's export does not begin with the root block")
+
+    async def _first_fault(self, cids: Sequence[bytes]) -> Fault | None:
+        for cid in cids:
+            if isinstance(found := await self.read_checked(cid), Flaw):
+                return Fault(cid, found)
+        return None
+
+    async def read_checked(self, cid: bytes) -> bytes | Flaw:
+        """Return the data of a block if it has the right hash, and otherwise what is wrong with it."""
+        try:
+            data = await self.get_block(cid)
+        except IPFSUnavailable:
+            raise
+        except IPFSError as error:
+            if _MISSING.search(str(error)):
+                return Flaw.MISSING
+            if _ALTERED.search(str(error)):
+                return Flaw.ALTERED
+            raise
+        return data if await self.is_intact(cid, data) else Flaw.ALTERED
+
+    async def is_intact(self, cid: bytes, data: bytes) -> bool:
+        """Tell whether ``data`` has the hash in ``cid``.
+
+        For an unusual hash function, the daemon stores ``data`` under its true hash, without a pin.
+        """
+        code, digest_bytes = hash_of(cid)
+        multihash = codec_and_multihash(cid)[1]
+        expected = multihash[len(multihash) - digest_bytes :]
+        if code == _IDENTITY:
+            return data == expected
+        if name := _HASH_NAMES.get(code):
+            return hashlib.new(name, data).digest()[:digest_bytes] == expected
+        return await self.put_like(cid, data) == [cid]
+
+    async def are_pinned(self, cids: Sequence[bytes]) -> bool:
+        """Tell with one call whether all ``cids`` are pinned recursively. False if in doubt."""
+        texts = cid_texts(cids)
+        with suppress(IPFSError):
+            query = {"arg": texts, "type": "recursive"}
+            return await self._ask("pin/ls", query, lambda a: a["Keys"].keys() >= set(texts))
+        return False
+
+
+def _failed_link(error: str) -> list[bytes]:
+    """Return the block at which an export stopped. The path before it may contain any text."""
+    with suppress(ValueError):
+        return [parse_cid(text) for text in _FAILED_LINK.findall(error)[-1:]]
+    return []
+
+
+def _first_block(car: bytes, cid: bytes) -> bytes | None:
+    """Return the data of the first block in the start of a CAR, if that block is ``cid`` and complete."""
+    with suppress(ValueError):
+        header_bytes, start = read_varint(car, 0)
+        section_bytes, start = read_varint(car, start + header_bytes)
+        if car.startswith(cid, start) and start + section_bytes <= len(car):
+            return car[start + len(cid) : start + section_bytes]
+    return None

@@ -1,0 +1,270 @@
+"""Verifies the copies of this peer, a few at a time, and remembers the results.
+
+Invariants:
+
+1. A CID has at most one verification at a time, so a later result always comes from a later start.
+2. Damage is marked before anybody gets the result, and only if the daemon still has the pin then.
+3. No result outlives a stop of the daemon, or a pin or unpin of its CID.
+4. A verification that takes longer than ``_SMALL_S`` leaves the places of the small ones.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import OrderedDict
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final
+from weakref import WeakValueDictionary
+
+import trio
+
+from node.errors import IPFSError
+from node.ipfs.daemon import IPFSDaemon, short_question
+from node.ipfs.integrity import Fault
+from node.tracker.damage import Damage
+from node.tracker.share import Share
+from node.tracker.verification import DAMAGED, Finding, Verification
+from pinstate.pin import PinMode
+from raft_over_libp2p.errors import StorageError
+
+_SMALL_AT_ONCE: Final = 8
+_LARGE_AT_ONCE: Final = 4
+_SMALL_S: Final = 1.0
+_MAX_JOBS: Final = 16_384
+"""Verifications that wait or run. A caller gets PENDING for further ones, and asks again."""
+_MAX_RESULTS: Final = 32_768
+_ASKED_AT_ONCE: Final = 128
+"""CIDs in one question about their pins."""
+_FAILURE_KEPT_S: Final = 1.0
+"""How long NOT_CHECKED is repeated after a caller got it. A later caller causes a new attempt."""
+_SHARED_S: Final = 10.0
+"""New damage voids the results that are older than this. Callers have yet to collect the others."""
+_NO_PIN: Final = "the IPFS daemon has no pin of it"
+
+
+@dataclass(slots=True)
+class Result:
+    """A finished verification."""
+
+    began_at: float
+    is_recursive: bool
+    verification: Verification
+    fault: Fault | None = None
+    ended_at: float = math.inf
+    expires_at: float = math.inf
+
+
+@dataclass(slots=True, eq=False)
+class _Job:
+    cid: bytes
+    is_pinned: bool = False
+    """Whether the daemon has just confirmed a recursive pin."""
+    began_at: float = math.inf
+    must_repeat: bool = False
+    """Whether a caller needs a verification that begins later than this one."""
+    is_void: bool = False
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+
+
+class _Queue:
+    """Waiting jobs. The newest and the oldest take turns, so a long list buries no single request."""
+
+    def __init__(self) -> None:
+        self._jobs: OrderedDict[_Job, None] = OrderedDict()
+        self._takers = trio.lowlevel.ParkingLot()
+        self._takes_newest = False
+
+    def put(self, job: _Job) -> None:
+        self._jobs[job] = None
+        self._takers.unpark()
+
+    async def take(self, most: int) -> list[_Job]:
+        while not self._jobs:
+            await self._takers.park()
+        self._takes_newest = last = not self._takes_newest
+        return [self._jobs.popitem(last)[0] for _ in range(min(most, len(self._jobs)))]
+
+
+class Verifier:
+    """Runs verifications on request."""
+
+    def __init__(self, ipfs: IPFSDaemon, share: Share, damage: Damage) -> None:
+        self.on_result: Callable[[bytes, Result], None] = lambda _cid, _result: None
+        self._ipfs = ipfs
+        self._share = share
+        self._damage = damage
+        self._jobs: dict[bytes, _Job] = {}
+        self._new, self._small, self._large = _Queue(), _Queue(), _Queue()
+        self._large_places = trio.Semaphore(_LARGE_AT_ONCE)
+        self._results: OrderedDict[bytes, Result] = OrderedDict()
+        self._new_damage_at = -math.inf
+        """Other pins may share the faulty block, so their results are doubted."""
+        self._ends: WeakValueDictionary[bytes, trio.Event] = WeakValueDictionary()
+
+    # -- requests
+
+    def poll(self, cid: bytes, since: float) -> Result | None:
+        """Return the result of a verification that began at ``since`` or later, or else request one."""
+        result, now = self._results.get(cid), trio.current_time()
+        if (
+            result
+            and result.began_at >= since
+            and not (result.verification.finding is Finding.WHOLE and self._is_doubted(result))
+            and now < result.expires_at
+            and result.is_recursive == self.is_recursive(cid)
+        ):
+            if result.verification.finding is Finding.NOT_CHECKED:
+                result.expires_at = min(result.expires_at, now + _FAILURE_KEPT_S)
+            return result
+        if job := self._jobs.get(cid):
+            job.must_repeat |= job.began_at < since
+        elif len(self._jobs) < _MAX_JOBS:
+            self._add(cid)
+        return None
+
+    def _is_doubted(self, result: Result) -> bool:
+        return result.ended_at + _SHARED_S < self._new_damage_at
+
+    async def result(self, cid: bytes, since: float) -> Result:
+        """Wait until :meth:`poll` has a result."""
+        while (result := self.poll(cid, since)) is None:
+            if cid in self._jobs:
+                await self._ends.setdefault(cid, trio.Event()).wait()
+            else:
+                await trio.sleep(_SMALL_S)
+        return result
+
+    def is_recursive(self, cid: bytes) -> bool:
+        """Tell whether the copy of ``cid`` covers more than its root. That of an upload does."""
+        pin = self._share.state.get(cid)
+        return pin is None or bool(pin.max_depth) or self._ipfs.is_store
+
+    def forget(self, cid: bytes) -> None:
+        """Void what was found about ``cid``, because its pin or its blocks have changed."""
+        self._results.pop(cid, None)
+        if job := self._jobs.get(cid):
+            job.is_pinned = False
+            if job.began_at < math.inf:
+                job.must_repeat = job.is_void = True
+                job.scope.cancel()
+
+    def forget_all(self) -> None:
+        """Void all results. A running verification fails by itself if the daemon has stopped."""
+        self._results.clear()
+
+    def _add(self, cid: bytes) -> None:
+        job = self._jobs[cid] = _Job(cid)
+        self._new.put(job)
+
+    # -- running
+
+    async def run(self) -> None:
+        """Verify until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._begin_small, nursery)
+            nursery.start_soon(self._begin_large, nursery)
+            while True:
+                jobs = await self._new.take(_ASKED_AT_ONCE)
+                await self._ask_about_pins([job for job in jobs if self.is_recursive(job.cid)])
+                for job in jobs:
+                    self._small.put(job)
+
+    async def _ask_about_pins(self, jobs: Sequence[_Job]) -> None:
+        """Spare each of ``jobs`` a question of its own, which would double the time of a small pin."""
+        if len(jobs) > 1 and not self._ipfs.is_store:
+            are_pinned = False
+            for job in jobs:
+                job.is_pinned = True  # ``forget`` resets this.
+            with suppress(IPFSError), short_question():
+                are_pinned = await self._ipfs.are_pinned([job.cid for job in jobs])
+            for job in jobs:
+                job.is_pinned &= are_pinned
+
+    async def _begin_small(self, nursery: trio.Nursery) -> None:
+        async def work() -> None:
+            while True:
+                [job] = await self._small.take(1)
+                ended = trio.Event()
+                nursery.start_soon(self._run, job, ended)
+                with trio.move_on_after(_SMALL_S):
+                    await ended.wait()
+                if ended.is_set():
+                    continue
+                if self._large_places.value:
+                    self._large_places.acquire_nowait()
+                    nursery.start_soon(self._hold_large_place, ended)
+                else:
+                    job.scope.cancel()
+                    await ended.wait()
+
+        for _ in range(_SMALL_AT_ONCE):
+            nursery.start_soon(work)
+
+    async def _begin_large(self, nursery: trio.Nursery) -> None:
+        while True:
+            [job] = await self._large.take(1)
+            await self._large_places.acquire()
+            ended = trio.Event()
+            nursery.start_soon(self._run, job, ended)
+            nursery.start_soon(self._hold_large_place, ended)
+
+    async def _hold_large_place(self, ended: trio.Event) -> None:
+        await ended.wait()
+        self._large_places.release()
+
+    async def _run(self, job: _Job, ended: trio.Event) -> None:
+        cid, job.began_at = job.cid, trio.current_time()
+        result = Result(job.began_at, self.is_recursive(cid), Verification(Finding.NOT_CHECKED))
+        with job.scope:
+            try:
+                await self._verify(job, result)
+            except (IPFSError, StorageError) as error:
+                result.verification = Verification(Finding.NOT_CHECKED, str(error))
+        ended.set()
+        result.ended_at = trio.current_time()
+        if job.scope.cancelled_caught and not job.is_void:  # It found no place of a large one.
+            job = self._jobs[cid] = _Job(cid)
+            self._large.put(job)
+            return
+        del self._jobs[cid]
+        if not job.is_void:
+            self._results.pop(cid, None)
+            self._results[cid] = result
+            if len(self._results) > _MAX_RESULTS:
+                self._results.popitem(last=False)
+            self.on_result(cid, result)
+        if job.must_repeat:
+            self._add(cid)
+        if (end := self._ends.pop(cid, None)) is not None:
+            end.set()
+
+    async def _verify(self, job: _Job, result: Result) -> None:
+        cid, damage = job.cid, self._damage
+        if damage.is_full:
+            raise StorageError("the record of pins cannot be written")
+        # A damaged block can keep the daemon from pinning. Such a copy is checked without its pin.
+        is_pinned = job.is_pinned or await self._is_pinned(cid, result)
+        if not (is_pinned or damage.error_of(cid)):
+            raise IPFSError(_NO_PIN)
+        fault = await self._ipfs.find_fault(cid, is_recursive=result.is_recursive)
+        if fault is None:
+            finding = Finding.HEALED if damage.error_of(cid) else Finding.WHOLE
+            await damage.clear(cid)
+            if not is_pinned:
+                raise IPFSError(_NO_PIN)
+            result.verification = Verification(finding)
+            return
+        if not damage.error_of(cid):
+            if not await self._is_pinned(cid, result):  # Its blocks were collected meanwhile.
+                raise IPFSError(_NO_PIN)
+            self._new_damage_at = trio.current_time()
+            await damage.mark(cid, f"{DAMAGED}: {fault}")
+        result.fault = fault
+        result.verification = Verification(Finding.DAMAGED, f"{DAMAGED}: {fault}")
+
+    async def _is_pinned(self, cid: bytes, result: Result) -> bool:
+        with short_question():
+            mode = await self._ipfs.pin_mode(cid)
+        return mode is PinMode.RECURSIVE or (mode is PinMode.DIRECT and not result.is_recursive)
