@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import heapq
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
@@ -82,6 +83,11 @@ class PinState:
         cids = sorted(self._pins)
         for start in range(0, len(cids), PAGE_PINS):
             yield [(cid, self._pins[cid]) for cid in cids[start : start + PAGE_PINS]]
+
+    def page_after(self, cid: bytes) -> Sequence[tuple[bytes, bytes]]:
+        """Return a page like those of :meth:`pages`, with the pins that follow ``cid``. Empty at the end."""
+        cids = heapq.nsmallest(PAGE_PINS, (each for each in self._pins if each > cid))
+        return [(each, self._pins[each]) for each in cids]
 
     def list(self) -> Iterator[Pin]:
         """Yield all pins in the order of their CID bytes."""

@@ -234,26 +234,45 @@ class Version:
 
     def pages(self) -> Iterator[list[tuple[bytes, bytes]]]:
         """Yield the CID and the protobuf form of all pins, in the order of the CIDs."""
-        database, version = self.database, self.head.version
-        checked = database.checked
-        count = crc_sum = born = 0
-        cid = b""
+        count = crc_sum = 0
+        end = (b"", 0)
         while count < self.head.count:
-            page, size_bytes, start = [], 0, (cid, born)
-            with database.rows(_PAGE, *start) as rows:
-                for cid, born, died, crc, value in rows:
-                    size_bytes += len(checked(cid, crc, value))
-                    if type(born) is int and born <= version and (died is None or died > version):
-                        page.append((cid, value))
-                        crc_sum += crc
-                    if size_bytes > limits.PAGE_BYTES:
-                        break
-            count += len(page)
-            is_whole = count < self.head.count or crc_sum == self.head.crc_sum
-            if not (is_whole and type(born) is int and (cid, born) > start):
-                raise database.damaged("it lacks pins")
+            start = end
+            page, page_crc_sum, end = self._page(start)
+            count, crc_sum = count + len(page), crc_sum + page_crc_sum
+            if end == start or (count >= self.head.count and crc_sum != self.head.crc_sum):
+                raise self.database.damaged("it lacks pins")
             if page:
                 yield page
+
+    def pages_after(self, cid: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
+        """Yield the pins that follow ``cid``. Unlike :meth:`pages`, this notices no missing row."""
+        start, end = None, (cid, self.head.version)
+        while end != start:
+            start = end
+            page, _, end = self._page(start)
+            if page:
+                yield page
+
+    def _page(
+        self, start: tuple[bytes, int]
+    ) -> tuple[list[tuple[bytes, bytes]], int, tuple[bytes, int]]:
+        """Return some pins after the row ``start``, the sum of their CRCs, and the last row that was read."""
+        database, version = self.database, self.head.version
+        checked = database.checked
+        page, size_bytes, crc_sum = [], 0, 0
+        cid, born = start
+        with database.rows(_PAGE, *start) as rows:
+            for cid, born, died, crc, value in rows:
+                size_bytes += len(checked(cid, crc, value))
+                if type(born) is int and born <= version and (died is None or died > version):
+                    page.append((cid, value))
+                    crc_sum += crc
+                if size_bytes > limits.PAGE_BYTES:
+                    break
+        if type(born) is not int or (cid, born) < start:
+            raise database.damaged("it lacks pins")
+        return page, crc_sum, (cid, born)
 
 
 def write_head(connection: sqlite3.Connection, head: Head) -> None:

@@ -72,5 +72,8 @@ class _ScratchState(PinState):
     def pages(self) -> Iterator[Sequence[tuple[bytes, bytes]]]:
         return self._stored.pages()
 
+    def page_after(self, cid: bytes) -> Sequence[tuple[bytes, bytes]]:
+        return self._stored.page_after(cid)
+
     def __len__(self) -> int:
         return len(self._stored)

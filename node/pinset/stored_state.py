@@ -94,8 +94,17 @@ class StoredPinState(PinState):
         return (pin for page in self.pages() for pin in page)
 
     def pages(self) -> Iterator[Sequence[tuple[bytes, bytes]]]:
-        changed, start = sorted(self._recent), 0
-        for page in self.version.pages():
+        return self._with_changes(self.version.pages(), sorted(self._recent))
+
+    def page_after(self, cid: bytes) -> Sequence[tuple[bytes, bytes]]:
+        changed = sorted(each for each in self._recent if each > cid)
+        return next(self._with_changes(self.version.pages_after(cid), changed), ())
+
+    def _with_changes(
+        self, pages: Iterable[Sequence[tuple[bytes, bytes]]], changed: Sequence[bytes]
+    ) -> Iterator[Sequence[tuple[bytes, bytes]]]:
+        start = 0
+        for page in pages:
             end = bisect_right(changed, page[-1][0], start)
             yield from self._merged(page, changed[start:end]) if end > start else (page,)
             start = end

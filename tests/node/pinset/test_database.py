@@ -21,6 +21,7 @@ from pinstate.state import PinState
 from raft_over_libp2p.errors import DiskFull, InconsistentState, RaftError, StorageError
 from raft_over_libp2p.oplog import OpFSM
 from tests.node.pinset.random_pins import CIDS
+from tests.node.watched_pins import numbered_pins
 from tests.node.world import PEERS, a_world
 
 PINS = [Pin.of(cid, name=f"pin {n}", timestamp=10**18) for n, cid in enumerate(CIDS)]
@@ -206,3 +207,21 @@ async def test_finished_calls_keep_no_replaced_rows(tmp_path, autojump_clock) ->
 async def _try_pin(peer, timeout_s: float) -> None:
     with suppress(RaftError):
         await peer.raft.apply(LogOp.pin(PINS[0]).encode(), timeout_s=timeout_s)
+
+
+@pytest.mark.parametrize("is_stored", [True, False])
+def test_pages_after_a_cid_continue_the_list(tmp_path, is_stored) -> None:
+    pins = numbered_pins(700)
+    changes = [
+        *map(LogOp.unpin, sorted(pins[:600], key=lambda pin: pin.cid)[:300]),
+        *map(LogOp.pin, pins[550:]),
+    ]
+    with scratch_pinset(tmp_path) as empty:
+        state = PinState(pins[:600])
+        state = (empty.restore(state.snapshot_chunks()) if is_stored else state).apply(changes)
+        walked = []
+        while page := state.page_after(walked[-1][0] if walked else b""):
+            walked += page
+
+        assert [row for page in state.pages() for row in page] == walked
+        assert walked[8:9] == list(state.page_after(walked[7][0])[:1])
