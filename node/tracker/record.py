@@ -7,7 +7,7 @@ from __future__ import annotations
 import logging
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
@@ -66,17 +66,33 @@ _SETUP: Final = """
     CREATE TRIGGER IF NOT EXISTS known_again AFTER INSERT ON pins BEGIN
         DELETE FROM forgotten WHERE cid = new.cid;
     END;
+    -- node.tracker.scrub_record describes the next four tables. Release 0.3 needs "pins" without new columns.
+    CREATE TABLE IF NOT EXISTS scrub (cursor BLOB, time_s REAL, wall_s REAL, is_closed INTEGER);
+    CREATE TABLE IF NOT EXISTS scrub_ranges (last BLOB PRIMARY KEY, checked_at REAL) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS scrub_stored (cid BLOB PRIMARY KEY, stored_at REAL) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS scrub_due (
+        cid BLOB PRIMARY KEY, due_at REAL, checked_at REAL, tries INTEGER, has_failed INTEGER
+    ) WITHOUT ROWID;
+    CREATE INDEX IF NOT EXISTS scrub_due_next ON scrub_due (due_at);
+    CREATE INDEX IF NOT EXISTS scrub_due_oldest ON scrub_due (checked_at);
+    CREATE INDEX IF NOT EXISTS scrub_due_failed ON scrub_due (has_failed) WHERE has_failed;
     -- The table of release 0.2 names no history. That release ignores the new tables.
     CREATE TABLE IF NOT EXISTS pinned (cid BLOB PRIMARY KEY) WITHOUT ROWID;
     INSERT OR IGNORE INTO pins (cid) SELECT cid FROM pinned;
     DELETE FROM pinned;
     COMMIT;
 """
+_NOTE_STORED: Final = {
+    "stored_new": "INSERT ON pins WHEN new.history > 0",
+    "stored_again": "UPDATE OF is_named ON pins",
+    "stored_by_healing": "DELETE ON damaged",
+}
+"""The events that put a CID into ``scrub_stored``. Only :meth:`PinRecord.add` causes the first two."""
 _SELECT: Final = (
     "SELECT cid, history = number, mode, is_named, is_upload, joined_expired FROM pins, history"
 )
 
-_Write: TypeAlias = tuple[str, Sequence[object]]
+Write: TypeAlias = tuple[str, Sequence[object]]
 """A statement and its parameters. A thread that ran a statement for each row would wait for the GIL
 after each of them."""
 
@@ -100,7 +116,8 @@ class Entry(NamedTuple):
 
 @dataclass(slots=True)
 class _Transaction:
-    writes: list[_Write] = field(default_factory=list)
+    writes: list[Write] = field(default_factory=list)
+    is_durable: bool = False
     error: sqlite3.Error | None = None
 
 
@@ -147,6 +164,7 @@ class PinRecord:
         self._is_writing = trio.Lock()
         self._next = _Transaction()
         self._history: History | None = None
+        self._notes_stored = False
         try:
             path.parent.mkdir(mode=0o700, exist_ok=True)
             path.touch(mode=0o600)
@@ -248,10 +266,32 @@ class PinRecord:
         self._history = history
         return not is_same
 
+    async def note_stored(self) -> None:
+        """Put each CID that is added or healed into ``scrub_stored``, until this record is closed."""
+        writes: list[Write] = []
+        for name, event in _NOTE_STORED.items():
+            cid = "old.cid" if event.startswith("DELETE") else "new.cid"
+            trigger = (
+                f"CREATE TEMP TRIGGER IF NOT EXISTS {name} AFTER {event} BEGIN INSERT INTO scrub_stored "
+                f"VALUES ({cid}, NULL) ON CONFLICT (cid) DO UPDATE SET stored_at = NULL; END"
+            )
+            writes.append((trigger, ()))
+        await self.write_all(writes)
+        self._notes_stored = True
+
     async def add(
         self, cids: Sequence[bytes], mode: PinMode, *, is_named: bool, is_upload: bool
     ) -> None:
-        """Record pins of the current history, before they are made."""
+        """Record pins of the current history, before they are made.
+
+        If a power failure undoes this, the scrub knows a new pin by its missing entry. A pin that is
+        fetched again has an entry from earlier, so that transaction is synced.
+        """
+        is_fetched_again = self._notes_stored and self.read(
+            f"SELECT 1 FROM pins WHERE cid IN ({marks(len(cids))}) AND NOT EXISTS "
+            "(SELECT * FROM scrub_stored WHERE cid = pins.cid) LIMIT 1",
+            *cids,
+        )
         await self.write_each(
             "INSERT INTO pins SELECT column1, number, ?, ?, ?, 0 FROM ({cids}), history WHERE true "
             "ON CONFLICT (cid) DO UPDATE SET "
@@ -259,6 +299,7 @@ class PinRecord:
             "is_upload = excluded.is_upload, joined_expired = 0",
             (mode, is_named, is_upload),
             cids,
+            is_durable=bool(is_fetched_again),
         )
 
     async def add_found(self, cids: Sequence[bytes]) -> None:
@@ -301,18 +342,29 @@ class PinRecord:
         await self.write_each(statement, (), cids)
 
     async def write_each(
-        self, statement: str, parameters: Sequence[object], cids: Sequence[bytes]
+        self,
+        statement: str,
+        parameters: Sequence[object],
+        cids: Sequence[bytes],
+        *,
+        is_durable: bool = False,
     ) -> None:
         """Run ``statement`` with a table of ``cids``, at most a few hundred, in place of ``{cids}``."""
         if cids:
-            table = f"VALUES {marks(len(cids), '(?)')}"
-            await self.write(statement.format(cids=table), (*parameters, *cids))
+            await self.write_all([for_each(statement, parameters, cids)], is_durable=is_durable)
 
-    async def write(self, statement: str, parameters: Sequence[object]) -> None:
+    async def write(
+        self, statement: str, parameters: Sequence[object], *, is_durable: bool = False
+    ) -> None:
         """Run ``statement``, and return when its transaction is committed."""
+        await self.write_all([(statement, parameters)], is_durable=is_durable)
+
+    async def write_all(self, writes: Sequence[Write], *, is_durable: bool = False) -> None:
+        """Run ``writes`` in one transaction. With ``is_durable``, no power failure undoes it."""
         await trio.lowlevel.checkpoint_if_cancelled()
         transaction = self._next
-        transaction.writes.append((statement, parameters))
+        transaction.writes += writes
+        transaction.is_durable |= is_durable
         with trio.CancelScope(shield=True):  # A write must not happen after its caller has left.
             async with self._is_writing:
                 if transaction is self._next:
@@ -328,12 +380,20 @@ class PinRecord:
 
     def _commit(self, transaction: _Transaction, applied_index: int) -> None:
         try:
-            with self._writer:
+            with self._syncing() if transaction.is_durable else nullcontext(), self._writer:
                 for statement, parameters in transaction.writes:
                     self._writer.execute(statement, parameters)
                 self._writer.execute("UPDATE history SET applied_index = ?", (applied_index,))
         except sqlite3.Error as error:
             transaction.error = error
+
+    @contextmanager
+    def _syncing(self) -> Iterator[None]:
+        self._writer.execute("PRAGMA synchronous = FULL")
+        try:
+            yield
+        finally:
+            self._writer.execute("PRAGMA synchronous = NORMAL")
 
 
 def has_entries(path: Path) -> bool:
@@ -343,6 +403,11 @@ def has_entries(path: Path) -> bool:
             with closing(sqlite3.connect(path)) as record:
                 return bool(record.execute("SELECT 1 FROM pins LIMIT 1").fetchall())
     return False
+
+
+def for_each(statement: str, parameters: Sequence[object], cids: Sequence[bytes]) -> Write:
+    """Return ``statement`` with a table of ``cids``, which must not be empty, in place of ``{cids}``."""
+    return statement.format(cids=f"VALUES {marks(len(cids), '(?)')}"), (*parameters, *cids)
 
 
 def marks(count: int, mark: str = "?") -> str:
