@@ -76,7 +76,9 @@ def build_ipfs() -> Path:
 
 
 def build_promtool() -> Path:
-    """Return the binary of ``promtool``. See :func:`build_go_program`."""
+    """Return the ``promtool`` on the PATH. Without one, build it, which takes minutes."""
+    if installed := shutil.which("promtool"):
+        return Path(installed)
     return build_go_program("promtool", _PROMTOOL, flags=["-tags=remove_all_sd"])
 
 
