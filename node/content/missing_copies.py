@@ -18,22 +18,16 @@ import trio
 
 from keys.peer_id import PeerID
 from node.consensus.interface import pinset_of
-from node.content.member_trackers import (
-    FAILED,
-    FETCHING,
-    SILENCE_PER_PIN_S,
-    MemberTrackers,
-    has_no_tracker,
-    is_without_ipfs,
-)
-from node.content.pin_survey import CALL_FAILED, Surveyed, is_holder, reason_of
+from node.content.copies import FAILED, FETCHING, has_applied, is_holder, is_outage, is_without_ipfs
+from node.content.member_trackers import SILENCE_PER_PIN_S, MemberTrackers, has_no_tracker
+from node.content.pin_survey import CALL_FAILED, Surveyed, reason_of
 from node.content.status_table import Reports, StatusTable
 from node.content.survey_round import Plan, SurveyRound
 from node.content.surveyor import ALWAYS_FRESH_PINS
 from node.content.unusual import report_of
 from node.pinset.search import PinSearch
 from node.tracker.interface import PinInfo, TrackerStatus
-from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
+from pinstate.pin import PinType
 from pinstate.state import PinState
 
 if TYPE_CHECKING:
@@ -48,12 +42,6 @@ _PROBE_PAUSE_S: Final = 0.2
 _BATCH_PINS: Final = 64
 _LACKING: Final = FAILED | FETCHING
 _MAX_REASON_CHARS: Final = 300
-_NOT_IN_PINSET: Final = (
-    TrackerStatus.UNPINNED
-    | TrackerStatus.UNPIN_QUEUED
-    | TrackerStatus.UNPINNING
-    | TrackerStatus.UNPIN_ERROR
-)
 
 
 class _NotTold(Exception):
@@ -132,22 +120,24 @@ class MissingCopies:
 
     def _lack(self, cid: bytes, reports: Reports) -> Lack:
         members = fetching = 0
-        for number, (_, status, _, error, _, _) in reports.items():
-            if status not in {TrackerStatus.PINNED, TrackerStatus.CLUSTER_ERROR}:
-                bit = self.bits[self._listing[number].peer.multihash]
+        for number, report in reports.items():
+            info = self._listing[number].info(*report)
+            if info.status is not TrackerStatus.PINNED and not is_outage(info):
+                bit = self.bits[info.peer.multihash]
                 members |= bit
-                fetching |= bit if status & FETCHING.value and not error else 0
+                fetching |= bit if info.status & FETCHING and not info.error else 0
         return Lack(cid, members, fetching)
 
     async def _review(self) -> None:
         """Ask again about the first pins that seem lost, and find the members that could not tell."""
         rechecked = Counter[int]()
         for count, (cid, reports) in enumerate(self._table.by_cid(), 1):
-            for number, (_, status, _, error, _, _) in reports.items():
+            for number, report in reports.items():
                 member = self._listing[number]
-                is_lost = status == TrackerStatus.UNEXPECTEDLY_UNPINNED
-                if status == TrackerStatus.CLUSTER_ERROR:
-                    member.failure = member.failure or error or "it could not tell a status"
+                info = member.info(*report)
+                is_lost = info.status is TrackerStatus.UNEXPECTEDLY_UNPINNED
+                if is_outage(info):
+                    member.failure = member.failure or info.error or "it could not tell a status"
                 elif is_lost and not member.failure and rechecked[number] < MAX_RECHECKED_PINS:
                     rechecked[number] += 1
                     await self._ask_again(number, cid)
@@ -161,7 +151,7 @@ class MissingCopies:
         except CALL_FAILED as error:
             member.failure = reason_of(error) or type(error).__name__
             return
-        if info.status is TrackerStatus.CLUSTER_ERROR:
+        if is_outage(info):
             member.failure = info.error or "it could not tell a status"
         self._table.add(number, [report_of(replace(info, cid=cid))])
 
@@ -201,9 +191,10 @@ class MissingCopies:
             nonlocal reason
             while pin := pinset_of(self._consensus).get(cid):
                 info = await self._trackers.status(peer, cid)
-                if info.status is TrackerStatus.CLUSTER_ERROR:
+                if is_outage(info):
                     raise _NotTold(info.error)
-                if _has_applied(info, pin):
+                # The error about a CID on the denylist does not describe the pin.
+                if info.status is TrackerStatus.CLUSTER_ERROR or has_applied(info, pin):
                     return info
                 reason = "it has not applied the latest pins"
                 await trio.sleep(_PROBE_PAUSE_S)
@@ -221,20 +212,3 @@ class MissingCopies:
                     return not is_without_ipfs(info)
             reason = "its pins changed during the count"
         raise _NotTold(reason)
-
-
-def _has_applied(info: PinInfo, pin: Pin) -> bool:
-    """Tell whether the member that reported ``info`` has this version of ``pin``."""
-    theirs = info.pin
-    if info.status & _NOT_IN_PINSET:
-        # A member that gives up a moved pin has one of these statuses, too.
-        return bool(theirs.allocations) and theirs.allocations == pin.allocations
-    # A Go member describes an operation by the version that started it. A program's own tracker
-    # need not describe the pin at all.
-    if info.status & (FETCHING | TrackerStatus.PIN_ERROR) or not (
-        theirs.timestamp or theirs.allocations
-    ):
-        return True
-    return (theirs.allocations or ()) == (pin.allocations or ()) and (
-        (theirs.timestamp or 0) // NANOSECONDS_PER_S == (pin.timestamp or 0) // NANOSECONDS_PER_S
-    )

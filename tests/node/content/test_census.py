@@ -315,6 +315,24 @@ async def test_direct_pins_of_a_go_member_are_not_counted_as_lost(
         assert {"complete": 2} == await cluster.count()
 
 
+async def test_denylisted_cid_of_a_go_member_is_one_missing_copy(autojump_clock) -> None:
+    async with counting() as cluster:
+        for name in ("allowed", "denied"):
+            await cluster.pin("ab", 2, name)
+        go = cluster.trackers[1]
+        status = go.status
+
+        async def denying(cid: bytes) -> PinInfo:
+            if cid != raw_sha256_cid(b"denied"):
+                return await status(cid)
+            failed, error = TrackerStatus.CLUSTER_ERROR, "blocked and cannot be provided"
+            return PinInfo(cid=cid, status=failed, since=1, peer=PEERS[1], error=error)
+
+        go.status = denying
+
+        assert {"complete": 1, "too_few": 1} == await cluster.count()
+
+
 async def test_holders_on_one_ipfs_daemon_are_one_copy(autojump_clock) -> None:
     async with counting() as cluster:
         for holders, factor in (("ab", 2), ("bc", 2), ("", -1)):
