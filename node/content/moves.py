@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from node import limits
 from node.content.allocation import CannotAllocate, Metrics, Rank, choose_allocations
 from node.content.holders import Holders
+from node.content.planner import Candidates
 from pinstate.pin import Pin, PinType
 
 if TYPE_CHECKING:
@@ -47,6 +48,10 @@ class Moves:
             name: {peer.multihash: metric for peer, metric in self._monitor.latest(name).items()}
             for name in self._allocate_by
         }
+
+    def candidates(self) -> Candidates:
+        """Return the members and their latest metrics."""
+        return Candidates(frozenset(self._members()), self.metrics(), self._rank)
 
     def allocate(
         self, pin: Pin, stored: Pin | None, *, excluded: Collection[bytes] = (), fill: bool = False
