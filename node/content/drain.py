@@ -64,8 +64,8 @@ class Drain:
         self._check_member(peer)
         progress = Progress(total=0, warning=await self._stop_intake(peer))
         checked = PinState()
-        async with aclosing(KnownCopies(self._consensus, self._pins)) as known:
-            await known.survey(size)
+        async with aclosing(KnownCopies(self._consensus, self._pins.holders)) as known:
+            await known.survey(self._pins.surveyor, size)
             for _ in range(MAX_PASSES):
                 state = await self._pins.latest_state(timeout_s=timeout_s)
                 if state is checked or progress.unfinished:
@@ -84,9 +84,12 @@ class Drain:
         """Count, as ``without_copy``, the pins that no member but ``peer`` stores. Change nothing."""
         state = await self._pins.latest_state(timeout_s=timeout_s)
         # A survey takes minutes in a large pinset, and `peers rm` reads this count for seconds only.
-        progress, known = Progress(total=len(state)), KnownCopies(self._consensus, self._pins)
+        progress, known = (
+            Progress(total=len(state)),
+            KnownCopies(self._consensus, self._pins.holders),
+        )
         for batch in content_batches(state.unordered(), progress):
-            copies = await known.of(batch, without=peer)
+            copies = await known.of(batch, without=[peer.multihash])
             for pin in batch:
                 if not copies[pin.cid]:
                     progress.without_copy += 1
@@ -137,7 +140,7 @@ class Drain:
         """Add holders to ``pins``, drop ``peer`` where that is safe, and count the rest."""
         leaving = {peer.multihash}
         pins = [found for pin in pins if (found := self._pins.find(pin.cid))]
-        confirmed, inquiry = await known.of(pins, without=peer), known.inquiry
+        confirmed, inquiry = await known.of(pins, without=[peer.multihash]), known.inquiry
         able = set(self._repair.able_members()) - leaving
         plans = []
         for pin in pins:

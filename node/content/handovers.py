@@ -1,4 +1,4 @@
-"""Finishes moves and replacements as soon as the new content is stored.
+"""Finishes moves and replacements as soon as the new content is stored and verified.
 
 Every Python member watches them all, because a Go member does not. The nearest one looks first.
 
@@ -9,7 +9,6 @@ again if it missed changes, or if there were more handovers than it can watch.
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -21,12 +20,12 @@ from node.content.allocation import nearest_peers
 from node.content.cluster_pins import ClusterPins
 from node.content.moves import has_surplus
 from node.content.placements import PAGE_PAUSE_S, placement_in
+from node.content.reconciler import Reconciler
 from node.content.replacing import may_be_marked, successor_of
 from node.tracker.backlog import Backlog
 from pinstate.log_op import LogOpType
 from pinstate.pin import Pin
 from pinstate.pin_protobuf import decode_pin
-from pinstate.state import PinState
 from raft_over_libp2p.errors import ProposalRefused, RaftError
 
 if TYPE_CHECKING:
@@ -35,7 +34,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 MAX_WATCHED_HANDOVERS: Final = 20_000
-"""Unfinished handovers that a member keeps in memory, at about 300 bytes each."""
+"""Unfinished handovers that a member keeps in memory, at about 400 bytes each."""
 
 
 class Handovers:
@@ -46,7 +45,12 @@ class Handovers:
         self._consensus = consensus
         self._pins = pins
         self._interval_s = interval_s
+        self._reconciler = Reconciler(pins.moves, pins.holders, pins.trackers)
         self._backlog = Backlog()
+        self._began: dict[bytes, float] = {}
+        """When this peer saw the latest write of each watched pin. Only later verifications count."""
+        self._unwatched_since = 0.0
+        """The same for all other pins."""
         self._has_missed_changes = False
         self._has_unwatched = False
 
@@ -57,12 +61,15 @@ class Handovers:
             nursery.start_soon(self._search_when_due)
             with suppress(ProposalRefused):  # This peer is shut down.
                 async for change in self._consensus.changes():
-                    self._has_missed_changes |= change.ops is None
+                    now = trio.current_time()
+                    if change.ops is None:
+                        self._has_missed_changes, self._unwatched_since = True, now
+                        self._began.clear()
                     for op in change.ops or ():
-                        if op.type == LogOpType.PIN:
-                            self._notice(op.subject)
+                        if op.type == LogOpType.PIN and not self._notice(op.subject, now):
+                            self._unwatched_since = now
 
-    def _notice(self, pin: Pin) -> bool:
+    def _notice(self, pin: Pin, began: float) -> bool:
         """Watch ``pin`` if it is being handed over. Return False if too many are watched already."""
         if not _is_open(pin):
             return True
@@ -73,6 +80,7 @@ class Handovers:
         members = {own, *(peer.multihash for peer in self._consensus.peers())}
         turn = 1 + nearest_peers(pin.cid, members).index(own)
         self._backlog.add(pin.cid, after_s=turn * limits.HANDOVER_TURN_S)
+        self._began[pin.cid] = began
         return True
 
     async def _search_when_due(self) -> None:
@@ -95,7 +103,8 @@ class Handovers:
         for page in pinset_of(self._consensus).pages():
             for cid, value in page:
                 may_be_open = placement_in(value).has_surplus or may_be_marked(value)
-                if may_be_open and not self._notice(decode_pin(value, cid)):
+                began = self._began.get(cid, self._unwatched_since)
+                if may_be_open and not self._notice(decode_pin(value, cid), began):
                     unwatched.append(cid)
                 if len(unwatched) == limits.DUTIES_BATCH_PINS:
                     await self._finish(unwatched)
@@ -111,28 +120,12 @@ class Handovers:
             pins = [pin for pin in map(state.get, cids) if pin and _is_open(pin)]
             for cid in set(cids).difference(pin.cid for pin in pins):
                 self._backlog.discard(cid)
-            await self._pins.moves.finish(pins)
-            await self._remove_replaced(pins, state)
+                self._began.pop(cid, None)
+            began = {pin.cid: self._began.get(pin.cid, self._unwatched_since) for pin in pins}
+            await self._reconciler.finish(pins, state, began)
         except (RaftError, ValueError) as error:
             logger.debug("%d pins were not handed over yet: %s", len(cids), error)
         await trio.sleep(limits.DUTIES_PAUSE_S)
-
-    async def _remove_replaced(self, pins: Sequence[Pin], state: PinState) -> None:
-        """Remove the pins whose successor is stored, or was removed itself."""
-        pairs = [(pin, state.get(cid)) for pin in pins if (cid := successor_of(pin))]
-        # Two pins that replace each other must not both go.
-        pairs = [(old, new) for old, new in pairs if not (new and successor_of(new))]
-        copies = await self._pins.holders.confirmed([pin for pair in pairs for pin in pair if pin])
-
-        def is_stored(old: Pin, new: Pin) -> bool:
-            everywhere = (
-                min(limits.EVERYWHERE_COPIES, len(copies[old.cid])) if new.is_everywhere else 0
-            )
-            return len(copies[new.cid]) >= max(1, new.replication_factor_min, everywhere)
-
-        await self._pins.moves.commit(
-            [(old, None) for old, new in pairs if not new or is_stored(old, new)]
-        )
 
 
 def _is_open(pin: Pin) -> bool:

@@ -1,4 +1,4 @@
-"""Tells a drain or a repair which members store a pin, with few questions in a large pinset.
+"""Tells the reconciler which members store a pin, with few questions in a large pinset.
 
 One survey at the start of a round replaces the question about a pin at a member, if all this holds:
 
@@ -12,18 +12,21 @@ In all other cases the member is asked. No holder is dropped on this evidence: `
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from keys.peer_id import PeerID
-from node.content.holders import Inquiry
-from node.content.pin_survey import Survey, is_holder
+from node.content.copies import is_holder
+from node.content.holders import Holders, Inquiry
+from node.content.pin_survey import Survey
+from node.content.surveyor import Surveyor
 from node.pinset.scratch_tables import ScratchFailed
+from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.verification import UNHEALABLE
 from pinstate.pin import Pin
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
-    from node.content.cluster_pins import ClusterPins
 
 logger = logging.getLogger(__name__)
 
@@ -31,21 +34,32 @@ MAX_ASKED_PINS: Final = 2000
 """In a pinset of up to this size, the holders are asked about each pin."""
 
 
-class KnownCopies:
-    """The copies in one round. Close it after use."""
+@dataclass(slots=True)
+class _Answers(Inquiry):
+    lacks: dict[bytes, dict[bytes, PinInfo]] = field(default_factory=dict)
+    """The reports that show no copy in the latest batch, by CID and member."""
 
-    def __init__(self, consensus: Consensus, pins: ClusterPins) -> None:
-        self.inquiry = Inquiry()
+    def note(self, member: bytes, info: PinInfo) -> None:
+        Inquiry.note(self, member, info)
+        if info.status is not TrackerStatus.PINNED:
+            self.lacks.setdefault(info.cid, {})[member] = info
+
+
+class KnownCopies:
+    """The copies in one round. Close it after a :meth:`survey`."""
+
+    def __init__(self, consensus: Consensus, holders: Holders) -> None:
+        self.inquiry = _Answers()
         self._consensus = consensus
-        self._pins = pins
+        self._holders = holders
         self._survey: Survey | None = None
 
-    async def survey(self, pin_count: int) -> None:
+    async def survey(self, surveyor: Surveyor, pin_count: int) -> None:
         """Ask all members for their unusual statuses, if ``pin_count`` pins make that worthwhile."""
         if pin_count <= MAX_ASKED_PINS:
             return
         try:
-            self._survey = await self._pins.surveyor.unusual(is_fresh=True)
+            self._survey = await surveyor.unusual(is_fresh=True)
         except ScratchFailed as error:
             logger.warning("the holders are asked about each pin, which is slow: %s", error)
             return
@@ -59,35 +73,43 @@ class KnownCopies:
             await self._survey.table.aclose()
 
     async def of(
-        self, pins: Sequence[Pin], *, without: PeerID | None = None
+        self, pins: Sequence[Pin], *, without: Collection[bytes] = ()
     ) -> dict[bytes, frozenset[bytes]]:
         """Return, by CID, the multihashes of the holders that store each pin.
 
-        The member ``without`` does not count, and is not asked: it may be down.
+        The members ``without`` do not count, and are not asked: they may be down.
         """
         members = self._consensus.peers()
         found, asked = {}, []
         for pin in pins:
-            holders = [peer for peer in members if is_holder(peer, pin)]
-            surveyed = self._surveyed(pin).intersection(holders) - {without}
-            found[pin.cid] = frozenset(peer.multihash for peer in surveyed)
-            others = tuple(p.multihash for p in holders if p not in surveyed and p != without)
+            holders = [peer.multihash for peer in members if is_holder(peer, pin)]
+            found[pin.cid] = self._surveyed(pin).intersection(holders).difference(without)
+            others = tuple(p for p in holders if p not in found[pin.cid] and p not in without)
             if len(others) == len(holders):
                 asked.append(pin)
             elif others:
                 asked.append(pin.replace(allocations=others, replication_factor_min=1))
-        answers = await self._pins.holders.reporting(asked, self.inquiry)
+        self.inquiry.lacks.clear()
+        answers = await self._holders.reporting(asked, self.inquiry)
         return found | {cid: found[cid] | copies for cid, copies in answers.items()}
 
-    def _surveyed(self, pin: Pin) -> set[PeerID]:
+    def lacks(self, pin: Pin) -> Mapping[bytes, PinInfo]:
+        """Return the reports of the holders that lacked ``pin`` in the latest call of :meth:`of`."""
+        return self.inquiry.lacks.get(pin.cid, {})
+
+    def unhealable(self, pin: Pin) -> list[bytes]:
+        """Return those members of :meth:`lacks` that cannot heal their damaged copy."""
+        return [peer for peer, info in self.lacks(pin).items() if info.error.startswith(UNHEALABLE)]
+
+    def _surveyed(self, pin: Pin) -> frozenset[bytes]:
         """Return the members that store ``pin`` by the survey, if they are its holders."""
         survey = self._survey
         if survey is None or survey.state.get(pin.cid) != pin:
-            return set()
+            return frozenset()
         reports = survey.table.get(pin.cid)
-        return {
-            member.peer
+        return frozenset(
+            member.peer.multihash
             for number, member in enumerate(survey.members)
             if member.is_proven and member.has_ipfs and not member.failure and number not in reports
             if member.peer.multihash not in self.inquiry.failed
-        }
+        )

@@ -2,7 +2,8 @@
 
 A Go holder unpins as soon as it is no longer allocated. So these invariants hold:
 
-1. Only :meth:`Moves.finish` takes a member out of the allocations, after the staying holders confirmed.
+1. Only :meth:`Moves.finish` takes a member out of the allocations, after the staying holders have
+   verified their copies.
 2. The allocations name the staying holders first. Those beyond ``replication_factor_max`` are leaving.
    So a move is stored in the pinset, and any member can finish it.
 3. Each commit depends on the pin being unchanged, and keeps its time and options.
@@ -10,11 +11,14 @@ A Go holder unpins as soon as it is no longer allocated. So these invariants hol
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING
+
+import trio
 
 from node import limits
 from node.content.allocation import CannotAllocate, Metrics, Rank, choose_allocations
+from node.content.copies import needed_to_drop
 from node.content.holders import Holders
 from node.content.planner import Candidates
 from pinstate.pin import Pin, PinType
@@ -100,28 +104,35 @@ class Moves:
             return []
         return await self._consensus.log_if_unchanged(changes, timeout_s=limits.DUTY_OPERATION_S)
 
-    async def finish(self, pins: Sequence[Pin], *, leaving: Collection[bytes] = ()) -> list[Pin]:
+    async def finish(
+        self,
+        pins: Sequence[Pin],
+        began: Mapping[bytes, float] | None = None,
+        *,
+        leaving: Collection[bytes] = (),
+    ) -> list[Pin]:
         """Drop surplus and ``leaving`` holders where that is safe now. Return the new pins.
 
-        It is safe if the staying holders have ``replication_factor_min`` copies, and no copy is given
-        up while one of them has none. A member that is dropped may have a copy, even if it reports none:
-        its IPFS daemon may be restarting.
+        It is safe if the staying holders have verified their copies since the move ``began``, by default
+        now. Pass the same times again, so that long verifications go on (``Holders.verified``).
         """
         members = set(self._members())
         allowed = members.difference(leaving)
         moving = [
             p for p in pins if has_surplus(p) or set(p.allocations or ()).intersection(leaving)
         ]
-        confirmed = await self._holders.confirmed(moving)
+        staying = {}
+        for pin in moving:
+            holders = tuple(peer for peer in pin.allocations or () if peer in allowed)
+            staying[pin.cid] = holders[: pin.replication_factor_max if has_surplus(pin) else None]
+        began = began or dict.fromkeys(staying, trio.current_time())
+        verified = await self._holders.verified(moving, began, staying=staying)
         changes = []
         for pin in moving:
-            staying = [peer for peer in pin.allocations or () if peer in allowed]
-            del staying[pin.replication_factor_max if has_surplus(pin) else len(staying) :]
-            copies = confirmed[pin.cid]
-            dropped = members.intersection(pin.allocations or ()).difference(staying)
-            needed = max(1, pin.replication_factor_min, min(len(staying), len(copies | dropped)))
-            if len(copies.intersection(staying)) >= needed:
-                changes.append((pin, pin.replace(allocations=tuple(staying))))
+            holders, copies = staying[pin.cid], verified[pin.cid]
+            dropped = members.intersection(pin.allocations or ()).difference(holders)
+            if len(copies) >= needed_to_drop(pin, holders, copies, dropped):
+                changes.append((pin, pin.replace(allocations=holders)))
         done = await self.commit(changes)
         return [new for (_, new), is_done in zip(changes, done, strict=True) if is_done]
 

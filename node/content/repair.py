@@ -85,8 +85,8 @@ class Repair:
             self._pins.check_may_write()
         state = await self._pins.latest_state(timeout_s=timeout_s)
         progress = Progress(total=len(state))
-        async with aclosing(KnownCopies(self._consensus, self._pins)) as known:
-            await known.survey(len(state))
+        async with aclosing(KnownCopies(self._consensus, self._pins.holders)) as known:
+            await known.survey(self._pins.surveyor, len(state))
             for batch in content_batches(state.unordered(), progress):
                 await self._repair(batch, known, progress, is_dry_run=is_dry_run, retries=retries)
                 yield progress

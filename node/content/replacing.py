@@ -1,4 +1,4 @@
-"""Marks a pin that is to be removed when its successor is stored.
+"""Marks a pin that is to be removed when its successor is stored and verified.
 
 The mark is metadata, so it survives restarts, and a user's later write of the pin removes it. It names
 the pin's own CID and time, because a Go peer can give a pin the metadata of another one.
@@ -6,6 +6,7 @@ the pin's own CID and time, because a Go peer can give a pin the metadata of ano
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from pinstate.cid import cid_text, parse_cid
@@ -42,6 +43,12 @@ def successor_of(pin: Pin) -> bytes | None:
         return parse_cid(mark.removeprefix(_subject(pin)))
     except ValueError:
         return None
+
+
+def predecessor_of(pin: Pin, find: Callable[[bytes], Pin | None]) -> Pin | None:
+    """Return the stored pin that ``pin`` was made to replace, if it still waits for ``pin``."""
+    earlier = find(pin.pin_update) if pin.pin_update else None
+    return earlier if earlier and successor_of(earlier) == pin.cid else None
 
 
 def _subject(pin: Pin) -> str:

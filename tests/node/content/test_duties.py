@@ -19,6 +19,7 @@ from node.errors import IPFSUnavailable
 from node.pinset.scanning import ScanningIndex
 from node.rpc.peer_description import IPFSDescription
 from node.tracker.interface import TrackerStatus
+from node.tracker.verification import Finding
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
 from pinstate.state import PinState
@@ -434,6 +435,62 @@ async def test_replaced_pins_stay_until_the_last_successor_is_stored(autojump_cl
         await trio.sleep(61)
 
     assert [(third, None)] == [(pin.cid, pin.metadata) for pin in member.consensus.pins.list()]
+
+
+async def test_replaced_pin_is_ordinary_again_if_its_successor_is_removed(autojump_clock) -> None:
+    old, new = CIDS[:2]
+    member = Member(lacking={(OTHER, new)})
+
+    async with _duties(member, _held_by(OTHER_ID, old)):
+        await member.pins().replace(old, Pin.of(new), timeout_s=5)
+        await member.pins().unpin(new, timeout_s=5)
+        await trio.sleep(100)
+
+    assert [(old, None)] == [(pin.cid, pin.metadata) for pin in member.consensus.pins.list()]
+
+
+@pytest.mark.parametrize("finding", [Finding.DAMAGED, Finding.NOT_CHECKED])
+async def test_nothing_is_handed_over_to_a_copy_that_is_not_whole(autojump_clock, finding) -> None:
+    moved, old, new = CIDS[:3]
+    member = Member(findings={(OTHER, moved): finding, (OTHER, new): finding})
+    moving = _held_by(OTHER_ID, moved, allocations=(OTHER_ID, THIRD_ID))
+
+    async with _duties(member, moving, marked(Pin.of(old), new), _held_by(OTHER_ID, new)):
+        await trio.sleep(100)
+        assert ([], []) == (member.consensus.committed, member.consensus.unpinned)
+        member.findings.clear()
+        await trio.sleep(31)
+
+    assert ({moved: (OTHER_ID,)}, [old]) == (_holders(member), member.consensus.unpinned)
+
+
+@pytest.mark.parametrize("watched", [0, 10])
+async def test_long_verification_runs_once_and_delays_no_other_move(
+    autojump_clock, monkeypatch, watched: int
+) -> None:
+    monkeypatch.setattr("node.content.handovers.MAX_WATCHED_HANDOVERS", watched)
+    large, small = CIDS[:2]
+    member = Member(verify_s={large: 100})
+    moving = [_held_by(OTHER_ID, cid, allocations=(OTHER_ID, THIRD_ID)) for cid in (large, small)]
+
+    async with _duties(member, *moving):
+        await trio.sleep(20)
+        assert [small] == list(_holders(member))
+        await trio.sleep(SYNC_S)
+
+    assert [small, large] == list(_holders(member))
+    assert 2 == len(member.verifications)
+
+
+async def test_verification_from_before_a_move_does_not_count(autojump_clock) -> None:
+    member, moving = Member(), _held_by(OTHER_ID, CIDS[0], allocations=(OTHER_ID, THIRD_ID))
+
+    async with _duties(member, moving):
+        await trio.sleep(10)
+        await member.consensus.log_pin(moving)
+        await trio.sleep(10)
+
+    assert [OTHER, OTHER] == [peer for peer, _, _ in member.verifications]
 
 
 async def test_replaced_pin_that_a_user_adds_again_stays(autojump_clock) -> None:

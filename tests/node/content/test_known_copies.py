@@ -18,7 +18,7 @@ from tests.node.content.test_drain_and_repair import CID, member_with, pin_on
 
 
 async def confirmed(
-    *, change: str = "", without: PeerID | None = None, **other: object
+    *, change: str = "", without: tuple[bytes, ...] = (), **other: object
 ) -> set[PeerID]:
     """Return the copies of a pin for all members. Each member that is asked says that it lacks the pin."""
     pin = pin_on()
@@ -37,8 +37,8 @@ async def confirmed(
         return Survey(state=state, members=members, table=table, wanted=None, time=0)
 
     pins.surveyor.unusual = unusual
-    async with aclosing(KnownCopies(member.consensus, pins)) as known:
-        await known.survey(10**7)
+    async with aclosing(KnownCopies(member.consensus, pins.holders)) as known:
+        await known.survey(pins.surveyor, 10**7)
         found = await known.of([member.consensus.pins.get(CID)], without=without)
     return set(map(PeerID, found[CID]))
 
@@ -54,7 +54,7 @@ async def test_proven_members_are_not_asked() -> None:
         {"has_ipfs": False},
         {"failure": "down"},
         {"change": "reported"},
-        {"without": OTHER},
+        {"without": (OTHER.multihash,)},
     ],
 )
 async def test_silence_of_a_doubtful_member_is_no_copy(doubt: dict[str, object]) -> None:
