@@ -1,14 +1,15 @@
 """Moves the content of a member to other members, so that it can be removed.
 
-A drain has no state of its own: moves are in the pinset, and the member remembers that it takes no new pins.
-So any member can run the next round.
+Moves are in the pinset, and the member remembers that it takes no new pins. So any member can run the next
+round. Only a round on the same member continues the verifications of the last one.
 
 A member also keeps copies that are not allocated to it, such as an upload whose holders still fetch it, and
-its status does not show them. So it is drained only when other members confirm *every* pin.
+its status does not show them. So it is drained only when other members have verified *every* pin.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
@@ -16,12 +17,21 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from keys.peer_id import PeerID
-from node import limits
+from node.content.copies import is_holder, needed_to_be_safe
 from node.content.holders import Inquiry
 from node.content.known_copies import KnownCopies
-from node.content.pin_survey import CALL_FAILED, is_holder, reason_of
-from node.content.progress import Progress
-from node.content.repair import NO_COPY, NOT_STORED, SHARED, TOO_FEW, Plan, Repair, content_batches
+from node.content.pin_survey import CALL_FAILED, reason_of
+from node.content.planner import Goal, Plan
+from node.content.progress import (
+    NO_COPY,
+    NOT_STORED,
+    NOT_VERIFIED,
+    SHARED,
+    TOO_FEW,
+    Progress,
+    Rounds,
+)
+from node.content.reconciler import LACKING, Reconciler
 from node.rpc.client import CallOutcomeUnknown
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -50,7 +60,8 @@ class Drain:
         self._consensus = consensus
         self._pins = pins
         self._intake = intake
-        self._repair = Repair(consensus, pins)
+        self._reconciler = Reconciler(pins.moves, pins.holders, pins.trackers)
+        self._rounds: defaultdict[PeerID, Rounds] = defaultdict(Rounds)
 
     async def run_round(
         self, peer: PeerID, *, retries: bool = False, timeout_s: float
@@ -63,7 +74,8 @@ class Drain:
         size = len(await self._pins.latest_state(timeout_s=timeout_s))
         self._check_member(peer)
         progress = Progress(total=0, warning=await self._stop_intake(peer))
-        checked = PinState()
+        checked, rounds = PinState(), self._rounds[peer]
+        began = rounds.begin(is_first=retries)
         async with aclosing(KnownCopies(self._consensus, self._pins.holders)) as known:
             await known.survey(self._pins.surveyor, size)
             for _ in range(MAX_PASSES):
@@ -72,12 +84,14 @@ class Drain:
                     break
                 await trio.sleep(SETTLE_S)
                 progress.total, progress.checked = len(state), 0
-                for batch in content_batches(state.unordered(), progress):
+                for batch in progress.batches(state.unordered()):
                     written = [pin for pin in batch if pin != checked.get(pin.cid)]
-                    await self._move(written, peer, progress, known, retries=retries)
+                    await self._move(written, peer, progress, known, began, retries=retries)
+                    rounds.note(progress)
                     yield progress
                 checked = state
         await progress.complete(self._pins)
+        rounds.note(progress)
         yield progress
 
     async def count(self, peer: PeerID, *, timeout_s: float) -> AsyncGenerator[Progress]:
@@ -88,7 +102,7 @@ class Drain:
             Progress(total=len(state)),
             KnownCopies(self._consensus, self._pins.holders),
         )
-        for batch in content_batches(state.unordered(), progress):
+        for batch in progress.batches(state.unordered()):
             copies = await known.of(batch, without=[peer.multihash])
             for pin in batch:
                 if not copies[pin.cid]:
@@ -101,6 +115,7 @@ class Drain:
     async def cancel(self, peer: PeerID) -> None:
         """Let ``peer`` take new pins again."""
         self._check_member(peer)
+        self._rounds.pop(peer, None)
         try:
             await self._intake.set_draining(peer, is_draining=False)
         except CallOutcomeUnknown as error:
@@ -121,7 +136,7 @@ class Drain:
         except CALL_FAILED as error:
             return f"the member could not be told to take no new pins: {reason_of(error)}. {advice}"
         with trio.move_on_after(INTAKE_S):
-            while peer.multihash in self._repair.able_members():  # noqa: ASYNC110 - metrics expire silently
+            while peer.multihash in self._pins.moves.candidates().able:  # noqa: ASYNC110 - metrics expire silently
                 await trio.sleep(SETTLE_S / 5)
             return ""
         raise ProposalRefused(
@@ -134,34 +149,39 @@ class Drain:
         peer: PeerID,
         progress: Progress,
         known: KnownCopies,
+        began: float,
         *,
         retries: bool,
     ) -> None:
         """Add holders to ``pins``, drop ``peer`` where that is safe, and count the rest."""
-        leaving = {peer.multihash}
+        leaving = frozenset([peer.multihash])
         pins = [found for pin in pins if (found := self._pins.find(pin.cid))]
-        confirmed, inquiry = await known.of(pins, without=[peer.multihash]), known.inquiry
-        able = set(self._repair.able_members()) - leaving
-        plans = []
-        for pin in pins:
-            copies = confirmed[pin.cid]
-            progress.without_copy += not copies
-            if pin.is_everywhere:
-                copies &= able  # Two drained members must not rely on each other.
-                needed = max(1, min(limits.EVERYWHERE_COPIES, len(able)))
-                is_safe = len(inquiry.distinct(copies)) >= needed
-            else:
-                has_copies = len(inquiry.distinct(copies)) >= max(1, pin.replication_factor_min)
-                is_safe = has_copies and not is_holder(peer, pin)
-            if not is_safe:
-                plans.append(self._repair.plan(pin, copies, excluded=leaving))
-        progress.changed += await self._repair.commit(plans)
-        await self._repair.retry(plans if retries else (), inquiry)
-        ready = [p.new for p in plans if not (p.is_fetching or p.has_too_few_holders)]
-        moved = {pin.cid for pin in await self._pins.moves.finish(ready, leaving=leaving)}
+        plans = await self._reconciler.plan(pins, Goal(excluded=leaving), known)
+        able = self._pins.moves.candidates().able - leaving
+        moving, elsewhere, stored = [], [], {}
         for plan in plans:
-            if plan.old.cid not in moved:
-                _count_unfinished(plan, peer, inquiry, progress)
+            pin = plan.old
+            progress.without_copy += not plan.copies
+            # Two drained members must not rely on each other.
+            copies = plan.copies & able if pin.is_everywhere else plan.copies
+            is_stored = len(known.inquiry.distinct(copies)) >= needed_to_be_safe(pin, len(able))
+            if is_stored and peer.multihash not in (pin.allocations or ()):
+                elsewhere.append(pin)
+                stored[pin.cid] = copies
+            else:
+                moving.append(plan)
+        applied = await self._reconciler.apply(
+            moving, known, retried=LACKING if retries else None, leaving=leaving, began=began
+        )
+        progress.changed += len(applied.planned)
+        for plan in moving:
+            if plan.old.cid not in applied.finished:
+                _count_unfinished(plan, peer, known.inquiry, progress)
+        since = dict.fromkeys(stored, began)
+        verified = await self._pins.holders.verified(elsewhere, since, staying=stored)
+        for pin in elsewhere:
+            if len(verified[pin.cid]) < needed_to_be_safe(pin, len(able)):
+                progress.add(pin, NOT_VERIFIED)
 
 
 def _count_unfinished(plan: Plan, peer: PeerID, inquiry: Inquiry, progress: Progress) -> None:
@@ -174,6 +194,7 @@ def _count_unfinished(plan: Plan, peer: PeerID, inquiry: Inquiry, progress: Prog
     elif not is_holder(peer, pin):
         progress.add(pin, NOT_HELD)
     elif plan.is_fetching or plan.holders.issuperset(others[: pin.replication_factor_max]):
-        progress.add(pin, NOT_STORED if plan.copies else NO_COPY)
+        reason = NOT_STORED if plan.copies else NO_COPY
+        progress.add(pin, NOT_VERIFIED if plan.can_spare([peer.multihash]) else reason)
     else:
         progress.add(pin, BLOCKED, is_stuck=True, is_waiting=False)

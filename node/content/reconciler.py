@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 
@@ -29,6 +29,9 @@ from node.content.replacing import marked, predecessor_of, successor_of, unmarke
 from node.tracker.interface import TrackerStatus
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
+
+LACKING: Final = ~TrackerStatus.PINNED
+"""The statuses of a holder without a copy."""
 
 
 class Applied(NamedTuple):

@@ -6,10 +6,9 @@ the content (see ``node.content.moves``). The repair itself drops only members t
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Collection, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Collection, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
-from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -18,26 +17,17 @@ from node import limits
 from node.content.allocation import NotEnoughPeers
 from node.content.holders import Inquiry
 from node.content.known_copies import KnownCopies
-from node.content.progress import Progress
-from pinstate.pin import Pin, PinType
+from node.content.progress import NO_COPY, NOT_STORED, SHARED, TOO_FEW, Progress
+from pinstate.pin import Pin
 from raft_over_libp2p.raft.single_error import single_error
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
     from node.content.cluster_pins import ClusterPins
 
-BATCH_PINS: Final = 128
-"""Pins that are checked and committed together."""
-
-TOO_FEW: Final = (
-    "too few members take pins (see `status`); add one, or lower the replication factor"
-)
-SHARED: Final = "holders share an IPFS daemon, which is one copy; give each member its own"
 MEMBER_DOWN: Final = (
     "the pin is for all members, but one or its IPFS daemon is down; start or remove it"
 )
-NOT_STORED: Final = "a holder does not store the content yet"
-NO_COPY: Final = "no holder stores the content yet; an IPFS daemon that has it must be reachable"
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +77,7 @@ class Repair:
         progress = Progress(total=len(state))
         async with aclosing(KnownCopies(self._consensus, self._pins.holders)) as known:
             await known.survey(self._pins.surveyor, len(state))
-            for batch in content_batches(state.unordered(), progress):
+            for batch in progress.batches(state.unordered()):
                 await self._repair(batch, known, progress, is_dry_run=is_dry_run, retries=retries)
                 yield progress
         await progress.complete(self._pins)
@@ -184,10 +174,3 @@ def _count(plan: Plan, inquiry: Inquiry, down: set[bytes], progress: Progress) -
         progress.add(pin, NOT_STORED if plan.copies else NO_COPY)
     elif not pin.is_everywhere and inquiry.distinct(plan.holders) != plan.holders:
         progress.add(pin, SHARED, is_stuck=True, is_waiting=False)
-
-
-def content_batches(pins: Iterator[Pin], progress: Progress) -> Iterator[list[Pin]]:
-    """Yield ``pins`` in batches and count them. The root of a sharded file has no content of its own."""
-    while batch := list(islice(pins, BATCH_PINS)):
-        progress.checked += len(batch)
-        yield [pin for pin in batch if pin.type != PinType.META]

@@ -13,21 +13,24 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.content.drain import BLOCKED, NOT_HELD, Drain
-from node.content.progress import MAX_EXAMPLES, Progress
-from node.content.repair import (
+from node.content.moves import Moves
+from node.content.planner import Plan
+from node.content.progress import (
     BATCH_PINS,
-    MEMBER_DOWN,
+    MAX_EXAMPLES,
     NO_COPY,
     NOT_STORED,
+    NOT_VERIFIED,
     SHARED,
     TOO_FEW,
-    Plan,
-    Repair,
+    Progress,
 )
+from node.content.repair import MEMBER_DOWN, Repair
 from node.http.rest.app import build_app
 from node.rpc.client import CallNotSent
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
+from node.tracker.verification import Finding
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
@@ -126,6 +129,63 @@ async def test_drain_waits_for_pins_that_do_not_name_the_member(
     member.lacking.clear()
 
     assert (await drain(member)).is_done
+
+
+DRAINED_PINS = [
+    pin_on(OWN, THIRD, least=1),
+    pin_on(OWN, THIRD, least=1, most=2),
+    pin_on(OWN),
+    pin_on(),
+]
+
+
+@pytest.mark.parametrize("finding", [Finding.DAMAGED, Finding.NOT_CHECKED])
+@pytest.mark.parametrize("pin", DRAINED_PINS)
+async def test_drain_succeeds_only_when_the_other_holders_have_verified(
+    autojump_clock: object, pin: Pin, finding: Finding
+) -> None:
+    member = member_with(pin)
+    member.findings[OWN, CID] = finding
+    await drain(member)
+    assert [NOT_VERIFIED] == list((await drain(member)).reasons)
+
+    member.findings.clear()
+
+    assert (await drain(member)).is_done
+
+
+@pytest.mark.parametrize("retries", [False, True])
+@pytest.mark.parametrize("pin", DRAINED_PINS)
+async def test_rounds_of_a_drain_share_one_long_verification(
+    autojump_clock: object, pin: Pin, retries: bool
+) -> None:
+    member = member_with(pin, pin_on(OWN, cid=raw_sha256_cid(b"small")))
+    member.verify_s[CID] = 100
+    drains = drain_of(member)
+
+    unfinished = []
+    for _ in range(4):
+        progress = await last_of(drains.run_round(THIRD, retries=retries, timeout_s=5))
+        unfinished.append(progress.unfinished)
+        await trio.sleep(120 if NOT_VERIFIED in progress.reasons else 0)
+        if progress.is_done:
+            break
+
+    read = [(peer, cid) for peer, cid, _ in member.verifications]
+    assert (1, 0, len(read)) == (unfinished[0], unfinished[-1], len(set(read)))
+
+
+async def test_new_drain_does_not_rely_on_the_verifications_of_an_earlier_one(
+    autojump_clock: object,
+) -> None:
+    member = member_with(pin_on(OWN))
+    drains = drain_of(member)
+
+    for _ in range(2):
+        assert (await last_of(drains.run_round(THIRD, timeout_s=5))).is_done
+        await trio.sleep(1)
+
+    assert 2 == len(member.verifications)
 
 
 async def test_drain_does_not_rely_on_another_drained_member(autojump_clock: object) -> None:
@@ -392,3 +452,17 @@ async def test_count_before_a_removal_tells_the_pins_of_others_apart(
 
     counted = json.loads(answer.text.splitlines()[-1])
     assert (2, 1) == (counted["without_copy"], counted["allocated_elsewhere"])
+
+
+async def test_allocator_gets_the_stored_pin_in_a_drain(autojump_clock: object) -> None:
+    member = member_with(pin_on(THIRD).replace(metadata={"region": "eu"}))
+    pins = member.pins()
+
+    def rank(pin: Pin, _chosen: object, others: list[bytes]) -> list[bytes]:
+        is_european = (pin.metadata or {}).get("region") == "eu"
+        return [peer for peer in others if not is_european or peer != OWN.multihash]
+
+    pins.moves = Moves(member.consensus, member.monitor, pins.holders, ("freespace",), rank)
+    await last_of(Drain(member.consensus, pins, Intake(member)).run_round(THIRD, timeout_s=5))
+
+    assert [OTHER, THIRD] == holders(member)
