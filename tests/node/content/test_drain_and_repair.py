@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
@@ -30,7 +30,7 @@ from node.http.rest.app import build_app
 from node.rpc.client import CallNotSent
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
-from node.tracker.verification import Finding
+from node.tracker.verification import DAMAGED, UNHEALABLE, Finding
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
@@ -309,6 +309,43 @@ async def test_repair_replaces_a_full_holder_only_if_it_lacks_the_content(
     await repair(member)
 
     assert expected == holders(member)
+
+
+def damage(member: Member, error: str) -> None:
+    """Let the member ``OWN`` report its copies with this ``error``."""
+    status = member.tracker.status
+
+    async def damaged(cid: bytes) -> PinInfo:
+        return replace(await status(cid), status=TrackerStatus.PIN_ERROR, error=f"{error}: block")
+
+    member.tracker.status = damaged
+
+
+@pytest.mark.parametrize(
+    ("error", "expected"), [(DAMAGED, [OWN, OTHER]), (UNHEALABLE, [OTHER, THIRD, OWN])]
+)
+async def test_repair_replaces_a_damaged_copy_only_if_it_cannot_be_healed(
+    autojump_clock: object, error: str, expected: list[PeerID]
+) -> None:
+    member = member_with(pin_on(OWN, OTHER))
+    damage(member, error)
+
+    assert not (await repair(member)).is_done
+    await repair(member)
+
+    assert expected == holders(member)
+
+
+async def test_repair_moves_a_copy_to_a_group_that_has_none(autojump_clock: object) -> None:
+    member = member_with(pin_on(OWN, OTHER))
+    latest = member.monitor.latest
+    member.monitor.latest = lambda name: {
+        peer: replace(metric, value="west" if peer == THIRD else "east", is_partitionable=True)
+        for peer, metric in latest(name).items()
+    }
+
+    assert [1, 0] == [(await repair(member)).changed for _ in range(2)]
+    assert [OWN, THIRD, OTHER] == holders(member)
 
 
 async def test_repair_does_not_reverse_a_drain(autojump_clock: object) -> None:
