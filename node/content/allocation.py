@@ -49,7 +49,6 @@ def choose_allocations(
     metrics: Metrics,
     *,
     excluded: Collection[bytes] = (),
-    fill: bool = False,
     rank: Rank | None = None,
 ) -> tuple[bytes, ...]:
     """Return the multihashes of the peers that are to hold the content of ``pin``.
@@ -67,8 +66,6 @@ def choose_allocations(
     able = able_peers(metrics).difference(excluded)
     named = able.intersection(pin.user_allocations or ())
     kept = [peer for peer in current if peer in able]
-    if fill and len(kept) < most:
-        least = max(least, min(len(kept) + 1, len(able)))
     if least <= len(kept) <= most and named.issubset(kept):
         return tuple(current)
     others, needed = able.difference(kept), least - len(kept)

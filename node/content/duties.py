@@ -16,6 +16,7 @@ import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import aclosing
+from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
@@ -24,9 +25,12 @@ from keys.peer_id import PeerID
 from node import limits
 from node.config.settings import ClusterConfig
 from node.consensus.interface import pinset_of
-from node.content.allocation import NotEnoughPeers, nearest_peers
+from node.content.allocation import nearest_peers
 from node.content.cluster_pins import ClusterPins
 from node.content.handovers import Handovers
+from node.content.known_copies import KnownCopies
+from node.content.planner import Goal, Plan
+from node.content.reconciler import Applied, Reconciler
 from node.content.shards import parts_of
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
@@ -53,6 +57,7 @@ _Duty: TypeAlias = Callable[[frozenset[bytes], float], Awaitable[bool]]
 """Takes the live members, and for how many seconds they have been the same. Tells whether all is done."""
 _EXPIRES_WITH_ROOT: Final = frozenset({PinType.SHARD, PinType.CLUSTER_DAG})
 _FAILED: Final = "could not be moved or removed yet"
+_TOO_FEW: Final = "lost a holder, and too few other peers can hold content"
 
 
 class Duties:
@@ -75,6 +80,7 @@ class Duties:
         self._tracker = tracker
         self._ipfs = ipfs
         self._config = config
+        self._reconciler = Reconciler(pins.moves, pins.holders, pins.trackers)
         self._handovers = Handovers(consensus, pins, config.state_sync_interval_s)
 
     async def run(self) -> None:
@@ -103,7 +109,9 @@ class Duties:
         if not (self._config.disable_repinning or self._pins.is_follower):
             await self._pins.latest_state()
             search = PinSearch(allocated_to=peer.multihash)
-            await self._search(search, lambda _: True, leaving={peer.multihash})
+            await self._search(
+                search, lambda _: True, partial(self._repin, leaving={peer.multihash})
+            )
 
     # -- expired pins and lost holders
 
@@ -151,10 +159,9 @@ class Duties:
             expired_s = _expired_s(pin, now)
             return expired_s > 0 and self._is_responsible(pin, live, expired_s)
 
-        await (
-            self._pins.latest_state()
-        )  # A user may have extended a pin while the clocks were read.
-        return await self._search(PinSearch(expired_at=now), is_due, now=now)
+        # A user may have extended a pin while the clocks were read.
+        await self._pins.latest_state()
+        return await self._search(PinSearch(expired_at=now), is_due, partial(self._remove, now=now))
 
     async def _replace_lost(self, live: frozenset[bytes], unchanged_s: float) -> bool:
         def is_due(pin: Pin) -> bool:
@@ -164,7 +171,7 @@ class Duties:
         for holder in sorted(await self._consensus.index.allocated_peers() - live):
             if self._live_members() != live:
                 return False
-            is_done &= await self._search(PinSearch(allocated_to=holder), is_due)
+            is_done &= await self._search(PinSearch(allocated_to=holder), is_due, self._repin)
         return is_done
 
     def _is_responsible(self, pin: Pin, live: frozenset[bytes], overdue_s: float) -> bool:
@@ -176,11 +183,9 @@ class Duties:
         self,
         search: PinSearch,
         is_due: Callable[[Pin], bool],
-        *,
-        now: int | None = None,
-        leaving: Collection[bytes] = (),
+        act: Callable[[Sequence[Pin]], Awaitable[list[str]]],
     ) -> bool:
-        """Remove or re-allocate hits, slowly enough for other operations. Tell whether all is done."""
+        """Call ``act`` with the hits, slowly enough for other operations. Tell whether all is done."""
         results: Counter[str] = Counter()
         live = self._live_members()
         async with aclosing(self._consensus.index.find(search)) as pages:
@@ -189,33 +194,30 @@ class Duties:
                 for start in range(0, len(due), limits.DUTIES_BATCH_PINS):
                     if self._live_members() != live:
                         return False  # Other pins are due now.
-                    batch = due[start : start + limits.DUTIES_BATCH_PINS]
-                    await self._settle(batch, live.difference(leaving), now, results)
+                    results.update(await act(due[start : start + limits.DUTIES_BATCH_PINS]))
                     await trio.sleep(limits.DUTIES_PAUSE_S)
-        if results:
-            logger.info("pins: %s", ", ".join(f"{n} {result}" for result, n in results.items()))
+        _log_results(results)
         return _FAILED not in results
 
-    async def _settle(
-        self, pins: Sequence[Pin], live: frozenset[bytes], now: int | None, results: Counter[str]
-    ) -> None:
-        moves = self._pins.moves
-        changes: list[tuple[Pin, Pin | None]] = []
+    async def _repin(self, pins: Sequence[Pin], leaving: Collection[bytes] = ()) -> list[str]:
+        """Give ``pins`` their minimum of holders without the silent and the ``leaving`` members."""
+        members = frozenset(peer.multihash for peer in self._consensus.peers())
+        goal = Goal(fills=False, excluded=members.difference(self._live_members()).union(leaving))
+        known = KnownCopies(self._consensus, self._pins.holders)
+        plans = await self._reconciler.plan(pins, goal, known)
+        return _results_of(plans, await self._reconciler.apply(plans, known))
+
+    async def _remove(self, pins: Sequence[Pin], now: int) -> list[str]:
+        changes, results = [], []
         for pin in pins:
             try:
-                if not _expired_s(pin, now):
-                    new = moves.plan(pin, excluded=set(pin.allocations or ()) - live, fill=False)
-                    changes += [] if new == pin else [(pin, new)]
-                elif pin.type != PinType.META or await self._remove_parts(pin, now or 0):
+                if pin.type != PinType.META or await self._remove_parts(pin, now):
                     changes.append((pin, None))
-            except NotEnoughPeers:
-                results["lost a holder, and too few other peers can hold content"] += 1
             except IPFSError as error:
                 logger.debug("pin %s was not removed: %s", pin.cid_text, error)
-                results[_FAILED] += 1
-        for (_, changed), is_done in zip(changes, await moves.commit(changes), strict=True):
-            result = "allocated to other peers" if changed else "expired and removed"
-            results[result if is_done else _FAILED] += 1
+                results.append(_FAILED)
+        done = await self._pins.moves.commit(changes)
+        return results + ["expired and removed" if is_done else _FAILED for is_done in done]
 
     async def _remove_parts(self, root: Pin, now: int) -> bool:
         """Remove the parts of an expired sharded file. Return False if a user added it again."""
@@ -275,8 +277,22 @@ class Duties:
             logger.debug("not connected to the IPFS daemon at %s: %s", addresses, error)
 
 
-def _expired_s(pin: Pin, now: int | None) -> float:
-    """Return for how long ``pin`` has been expired: 0 if it is not, or if the time is not known."""
-    if now is None or pin.expire_at is None or pin.type in _EXPIRES_WITH_ROOT:
+def _expired_s(pin: Pin, now: int) -> float:
+    """Return for how long ``pin`` has been expired; 0 if it is not."""
+    if pin.expire_at is None or pin.type in _EXPIRES_WITH_ROOT:
         return 0
     return max(0, now - pin.expire_at) / NANOSECONDS_PER_S
+
+
+def _results_of(plans: Sequence[Plan], applied: Applied) -> list[str]:
+    """Return a text for each pin that was to change, and for each that stays short of holders."""
+    changing = [plan.old.cid for plan in plans if plan.new != plan.old]
+    return [
+        *("allocated to other peers" if cid in applied.planned else _FAILED for cid in changing),
+        *(_TOO_FEW for plan in plans if plan.has_too_few_holders),
+    ]
+
+
+def _log_results(results: Counter[str]) -> None:
+    if results:
+        logger.info("pins: %s", ", ".join(f"{n} {result}" for result, n in results.items()))

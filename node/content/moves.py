@@ -17,11 +17,11 @@ from typing import TYPE_CHECKING
 import trio
 
 from node import limits
-from node.content.allocation import CannotAllocate, Metrics, Rank, choose_allocations
+from node.content.allocation import CannotAllocate, Metrics, Rank, able_peers, choose_allocations
 from node.content.copies import needed_to_drop
 from node.content.holders import Holders
 from node.content.planner import Candidates
-from pinstate.pin import Pin, PinType
+from pinstate.pin import Pin
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -58,11 +58,11 @@ class Moves:
         return Candidates(frozenset(self._members()), self.metrics(), self._rank)
 
     def allocate(
-        self, pin: Pin, stored: Pin | None, *, excluded: Collection[bytes] = (), fill: bool = False
+        self, pin: Pin, stored: Pin | None, *, excluded: Collection[bytes] = ()
     ) -> tuple[bytes, ...]:
         """Return the allocations for ``pin``, followed by the other holders of the ``stored`` version.
 
-        ``excluded`` and ``fill`` are those of ``choose_allocations``. Raises ``CannotAllocate``.
+        ``excluded`` members get no content. Raises ``CannotAllocate``.
         """
         if pin.is_everywhere and not pin.user_allocations:
             return ()
@@ -72,11 +72,9 @@ class Moves:
         metrics = self.metrics()
         given = [peer for peer in pin.allocations or () if peer in members]
         current = given or [p for p in (stored and stored.allocations) or () if p in members]
-        chosen = choose_allocations(
-            pin, current, metrics, excluded=excluded, fill=fill, rank=self._rank
-        )
+        chosen = choose_allocations(pin, current, metrics, excluded=excluded, rank=self._rank)
         if len(chosen) > pin.replication_factor_max:  # Those that cannot hold content are to leave.
-            able = set(members).intersection(*metrics.values()).difference(excluded)
+            able = able_peers(metrics).intersection(members).difference(excluded)
             chosen = tuple(peer for peer in chosen if peer in able)
         return self.with_old_holders(pin.replace(allocations=chosen), stored)
 
@@ -87,16 +85,6 @@ class Moves:
         members = self._members()
         old = members if stored.is_everywhere else stored.allocations or ()
         return tuple(dict.fromkeys([*(pin.allocations or ()), *(p for p in old if p in members)]))
-
-    def plan(self, pin: Pin, *, excluded: Collection[bytes] = (), fill: bool = True) -> Pin:
-        """Return a stored ``pin`` with new holders for those that are missing, unable or ``excluded``.
-
-        Without ``fill``, holders are added only below ``replication_factor_min``. Only removed members
-        are dropped. Raises ``NotEnoughPeers``.
-        """
-        if pin.is_everywhere or pin.type == PinType.META or pin.replication_factor_max < 1:
-            return pin
-        return pin.replace(allocations=self.allocate(pin, pin, excluded=excluded, fill=fill))
 
     async def commit(self, changes: Sequence[tuple[Pin, Pin | None]]) -> list[bool]:
         """Replace or remove stored pins, and tell for each whether it was still unchanged."""

@@ -126,22 +126,6 @@ async def test_unpinning_an_unknown_cid_without_a_leader_reports_the_leader() ->
         await member.pins().unpin(CID, timeout_s=5)
 
 
-async def test_repinning_replaces_lost_holders_and_removed_members(autojump_clock) -> None:
-    member = _member()
-    pin = _pin(2, STRANGER_ID, OTHER_ID, pin_update=NEW_CID)
-
-    planned = member.pins().moves.plan(pin, excluded={OTHER_ID})
-
-    assert pin.replace(allocations=(OWN_ID, THIRD_ID, OTHER_ID)) == planned
-
-
-async def test_repinning_changes_nothing_if_enough_holders_are_left(autojump_clock) -> None:
-    member = _member()
-    pin = _pin(1, OWN_ID, OTHER_ID).replace(replication_factor_max=2)
-
-    assert pin == member.pins().moves.plan(pin, excluded={OTHER_ID}, fill=False)
-
-
 # -- the status of one CID
 
 

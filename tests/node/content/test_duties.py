@@ -156,6 +156,19 @@ async def test_pins_of_a_silent_member_stay_if_repinning_is_disabled(autojump_cl
     assert not member.consensus.committed
 
 
+async def test_full_holder_counts_when_a_silent_one_is_replaced(autojump_clock) -> None:
+    member = Member()
+    [cid, *_] = _nearest_to(OWN_ID)
+    factors = {"replication_factor_min": 2, "replication_factor_max": 2}
+    del member.monitor.space[THIRD]
+
+    async with _duties(member, Pin.of(cid, allocations=(THIRD_ID, OTHER_ID), **factors)):
+        member.monitor.silent = {OTHER}
+        await trio.sleep(20)
+
+    assert {cid: (THIRD_ID, OWN_ID)} == _holders(member)
+
+
 async def test_pins_of_two_silent_members_are_moved(autojump_clock) -> None:
     member = Member()
     member.consensus.members = [OWN, OTHER, THIRD, FOURTH, FIFTH]
