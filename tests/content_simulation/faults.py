@@ -86,9 +86,9 @@ FAULTS = (
     ),
     _fault(
         "a replaced pin goes at once",
-        "content.handovers:Handovers._remove_replaced",
-        "is_stored(old, new)",
-        "True",
+        "content.reconciler:Reconciler._remove_replaced",
+        "len(verified[new.cid]) >=",
+        "99 >=",
         *_LOST,
         world=_world("upload", "replace", faults=("partition_kubos",), files=40),
     ),
