@@ -26,6 +26,7 @@ from node.cli.pin_options import (
 )
 from node.cli.pin_status import recover_command, status_command
 from node.cli.repair import repair_command
+from node.cli.verify import verify_command
 from node.client.answers import Unreachable
 from node.client.daemons import pin_path
 from node.errors import ExitCode, NodeError
@@ -62,6 +63,7 @@ def pin_command() -> None:
 pin_command.add_command(ls_command)
 pin_command.add_command(status_command)
 pin_command.add_command(recover_command)
+pin_command.add_command(verify_command)
 pin_command.add_command(repair_command)
 pin_command.add_command(leftovers_command)
 

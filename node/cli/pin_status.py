@@ -59,7 +59,8 @@ def recover_command(options: Options, *, cids: tuple[str, ...], local: bool) -> 
     """Try again to store or remove the content of each CID, or of all CIDs that failed.
 
     Peers retry by themselves from time to time. This command makes them retry now, and shows the new
-    status.
+    status. The holders of a given CID also verify and heal their copies. `raft-node pin verify` waits
+    for that.
     """
     params = {"local": "true"} if local else {}
     with options.client(is_local=local) as client:

@@ -51,13 +51,16 @@ def read_round(
     path: str,
     params: Mapping[str, str] | None = None,
     *,
+    content: bytes | None = None,
     timeout_s: float = BATCH_S,
 ) -> Generator[Progress]:
     """Yield the progress of one round; raises NodeError unless the round is completed."""
     from node.client.answers import failure_in_list
 
     progress: Progress = {}
-    for progress in client.stream(path, params, method=method, timeout_s=timeout_s):
+    for progress in client.stream(
+        path, params, method=method, content=content, timeout_s=timeout_s
+    ):
         if failure := failure_in_list(progress):
             raise failure
         yield progress

@@ -39,19 +39,25 @@ class Orphans:
         failure: Callable[[PeerID, str], PinInfo],
     ) -> None:
         """Add the errors of ``pin`` to ``infos``. ``failure`` makes a CLUSTER_ERROR with a reason."""
-        for peer, reason in self._errors_of(pin).items():
+        for peer, reason in self.errors_of(pin).items():
             infos[peer] = failure(peer, reason)
-        count, least = len(pin.allocations or ()), pin.replication_factor_min
-        if pin.type == PinType.META or not 0 < count < least:
+        if not (reason := self.shortage_of(pin)):
             return
-        reason = f"the pin has {count} of {least} needed holders; add members and {_REPAIR}"
         own = infos.get(self._own)
         if own is None or (own.status == TrackerStatus.REMOTE and not own.error):
             infos[self._own] = failure(self._own, reason)
         elif not own.error:  # The error must not hide a copy.
             infos[self._own] = replace(own, error=reason)
 
-    def _errors_of(self, pin: Pin) -> dict[PeerID, str]:
+    @staticmethod
+    def shortage_of(pin: Pin) -> str:
+        """Return an error if ``pin`` has holders, but too few."""
+        count, least = len(pin.allocations or ()), pin.replication_factor_min
+        if pin.type == PinType.META or not 0 < count < least:
+            return ""
+        return f"the pin has {count} of {least} needed holders; add members and {_REPAIR}"
+
+    def errors_of(self, pin: Pin) -> dict[PeerID, str]:
         """Return the reason for each holder that will never store ``pin``.
 
         A status needs a peer, so this peer stands in if the pin has no holder.

@@ -21,6 +21,7 @@ from node.http.rest.pins import PinHandlers
 from node.http.rest.raft import RaftHandlers
 from node.http.rest.search import SearchHandlers
 from node.http.rest.snapshot import SnapshotHandlers
+from node.http.rest.verify import VerifyHandlers
 from node.http.rest.watch import WatchHandlers
 
 
@@ -40,6 +41,7 @@ def build_app(backend: Backend) -> Starlette:
         SnapshotHandlers(backend),
         CheckHandlers(backend),
         MoveHandlers(backend),
+        VerifyHandlers(backend),
         LeftoverHandlers(backend),
         WatchHandlers(backend),
         PageHandlers(backend.history.body),
