@@ -508,6 +508,44 @@ paths:
         "400": {$ref: "#/components/responses/BadRequest"}
         "503": {$ref: "#/components/responses/Unavailable"}
         default: {$ref: "#/components/responses/Other"}
+  /raft/verify:
+    post:
+      operationId: verifyPins
+      tags: [Content]
+      summary: Have all holders verify and heal their copies
+      description: >-
+        Python only. It works in follower mode. A sharded file is verified by its parts. `timeout` limits only the wait
+        for a current pinset.
+      parameters:
+        - {$ref: "#/components/parameters/timeout"}
+      requestBody:
+        description: Without a body, all pins are verified.
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/VerifyChoice"}
+      responses:
+        "200": {$ref: "#/components/responses/Verification"}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        default: {$ref: "#/components/responses/Other"}
+    get:
+      operationId: findDamage
+      tags: [Content]
+      summary: Have all holders verify their copies, without healing
+      description: >-
+        Python only. A holder records the damage that it finds, and heals it at its next retry of failed pins.
+      parameters:
+        - {$ref: "#/components/parameters/timeout"}
+      requestBody:
+        description: Without a body, all pins are verified.
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/VerifyChoice"}
+      responses:
+        "200": {$ref: "#/components/responses/Verification"}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        default: {$ref: "#/components/responses/Other"}
   /raft/leftovers:
     get:
       operationId: listLeftovers
@@ -1343,6 +1381,19 @@ components:
             oneOf:
               - {$ref: "#/components/schemas/Progress"}
               - {$ref: "#/components/schemas/RoundFailure"}
+    Verification:
+      description: >-
+        A line for each pin of which some copy was not whole, and the counts so far. The last line has `is_complete`, or
+        is a failure.
+      headers:
+        Trailer: {$ref: "#/components/headers/Trailer"}
+      content:
+        application/json:
+          x-itemSchema:
+            oneOf:
+              - {$ref: "#/components/schemas/VerifiedPin"}
+              - {$ref: "#/components/schemas/VerifyCounts"}
+              - {$ref: "#/components/schemas/RoundFailure"}
     Leftovers:
       description: A line for each CID, and a last one that marks the end.
       headers:
@@ -1570,6 +1621,43 @@ components:
       properties:
         error: {type: string}
         outcome: {$ref: "#/components/schemas/Outcome"}
+    VerifyChoice:
+      description: The pins to verify.
+      type: object
+      required: [cids]
+      properties:
+        cids: {type: array, items: {type: string}}
+    VerifiedPin:
+      description: A pin of which some copy was not whole.
+      type: object
+      required: [cid, name, copies]
+      properties:
+        cid: {type: string}
+        name: {type: string}
+        copies:
+          type: array
+          items:
+            type: object
+            required: [peer, peername, condition, reason]
+            properties:
+              peer: {type: string, description: The holder. It is empty if the result concerns the whole pin.}
+              peername: {type: string}
+              condition: {enum: [whole, healed, damaged, missing, not_checked, not_pinned]}
+              reason: {type: string}
+    VerifyCounts:
+      description: What a verification has found so far.
+      type: object
+      required: [total, checked, whole, healed, damaged, missing, not_checked, not_pinned, is_complete]
+      properties:
+        total: {type: integer, description: The pins to verify. The parts of a named sharded file add to it.}
+        checked: {type: integer, description: The pins that are finished.}
+        whole: {type: integer, description: Copies whose blocks were all read.}
+        healed: {type: integer, description: "Copies that were damaged or missing, and are whole now."}
+        damaged: {type: integer, description: Copies with a missing block or a wrong hash.}
+        missing: {type: integer, description: "Copies that a holder does not store, or that have no holder."}
+        not_checked: {type: integer, description: "Copies whose holder is down, cannot verify, or could not read them."}
+        not_pinned: {type: integer, description: Named CIDs that are not in the pinset.}
+        is_complete: {type: boolean}
     LeftoverChoice:
       description: The leftovers that a request concerns. It has exactly one of these fields.
       type: object

@@ -254,6 +254,9 @@ def _statuses(rest: Caller) -> None:
     rest("POST /pins/{cid}/recover", BROKEN)
     assert rest("GET /raft/repair")[-1]["reasons"]
     rest("POST /raft/repair")
+    assert rest("GET /raft/verify", json={"cids": [A, BROKEN]})[-1]["missing"]
+    assert rest("POST /raft/verify", json={"cids": [A]})[-1]["is_complete"]
+    rest("POST /raft/verify", json={"cids": ["no-cid"]}, status=400)
     rest("POST /ipfs/gc")
 
 
