@@ -35,6 +35,8 @@ class Operation:
     """The pin that a worker makes."""
     moved: Pin | None = None
     """For an unpin: the version of the pin that is allocated to others, or None if it was removed."""
+    moved_time: float = 0
+    """When this peer learned of that version, on trio's clock. Earlier verifications do not count."""
     confirmed_time: float = 0
     """When the holders of the moved pin confirmed it, on trio's clock."""
     blocks: int = 0

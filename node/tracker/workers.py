@@ -133,6 +133,9 @@ class Workers:
             moved = self._share.state.get(cid)
             if self._ipfs.is_configured and self._custody.may_release(cid, is_moved=bool(moved)):
                 new = Operation(cid, is_pin=False, moved=moved)
+                new.moved_time = (
+                    old.moved_time if old and old.moved == moved else trio.current_time()
+                )
                 self._operations.add(new)
                 pause_s = limits.FIRST_BACKLOG_PAUSE_S if old and old.must_repeat else 0
                 self.releases.put(new, after_s=pause_s)

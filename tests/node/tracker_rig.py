@@ -122,6 +122,13 @@ class FakeHolders:
     lacking: set[bytes] = field(default_factory=set)
     answer_s: float = 0
 
+    began: list[float] = field(default_factory=list)
+    """The start of the move in each question."""
+
+    async def verified(self, pins, began, *, apart_from):
+        self.began += began.values()
+        return await self.confirmed(pins, apart_from=apart_from)
+
     async def confirmed(self, pins, *, apart_from):
         found = {pin.cid: frozenset(pin.allocations) - self.lacking for pin in pins}
         await trio.sleep(self.answer_s if pins else 0)
