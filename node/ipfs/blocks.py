@@ -7,6 +7,7 @@ from collections.abc import (
     AsyncGenerator,
     AsyncIterable,
     AsyncIterator,
+    Callable,
     Mapping,
     Sequence,
 )
@@ -126,6 +127,17 @@ class BlockCommands(Commands):
                 return False
         return True
 
+    async def absent_among(self, cids: Sequence[bytes]) -> set[bytes]:
+        """Return those of ``cids`` whose block the daemon does not find. Another error is no proof."""
+        absent: set[bytes] = set()
+        for start in range(0, len(cids), _QUESTIONS_AT_ONCE):
+            page = cids[start : start + _QUESTIONS_AT_ONCE]
+            queries = [{"arg": text, "offline": "true"} for text in cid_texts(page)]
+            timeout_s = self._request_timeout_s
+            errors = await self._http.post_each("block/stat", queries, timeout_s=timeout_s)
+            absent.update(c for c, e in zip(page, errors, strict=False) if "could not find" in e)
+        return absent
+
     async def links(self, cid: bytes, *, is_offline: bool) -> list[bytes]:
         """Return the CIDs in the block ``cid``, a map of links. Unless ``is_offline``, fetch it."""
         # ``refs`` would need the linked blocks, too.
@@ -142,11 +154,14 @@ class BlockCommands(Commands):
             async for cid in cids:
                 yield cid, await self.get_block(cid)
 
-    async def check_complete(self, root: bytes) -> int:
+    async def check_complete(
+        self, root: bytes, progress: Callable[[int], None] = lambda _blocks: None
+    ) -> int:
         """Return the number of different blocks in the DAG of ``root``. A missing one is an error."""
         count = 1
         async for _ in self._refs(root):
             count += 1
+            progress(count)
         return count
 
     async def get_block(self, cid: bytes) -> bytes:

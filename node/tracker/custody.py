@@ -127,7 +127,19 @@ class Custody:
             self._ipfs.activity.pin_failed()
             raise NoProviderError("no connected IPFS peer provides it")
 
-    async def _pin(self, pin: Pin, progress: Callable[[int], None]) -> None:
+    async def pin_for_holders(self, pin: Pin, progress: Callable[[int], None]) -> None:
+        """Pin content that the daemon has, although ``pin`` is allocated to other members.
+
+        The pin is then released like a moved one, when the holders have the content.
+        """
+        try:
+            await self._pin(pin.replace(pin_update=None, origins=()), progress, is_offline=True)
+        finally:
+            self._review(pin.cid)
+
+    async def _pin(
+        self, pin: Pin, progress: Callable[[int], None], *, is_offline: bool = False
+    ) -> None:
         async with self._lock(pin.cid):
             held = await self._ipfs.held(pin.cid)
             if held is not None and covers(held.mode, pin):
@@ -145,6 +157,7 @@ class Custody:
                 update=update,
                 origins=pin.origins or (),
                 progress=progress,
+                is_offline=is_offline,
             )
             self._note_made(pin.cid)
 
@@ -300,6 +313,10 @@ class Custody:
             depth = DEPTH_OF_MODE[PinMode.RECURSIVE]
             await self._ipfs.pin(cid, max_depth=depth, name=name, is_offline=True)
             self._note_made(cid)
+
+    def is_uploading(self, cid: bytes) -> bool:
+        """Tell whether an upload is inside :meth:`keep`."""
+        return cid in self._holds.running
 
     def is_kept(self, cid: bytes) -> bool:
         """Tell whether an upload needs the pin of ``cid``."""
