@@ -4,10 +4,21 @@ from __future__ import annotations
 
 import sys
 
-from benchmarks.parts import catch_up, failover, growth, http, large_pinset, raft, until_held, wide
+from benchmarks.parts import (
+    catch_up,
+    failover,
+    growth,
+    http,
+    large_pinset,
+    raft,
+    scrub,
+    until_held,
+    verify,
+    wide,
+)
 from benchmarks.runner import run
 
-_MODULES = (until_held, large_pinset, raft, http, failover, catch_up, growth, wide)
+_MODULES = (until_held, large_pinset, verify, scrub, raft, http, failover, catch_up, growth, wide)
 PARTS = [*(module.PART for module in _MODULES), large_pinset.TENFOLD]
 
 if __name__ == "__main__":

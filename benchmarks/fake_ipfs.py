@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import json
 import multiprocessing
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qs
 
+from benchmarks.generated_dag import GeneratedDag
+from benchmarks.http_calls import call, port_of
 from benchmarks.prepared_pinset import PreparedPinset
 from keys.identity import Identity
+from node.ipfs.car import Block, encode_header, encode_section
+from pinstate.cid import parse_cid
 
 _Query = Mapping[str, list[str]]
 
@@ -18,7 +22,9 @@ _Query = Mapping[str, list[str]]
 class _Server(ThreadingHTTPServer):
     request_queue_size = 256
 
-    def __init__(self, prepared: PreparedPinset | None, number: int) -> None:
+    def __init__(
+        self, prepared: PreparedPinset | None, number: int, dags: Sequence[GeneratedDag]
+    ) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
         self.answers = {
             "id": {"ID": str(Identity(number.to_bytes(32)).peer_id), "Addresses": []},
@@ -27,6 +33,9 @@ class _Server(ThreadingHTTPServer):
         self.prepared = prepared
         self.added: dict[str, str] = {}
         """The name of each pin that was made since the start."""
+        self.dags = {dag.cid: dag for dag in dags}
+        self.exported: list[str] = []
+        """The root of each complete export."""
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -37,7 +46,11 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         command, _, text = self.path.removeprefix("/api/v0/").partition("?")
         query, prepared = parse_qs(text), self.server.prepared
-        if not command.startswith("pin/"):
+        if command in {"dag/export", "block/get"}:
+            self._read(_cids(query)[0], is_export=command == "dag/export")
+        elif command == "stand-in/exports":
+            self._send(_lines(len(self.server.exported)))
+        elif not command.startswith("pin/"):
             self._send(_lines(self.server.answers.get(command, {})))
         elif prepared is None and "arg" in query:
             self.rfile.read()  # Returns when the peer closes the connection.
@@ -52,6 +65,19 @@ class _Handler(BaseHTTPRequestHandler):
             self._list_all(prepared, query)
         else:
             self._fail(f"the stand-in for Kubo does not support {self.path[:100]}")
+
+    def _read(self, cid: str, *, is_export: bool) -> None:
+        dag, prepared = self.server.dags.get(cid), self.server.prepared
+        data = dag.root.data if dag else prepared and prepared.block(cid)
+        if data is None:  # A peer must not take this for damage.
+            self._fail("the stand-in for Kubo knows only the blocks of prepared pins")
+        elif not is_export:
+            self._send(data)
+        else:
+            root = Block(parse_cid(cid), data)
+            start = encode_header(root.cid) + encode_section(root)
+            self._send(start, more=dag.sections_below_root() if dag else ())
+            self.server.exported.append(cid)
 
     def _list_some(self, prepared: PreparedPinset, query: _Query) -> None:
         """Answer as Kubo does, which stops at the first CID that is not pinned."""
@@ -90,17 +116,24 @@ class _Handler(BaseHTTPRequestHandler):
     def _fail(self, message: str) -> None:
         self._send(_lines({"Message": message, "Code": 0, "Type": "error"}), status=500)
 
-    def _send(self, body: bytes, late_error: str = "", status: int = 200) -> None:
+    def _send(
+        self, body: bytes, late_error: str = "", status: int = 200, more: Iterable[bytes] = ()
+    ) -> None:
         head = b"HTTP/1.1 %d \r\nContent-Type: application/json\r\n" % status
-        chunk = b"%x\r\n%b\r\n" % (len(body), body) if body else b""
         trailer = b"X-Stream-Error: %b\r\n" % late_error.encode() if late_error else b""
-        self.wfile.write(
-            b"%bTransfer-Encoding: chunked\r\n\r\n%b0\r\n%b\r\n" % (head, chunk, trailer)
-        )
+        unsent = b"%bTransfer-Encoding: chunked\r\n\r\n%b" % (head, _chunk(body))
+        for data in more:
+            self.wfile.write(unsent)
+            unsent = _chunk(data)
+        self.wfile.write(b"%b0\r\n%b\r\n" % (unsent, trailer))
 
     def handle(self) -> None:
         with suppress(ConnectionError):  # Peers are killed.
             super().handle()
+
+
+def _chunk(data: bytes) -> bytes:
+    return b"%x\r\n%b\r\n" % (len(data), data) if data else b""
 
 
 def _cids(query: _Query) -> list[str]:
@@ -115,15 +148,22 @@ def _lines(*answers: object) -> bytes:
     return "".join(json.dumps(answer) + "\n" for answer in answers).encode()
 
 
+def count_exports(multiaddr: str) -> int:
+    """Return how many DAGs a stand-in has exported to their end."""
+    return int(call(port_of(multiaddr), "POST /api/v0/stand-in/exports"))
+
+
 @contextmanager
-def fake_ipfs(holding: PreparedPinset | None = None, number: int = 0) -> Iterator[str]:
+def fake_ipfs(
+    holding: PreparedPinset | None = None, number: int = 0, dags: Sequence[GeneratedDag] = ()
+) -> Iterator[str]:
     """Serve the API on loopback from a process of its own, and yield its multiaddr.
 
     The daemon has the pins of ``holding``, and makes each further recursive pin at once. Without
     ``holding`` it never finishes a pin, so every peer queues its pins and spends no time on IPFS.
-    ``number`` determines its peer ID.
+    ``number`` determines its peer ID. It has the blocks of ``holding`` and of ``dags``.
     """
-    with _Server(holding, number) as server:
+    with _Server(holding, number, dags) as server:
         process = multiprocessing.get_context("fork").Process(
             target=server.serve_forever, daemon=True
         )

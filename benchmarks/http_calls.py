@@ -3,14 +3,32 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException
 from typing import Final
 
 from benchmarks.validity import InvalidRun
 
+FORM: Final = {"Content-Type": "multipart/form-data; boundary=a-boundary"}
+_PART: Final = (
+    b'--a-boundary\r\nContent-Disposition: form-data; name="file"; filename="%d"\r\n'
+    b"Content-Type: application/octet-stream\r\n\r\n"
+)
 _READ_BYTES: Final = 1 << 18
+
+
+def streamed_form(files: Iterable[Iterable[bytes]]) -> Iterator[bytes]:
+    """Yield a body for the headers ``FORM``. Each file is given in pieces, and named by its number."""
+    for number, pieces in enumerate(files):
+        yield _PART % number
+        yield from pieces
+        yield b"\r\n"
+    yield b"--a-boundary--\r\n"
+
+
+def form_of(files: Iterable[bytes]) -> bytes:
+    return b"".join(streamed_form([file] for file in files))
 
 
 def port_of(address: str) -> int:
@@ -21,7 +39,7 @@ def port_of(address: str) -> int:
 def stream(
     port: int,
     request: str,
-    body: bytes | None = None,
+    body: bytes | Iterable[bytes] | None = None,
     headers: Mapping[str, str] | None = None,
     *,
     limit_s: float = 60,
@@ -51,7 +69,7 @@ def stream(
 def call(
     port: int,
     request: str,
-    body: bytes | None = None,
+    body: bytes | Iterable[bytes] | None = None,
     headers: Mapping[str, str] | None = None,
     *,
     limit_s: float = 60,

@@ -1,23 +1,25 @@
 """Gives daemons a large pinset without committing each pin.
 
-The pins are numbered. A pin's digest is its number times an odd constant, so the CIDs are in no
-order, and the number can be computed from the CID. No process keeps the pinset in memory.
+The pins are numbered. A pin is one raw block with its number, so a scrub can verify it. A hash table in a
+file gives the number of a CID. No process keeps the pinset in memory.
 """
 
 from __future__ import annotations
 
 import math
+import mmap
 import tempfile
 import time
+from array import array
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Final
 
 from node.config import Folder, load_config
 from pinstate import base32
-from pinstate.cid import cid_text, parse_cid
+from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from pinstate.pin_protobuf import encode_pin
 from pinstate.snapshot import write_records
@@ -29,17 +31,13 @@ from raft_over_libp2p.storage.snapshot_store import FileSnapshotStore
 from raft_over_libp2p.types import Configuration, Index, ServerID, Term
 from tests.system.daemons import Daemon
 
-_RAW_SHA256: Final = b"\x01\x55\x12\x20"
-_DIGESTS: Final = 1 << 256
-_FACTOR: Final = math.isqrt(_DIGESTS**2 // 2) | 1
-_INVERSE: Final = pow(_FACTOR, -1, _DIGESTS)
 _FIRST_UNIX_S: Final = 1_600_000_000
 _USERS: Final = 1000
 _PAGE_PINS: Final = 4096
 _READ_BYTES: Final = 1 << 20
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class PreparedPinset:
     """Pins for all peers. Each has its own name and second, and one of 1000 values of metadata."""
 
@@ -49,7 +47,7 @@ class PreparedPinset:
     @classmethod
     def cached(cls, pins: int, cache: Path) -> PreparedPinset:
         """Return the pinset in ``cache``, and write it first if it is missing."""
-        pinset = cls(pins, cache / f"pinset-{pins}")
+        pinset = cls(pins, cache / f"pins-{pins}")
         if not pinset.folder.exists():
             cache.mkdir(exist_ok=True)
             with tempfile.TemporaryDirectory(dir=cache) as temporary:
@@ -76,8 +74,23 @@ class PreparedPinset:
         return f"photo-{number:08}.jpg"
 
     def __contains__(self, cid: str) -> bool:
-        digest = parse_cid(cid).removeprefix(_RAW_SHA256)
-        return len(digest) == 32 and 0 < int.from_bytes(digest) * _INVERSE % _DIGESTS <= self.pins
+        return self.block(cid) is not None
+
+    def block(self, cid: str) -> bytes | None:
+        """Return the content of a pin, or None for any other CID."""
+        wanted, table = parse_cid(cid), self._table
+        slot = _first_slot(wanted, len(table))
+        while entry := table[slot]:
+            if _cid(entry - 1) == wanted:
+                return _block(entry - 1)
+            slot = (slot + 1) % len(table)
+        return None
+
+    @cached_property
+    def _table(self) -> memoryview:
+        """Has each pin's number plus 1, in the first free slot from that of its CID."""
+        with (self.folder / "numbers.bin").open("rb") as file:
+            return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)).cast("I")
 
     def store(self, daemons: Sequence[Daemon], *, is_go: bool) -> None:
         """Write the snapshot into the folders of new ``daemons``, which become its voters."""
@@ -102,7 +115,7 @@ class PreparedPinset:
 
     def _write(self) -> None:
         self.folder.mkdir()
-        template = _record_template()
+        template, table = _record_template(), array("I", [0]) * (2 * self.pins)
         with self.snapshot.open("wb") as snapshot, self.listing.open("wb") as listing:
             for numbers in self._shuffled_pages():
                 cids = list(map(_cid, numbers))
@@ -112,6 +125,12 @@ class PreparedPinset:
                     for key, cid, n in zip(keys, cids, numbers, strict=True)
                 )
                 listing.writelines(b'{"Cid":"b%b","Type":"recursive"}\n' % k.lower() for k in keys)
+                for cid, number in zip(cids, numbers, strict=True):
+                    slot = _first_slot(cid, len(table))
+                    while table[slot]:
+                        slot = (slot + 1) % len(table)
+                    table[slot] = number + 1
+        (self.folder / "numbers.bin").write_bytes(table)
 
     def _shuffled_pages(self) -> Iterator[list[int]]:
         """Yield all numbers, so that the names and the times are in no order either."""
@@ -122,8 +141,16 @@ class PreparedPinset:
             yield [n * step % self.pins for n in range(start, min(start + _PAGE_PINS, self.pins))]
 
 
+def _block(number: int) -> bytes:
+    return b"%d" % number
+
+
 def _cid(number: int) -> bytes:
-    return _RAW_SHA256 + ((number + 1) * _FACTOR % _DIGESTS).to_bytes(32)
+    return raw_sha256_cid(_block(number))
+
+
+def _first_slot(cid: bytes, slots: int) -> int:
+    return int.from_bytes(cid[-8:]) % slots
 
 
 def _varint(seconds: int) -> bytes:

@@ -6,34 +6,24 @@ import json
 import os
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from functools import partial
-from pathlib import Path
 from typing import Final
 
-from benchmarks.daemon_cluster import CLUSTERS, LAUNCHER, DaemonCluster, GoDaemons
-from benchmarks.http_calls import call, port_of
+from benchmarks.daemon_cluster import CLUSTERS, DaemonCluster, GoDaemons
+from benchmarks.http_calls import FORM, call, form_of, port_of
+from benchmarks.kubos import running_kubos
 from benchmarks.plan import LeftOut, Part, Plan, scratch_folder
 from benchmarks.results import Goal, Metric, Results
 from benchmarks.steps import Steps, wait_until_idle
 from benchmarks.validity import InvalidRun
-from tests.interop.go_build import build_ipfs
 from tests.interop.kubo import Kubo
 from tests.system.daemons import Daemon, made_peers
 
-_FORM: Final = {"Content-Type": "multipart/form-data; boundary=a-boundary"}
-_PART: Final = (
-    b'--a-boundary\r\nContent-Disposition: form-data; name="file"; filename="%d"\r\n'
-    b"Content-Type: application/octet-stream\r\n\r\n%b\r\n"
-)
 _HELD_S: Final = 120.0
 _POLL_S: Final = 0.01
-
-
-def _form(files: Sequence[bytes]) -> bytes:
-    return b"".join([*(_PART % file for file in enumerate(files)), b"--a-boundary--\r\n"])
 
 
 class _Job:
@@ -49,7 +39,7 @@ class _Job:
         """Give each Kubo the same new blocks without pins, so that a pin needs no transfer."""
         files = [os.urandom(16) for _ in range(count)]
         for port in self._kubos:
-            answer = call(port, "POST /api/v0/add?pin=false", _form(files), _FORM)
+            answer = call(port, "POST /api/v0/add?pin=false", form_of(files), FORM)
         added = {int(line["Name"]): line["Hash"] for line in map(json.loads, answer.splitlines())}
         self._content |= {cid: files[number] for number, cid in added.items()}
         return list(added.values())
@@ -63,7 +53,7 @@ class _Job:
         """Upload files one after another. ``forms`` has the body of each file's request."""
         cids = []
         for file, form in forms.items():
-            answer = self._write("POST /add?stream-channels=false", form, _FORM)
+            answer = self._write("POST /add?stream-channels=false", form, FORM)
             cids.append(json.loads(answer)[-1]["cid"])
             self._content[cids[-1]] = file
         self._wait_until_held(cids)
@@ -105,23 +95,6 @@ def _is_pinned(port: int, cid: str) -> bool:
         return False
 
 
-@contextmanager
-def _kubos(folder: Path) -> Iterator[list[Kubo]]:
-    """Yield three daemons that are connected to each other. As usual, they have no swarm key."""
-    with ExitStack() as stack:
-        kubos: list[Kubo] = []
-        for number in range(3):
-            kubo = Kubo(
-                build_ipfs(), folder / f"kubo-{number}", launcher=LAUNCHER, has_swarm_key=False
-            )
-            stack.callback(kubo.stop)
-            kubo.start()
-            for other in kubos:
-                kubo.connect(other)
-            kubos.append(kubo)
-        yield kubos
-
-
 def _start(cluster: DaemonCluster) -> None:
     """Start the daemons, and wait until the leader has the metrics that an allocation needs."""
     for daemon in cluster.daemons:
@@ -143,7 +116,7 @@ def _has_all_metrics(name: str, daemon: Daemon) -> bool:
 def _run_round(name: str, plan: Plan, results: Results) -> None:
     with ExitStack() as stack:
         folder = stack.enter_context(scratch_folder())
-        kubos = stack.enter_context(_kubos(folder))
+        kubos = stack.enter_context(running_kubos(folder, 3))
         ipfs = tuple(kubo.api_multiaddr for kubo in kubos)
         cluster = CLUSTERS[name](stack.enter_context(made_peers(folder, 3, ipfs=ipfs)))
         _start(cluster)
@@ -167,7 +140,7 @@ def _loads(
 
     def uploads(count: int, size_bytes: int) -> Callable[[], None]:
         files = [os.urandom(size_bytes) for _ in range(count)]
-        return partial(job.upload, {file: _form([file]) for file in files})
+        return partial(job.upload, {file: form_of([file]) for file in files})
 
     few, many, small, size_mb = (max(1, full * percent // 100) for full in (300, 1000, 50, 100))
     return {

@@ -1,0 +1,68 @@
+"""Real Kubo daemons, and the cheapest way to read from them."""
+
+from __future__ import annotations
+
+import re
+import selectors
+import socket
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Final
+
+from benchmarks.daemon_cluster import LAUNCHER
+from benchmarks.validity import InvalidRun
+from tests.interop.go_build import build_ipfs
+from tests.interop.kubo import Kubo
+
+_EXPORT: Final = (
+    b"POST /api/v0/dag/export?offline=true&arg=%b HTTP/1.1\r\n"
+    b"Host: 127.0.0.1\r\nContent-Length: 0\r\n\r\n"
+)
+_END: Final = b"\r\n0\r\n\r\n"
+_ERROR: Final = re.compile(rb"^HTTP/1.1 [^2]|\r\n0\r\nX-Stream-Error")
+_EDGE_BYTES: Final = 1024
+_READ_BYTES: Final = 1 << 20
+_TIMEOUT_S: Final = 60.0
+
+
+@contextmanager
+def running_kubos(folder: Path, count: int) -> Iterator[list[Kubo]]:
+    """Yield daemons that are connected to each other. As usual, they have no swarm key."""
+    with ExitStack() as stack:
+        kubos: list[Kubo] = []
+        for number in range(count):
+            kubo = Kubo(
+                build_ipfs(), folder / f"kubo-{number}", launcher=LAUNCHER, has_swarm_key=False
+            )
+            stack.callback(kubo.stop)
+            kubo.start()
+            for other in kubos:
+                kubo.connect(other)
+            kubos.append(kubo)
+        yield kubos
+
+
+def export_all(port: int, cids: Sequence[str], at_once: int) -> int:
+    """Export ``cids``, and return the number of bytes received. The answers are not even parsed."""
+    waiting, buffer, total_bytes = list(cids), memoryview(bytearray(_READ_BYTES)), 0
+    with selectors.DefaultSelector() as selector, ExitStack() as stack:
+        for _ in range(min(at_once, len(waiting))):
+            connection = stack.enter_context(socket.create_connection(("127.0.0.1", port)))
+            selector.register(connection, selectors.EVENT_READ, (connection, bytearray()))
+            connection.sendall(_EXPORT % waiting.pop().encode())
+        while selector.get_map():
+            if not (ready := selector.select(_TIMEOUT_S)):
+                raise InvalidRun(f"an export sent nothing for {_TIMEOUT_S:g} s")
+            for key, _ in ready:
+                connection, tail = key.data
+                total_bytes += (size := connection.recv_into(buffer))
+                tail[:] = tail[-len(_END) :] + buffer[max(0, size - _EDGE_BYTES) : size]
+                if not size or _ERROR.search(tail):
+                    raise InvalidRun(f"an export failed: {bytes(tail[-300:])!r}")
+                if tail.endswith(_END) and waiting:
+                    tail.clear()
+                    connection.sendall(_EXPORT % waiting.pop().encode())
+                elif tail.endswith(_END):
+                    selector.unregister(connection)
+    return total_bytes
