@@ -3,6 +3,9 @@
 A count makes each member list the pins that it lacks. So one member counts, and the others copy its result:
 the first by ID that answers and is in sync. The leader comes last, because it has the most work. If two
 members count for a while, that costs only time.
+
+The counting member also repairs what it finds (``node.content.shortages``). So a member copies no counts
+from one that would repair later than itself, or never.
 """
 
 from __future__ import annotations
@@ -19,12 +22,13 @@ from msgspec.structs import replace
 
 from keys.peer_id import PeerID
 from node.content.census_round import CensusRound
-from node.content.copy_counts import CopyCounts, decode_counts, encode_counts
+from node.content.copy_counts import NEVER_S, CopyCounts, decode_counts, encode_counts
 from node.content.member_trackers import SILENCE_PER_PIN_S, MemberTrackers
 from node.content.missing_copies import MissingCopies
 from node.content.pin_survey import CALL_FAILED
 from node.content.pinset_versions import Versions
 from node.content.placement_counts import PlacementCounts
+from node.content.shortages import Shortages
 from node.content.status_table import StatusTable
 from node.content.surveyor import ALWAYS_FRESH_PINS
 from node.rpc.client import RemoteError, RpcClient
@@ -66,8 +70,11 @@ class Census:
         *,
         scratch: Path | None = None,
         clock: Callable[[], int] = time.time_ns,
+        shortages: Shortages | None = None,
     ) -> None:
-        """Large tables are files in the folder ``scratch``."""
+        """Large tables are files in the folder ``scratch``. A follower has no ``shortages``."""
+        self._shortages = shortages
+        self._repair_after_s = min(shortages.after_s, NEVER_S) if shortages else None
         self._consensus = consensus
         self._folder = scratch
         self._client = client
@@ -139,7 +146,10 @@ class Census:
             await missing.ask()
             # An election must not undo the work of minutes.
             await consensus.wait_for_sync(timeout_s=_CALL_S + missing.cost_s)
-            counting, later = CensusRound(missing), self._versions.now()
+            gone = await self._gone_holders(missing)
+            if self._shortages:
+                self._shortages.begin(started)
+            counting, later = CensusRound(missing, self._shortages), self._versions.now()
             counts = await counting.tally(self._placements, asked, later, self._clock())
         # One slow count does not lengthen the pause. The first one reads the whole pinset.
         expected_s = max(
@@ -149,10 +159,26 @@ class Census:
         self._last_cost_s = counting.cost_s
         took_s = trio.current_time() - started
         counts = replace(
-            counts, index=index, age_s=took_s, took_s=took_s, pause_s=PAUSE_FACTOR * cost_s
+            counts,
+            index=index,
+            age_s=took_s,
+            took_s=took_s,
+            pause_s=PAUSE_FACTOR * cost_s,
+            repair_after_s=self._repair_after_s,
         )
+        if self._shortages:
+            self._shortages.end(counts, gone)
         self._counts, self._counted_at = counts, started
         return counts
+
+    async def _gone_holders(self, missing: MissingCopies) -> set[bytes]:
+        """Return the holders that were removed, or that have no IPFS daemon."""
+        storing = {peer for peer, bit in missing.bits.items() if not bit & missing.without_ipfs}
+        return await self._consensus.index.allocated_peers() - storing
+
+    def _repairs_sooner_than(self, counts: CopyCounts) -> bool:
+        own_s, other_s = self._repair_after_s, counts.repair_after_s
+        return own_s is not None and (other_s is None or own_s < other_s)
 
     def _is_due(self) -> bool:
         counts = self.counts
@@ -182,6 +208,8 @@ class Census:
             except CALL_FAILED as error:
                 if isinstance(error, RemoteError) and error.error_type is ErrorType.SERVER:
                     self._skipped_until[peer] = now + _UNSUPPORTED_S
+                continue
+            if counts and self._repairs_sooner_than(counts):
                 continue
             if counts and (self._counts is None or asked_at - counts.age_s > self._counted_at):
                 self._counts, self._counted_at = counts, asked_at - counts.age_s

@@ -17,7 +17,9 @@ from node.content.missing_copies import MissingCopies
 from node.content.pinset_versions import Version, changed_pins
 from node.content.placement_counts import PlacementCounts
 from node.content.placements import PAGE_PAUSE_S, Placement, placement_of
+from node.content.shortages import Shortage, Shortages
 from pinstate.pin import NANOSECONDS_PER_S
+from pinstate.state import PinState
 
 NEW_PIN_S: Final = 600.0
 """Until a pin has this age, a copy that is being fetched does not count as missing."""
@@ -32,11 +34,12 @@ class _Condition(NamedTuple):
 class CensusRound:
     """One count. A set of members is an integer with one bit for each."""
 
-    def __init__(self, missing: MissingCopies) -> None:
-        """The members have told what is ``missing``."""
+    def __init__(self, missing: MissingCopies, shortages: Shortages | None = None) -> None:
+        """The members have told what is ``missing``. ``shortages`` gets those pins."""
         self.cost_s = missing.cost_s
         """The time that the work took, without pauses and the waits for silent members."""
         self._missing = missing
+        self._shortages = shortages
         self._shared = [users for users in missing.daemons.values() if users.bit_count() > 1]
         self._working_since = trio.current_time()
 
@@ -54,15 +57,7 @@ class CensusRound:
                     found[self._condition(old)] -= 1
                     found[_Condition("new", 0)] += new is not None
             await self._rest()
-        for lacks in self._missing.lacks():
-            for cid, lacking, fetching in lacks:
-                pin = asked.state.get(cid)
-                if pin and (later.state is asked.state or later.state.get(cid) == pin):
-                    placement, age_ns = placement_of(pin), abs(now_ns - (pin.timestamp or 0))
-                    excused = fetching if age_ns < NEW_PIN_S * NANOSECONDS_PER_S else 0
-                    found[self._condition(placement)] -= 1
-                    found[self._condition(placement, lacking, excused)] += 1
-            await self._rest()
+        await self._correct_lacks(found, asked.state, later.state, now_ns)
         for counts in placements.count(asked):
             for placement, count in counts:
                 found[self._condition(placement)] += count
@@ -82,6 +77,25 @@ class CensusRound:
             unknown_members=self._missing.reasons,
             holders=tuple(sorted(self._missing.holders)),
         )
+
+    async def _correct_lacks(
+        self, found: Counter[_Condition], asked: PinState, later: PinState, now_ns: int
+    ) -> None:
+        """Move the unchanged pins that a member lacks to their conditions, and pass them on."""
+        for lacks in self._missing.lacks():
+            short = []
+            for cid, lacking, fetching, is_unhealable in lacks:
+                pin = asked.get(cid)
+                if pin and (later is asked or later.get(cid) == pin):
+                    placement, age_ns = placement_of(pin), abs(now_ns - (pin.timestamp or 0))
+                    excused = fetching if age_ns < NEW_PIN_S * NANOSECONDS_PER_S else 0
+                    found[self._condition(placement)] -= 1
+                    found[condition := self._condition(placement, lacking, excused)] += 1
+                    is_short = condition.copies > 0 and condition.name in {"too_few", "unknown"}
+                    short.append(Shortage(cid, condition.copies, is_short, is_unhealable))
+            if self._shortages:
+                self._shortages.note(short)
+            await self._rest()
 
     async def _rest(self) -> None:
         self.cost_s += trio.current_time() - self._working_since

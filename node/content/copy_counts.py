@@ -9,11 +9,12 @@ import msgspec
 from node.rpc.wire import decode_bytes, encode_bytes
 from raft_over_libp2p.errors import MalformedMessage
 
+NEVER_S: Final = 1e9
 _GRACE_S: Final = 20.0
 """Counts are stale if their successors are late by this time. An election or a silent member takes less."""
 
 _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=2**62)]
-_Seconds: TypeAlias = Annotated[float, msgspec.Meta(ge=0, le=1e9)]
+_Seconds: TypeAlias = Annotated[float, msgspec.Meta(ge=0, le=NEVER_S)]
 
 
 class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
@@ -40,11 +41,21 @@ class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
     took_s: _Seconds = 0.0
     pause_s: _Seconds = 0.0
     """The least time from the end of this count to the next one."""
+    repair_after_s: _Seconds | None = None
+    """The time after which the counting member repairs a pin that lacks copies.
+
+    It is ``NEVER_S`` if that member replaces only unhealable copies, and None for a follower or release 0.3.
+    """
+
+    @property
+    def lifetime_s(self) -> float:
+        """The age at which newer counts are overdue, even if they take twice as long as these."""
+        return 3 * self.took_s + self.pause_s + _GRACE_S
 
     @property
     def is_stale(self) -> bool:
-        """Whether newer counts are overdue, even if they take twice as long as these."""
-        return self.age_s > 3 * self.took_s + self.pause_s + _GRACE_S
+        """Whether newer counts are overdue."""
+        return self.age_s > self.lifetime_s
 
 
 def encode_counts(counts: CopyCounts | None) -> bytes:

@@ -7,6 +7,8 @@ So a member that cannot do it, such as one in follower mode, does not block anyt
 The time is that of a majority (``Clocks``), and each write depends on the pin being unchanged.
 The indexes of the pinset find these pins, so a search takes no time in a healthy cluster.
 
+The member that counts the copies repairs the pins that stay short of them (``Shortages``).
+
 Every member retries failed pins, and keeps its IPFS daemon connected to those of the other members.
 """
 
@@ -27,11 +29,13 @@ from node.config.settings import ClusterConfig
 from node.consensus.interface import pinset_of
 from node.content.allocation import nearest_peers
 from node.content.cluster_pins import ClusterPins
+from node.content.copies import FAILED
 from node.content.handovers import Handovers
 from node.content.known_copies import KnownCopies
 from node.content.planner import Goal, Plan
 from node.content.reconciler import Applied, Reconciler
 from node.content.shards import parts_of
+from node.content.shortages import Shortages
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.search import PinSearch
@@ -56,7 +60,7 @@ _LISTED_PIN_S: Final = 0.0001
 _Duty: TypeAlias = Callable[[frozenset[bytes], float], Awaitable[bool]]
 """Takes the live members, and for how many seconds they have been the same. Tells whether all is done."""
 _EXPIRES_WITH_ROOT: Final = frozenset({PinType.SHARD, PinType.CLUSTER_DAG})
-_FAILED: Final = "could not be moved or removed yet"
+_NOT_DONE: Final = "could not be moved or removed yet"
 _TOO_FEW: Final = "lost a holder, and too few other peers can hold content"
 
 
@@ -72,7 +76,9 @@ class Duties:
         tracker: PinTracker,
         ipfs: IPFSDaemon,
         config: ClusterConfig,
+        shortages: Shortages | None = None,
     ) -> None:
+        self._shortages = shortages
         self._consensus = consensus
         self._pins = pins
         self._directory = directory
@@ -91,6 +97,11 @@ class Duties:
                 nursery.start_soon(self._repeat, self._remove_expired)
                 if not self._config.disable_repinning:
                     nursery.start_soon(self._repeat, self._replace_lost)
+                if shortages := self._shortages:
+                    repair = partial(self._repair_due, shortages)
+                    nursery.start_soon(
+                        self._repeat, repair, lambda: shortages.has_due(self._able())
+                    )
                 nursery.start_soon(self._handovers.run)
             nursery.start_soon(self._pins.clocks.run)
             nursery.start_soon(self._retry_pins)
@@ -115,17 +126,20 @@ class Duties:
 
     # -- expired pins and lost holders
 
-    async def _repeat(self, duty: _Duty) -> None:
-        """Do ``duty`` regularly, and soon after the start and after a member is lost, removed or added."""
+    async def _repeat(self, duty: _Duty, has_work: Callable[[], bool] | None = None) -> None:
+        """Do ``duty`` regularly, and soon after the start and after a member is lost, removed or added.
+
+        With ``has_work``, do it instead whenever that is true.
+        """
         interval_s = self._config.state_sync_interval_s
         live = self._live_members()
         due_at = since = trio.current_time()
         while True:
             await trio.sleep(min(interval_s, limits.LIVE_MEMBERS_CHECK_S))
-            latest = self._live_members()
-            if latest != live:
-                live, since = latest, trio.current_time()
-            elif trio.current_time() < due_at:
+            if (latest := self._live_members()) != live:
+                live, due_at = latest, trio.current_time()
+                since = due_at
+            if not (has_work() if has_work else trio.current_time() >= due_at):
                 continue
             try:
                 # Sync first. A peer that lags may have an old configuration with a single voter,
@@ -174,6 +188,41 @@ class Duties:
             is_done &= await self._search(PinSearch(allocated_to=holder), is_due, self._repin)
         return is_done
 
+    async def _repair_due(
+        self, shortages: Shortages, _live: frozenset[bytes], _unchanged_s: float
+    ) -> bool:
+        """Repair the pins that this peer's counts have queued."""
+        results: Counter[str] = Counter()
+        async with aclosing(shortages.due(self._able)) as batches:
+            async for overdue, unhealable in batches:
+                results.update(await self._repair(overdue, shortages, is_overdue=True))
+                results.update(await self._repair(unhealable, shortages, is_overdue=False))
+                await trio.sleep(limits.DUTIES_PAUSE_S)
+        _log_results(results)
+        return True
+
+    async def _repair(
+        self, cids: Sequence[bytes], shortages: Shortages, *, is_overdue: bool
+    ) -> list[str]:
+        """Do as ``pin repair``. Unless the pins are overdue, replace only their unhealable copies."""
+        known = KnownCopies(self._consensus, self._pins.holders)
+        known.inquiry.failed.update(shortages.silent)
+        members = frozenset(peer.multihash for peer in self._consensus.peers())
+        # A holder that is not overdue may only be restarting.
+        goal = Goal(spared=members - shortages.overdue if is_overdue else members)
+        pins = [pin for cid in cids if (pin := self._pins.find(cid))]
+        plans = [
+            plan
+            for plan in await self._reconciler.plan(pins, goal, known)
+            # A Go member unpins what is allocated to others, and it may have the only copy.
+            if known.unhealable(plan.old) or (is_overdue and plan.copies and plan.lacks_copies)
+        ]
+        retried = FAILED if is_overdue else None  # A retry could interrupt a slow fetch.
+        return _results_of(plans, await self._reconciler.apply(plans, known, retried=retried))
+
+    def _able(self) -> frozenset[bytes]:
+        return self._pins.moves.candidates().able
+
     def _is_responsible(self, pin: Pin, live: frozenset[bytes], overdue_s: float) -> bool:
         """Tell whether this peer must care for a ``pin`` that has needed it for ``overdue_s``."""
         turns = 1 + int(overdue_s / (2 * self._config.state_sync_interval_s))
@@ -197,7 +246,7 @@ class Duties:
                     results.update(await act(due[start : start + limits.DUTIES_BATCH_PINS]))
                     await trio.sleep(limits.DUTIES_PAUSE_S)
         _log_results(results)
-        return _FAILED not in results
+        return _NOT_DONE not in results
 
     async def _repin(self, pins: Sequence[Pin], leaving: Collection[bytes] = ()) -> list[str]:
         """Give ``pins`` their minimum of holders without the silent and the ``leaving`` members."""
@@ -215,9 +264,9 @@ class Duties:
                     changes.append((pin, None))
             except IPFSError as error:
                 logger.debug("pin %s was not removed: %s", pin.cid_text, error)
-                results.append(_FAILED)
+                results.append(_NOT_DONE)
         done = await self._pins.moves.commit(changes)
-        return results + ["expired and removed" if is_done else _FAILED for is_done in done]
+        return results + ["expired and removed" if is_done else _NOT_DONE for is_done in done]
 
     async def _remove_parts(self, root: Pin, now: int) -> bool:
         """Remove the parts of an expired sharded file. Return False if a user added it again."""
@@ -288,7 +337,7 @@ def _results_of(plans: Sequence[Plan], applied: Applied) -> list[str]:
     """Return a text for each pin that was to change, and for each that stays short of holders."""
     changing = [plan.old.cid for plan in plans if plan.new != plan.old]
     return [
-        *("allocated to other peers" if cid in applied.planned else _FAILED for cid in changing),
+        *("allocated to other peers" if cid in applied.planned else _NOT_DONE for cid in changing),
         *(_TOO_FEW for plan in plans if plan.has_too_few_holders),
     ]
 

@@ -27,6 +27,7 @@ from node.content.surveyor import ALWAYS_FRESH_PINS
 from node.content.unusual import report_of
 from node.pinset.search import PinSearch
 from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.verification import UNHEALABLE
 from pinstate.pin import PinType
 from pinstate.state import PinState
 
@@ -54,6 +55,8 @@ class Lack(NamedTuple):
     cid: bytes
     members: int
     fetching: int
+    is_unhealable: bool
+    """Whether one of them has a damaged copy that it cannot heal."""
 
 
 class MissingCopies:
@@ -126,7 +129,8 @@ class MissingCopies:
                 bit = self.bits[info.peer.multihash]
                 members |= bit
                 fetching |= bit if info.status & FETCHING and not info.error else 0
-        return Lack(cid, members, fetching)
+        errors = (error for _, _, _, error, _, _ in reports.values())
+        return Lack(cid, members, fetching, any(error.startswith(UNHEALABLE) for error in errors))
 
     async def _review(self) -> None:
         """Ask again about the first pins that seem lost, and find the members that could not tell."""

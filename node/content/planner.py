@@ -59,7 +59,7 @@ class Goal:
     excluded: frozenset[bytes] = frozenset()
     """Members that count neither as holders nor as copies."""
     spared: frozenset[bytes] = frozenset()
-    """Members that keep their places although they have no copy and take no pins."""
+    """Members that keep their places while they do not answer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +80,12 @@ class Plan:
     @property
     def is_fetching(self) -> bool:
         return not self.holders <= self.copies
+
+    @property
+    def lacks_copies(self) -> bool:
+        """Whether the pin has fewer copies than its minimum, or than the holders that are to stay."""
+        staying = min(len(self.old.allocations or ()), self.old.replication_factor_max)
+        return self.is_fetching or len(self.copies) < max(staying, needed_copies(self.old))
 
     def can_spare(self, members: Collection[bytes]) -> bool:
         """Tell whether the pin is allocated to some of ``members``, but other holders have all its copies."""

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 import trio
@@ -56,6 +57,7 @@ class Reconciler:
         pins = [pin for pin in pins if pin.type != PinType.META]
         copies = await known.of(pins, without=goal.excluded)
         candidates = self._moves.candidates()
+        goal = replace(goal, spared=goal.spared & known.inquiry.failed)
         return [plan(p, copies[p.cid], candidates, goal, known.unhealable(p)) for p in pins]
 
     async def apply(

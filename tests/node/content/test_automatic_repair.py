@@ -1,0 +1,179 @@
+"""Three members count their copies, and repair pins without a command."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field, replace
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from keys.peer_id import PeerID
+from node.consensus import Consensus
+from node.consensus.services import consensus_methods
+from node.content.census import Census
+from node.content.duties import Duties
+from node.content.services import ContentServices
+from node.content.shortages import Shortages
+from node.rpc.client import RpcClient
+from node.rpc.server import RpcServer
+from node.rpc.wire import PROTOCOL_ID
+from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.verification import DAMAGED, UNHEALABLE
+from pinstate.cid import raw_sha256_cid
+from pinstate.pin import Pin
+from tests.node.cluster_fakes import THIRD, Member, MetricStore
+from tests.node.content.test_census import Tracker
+from tests.node.world import PEERS, World, three_peers
+
+pytestmark = pytest.mark.slow
+
+AFTER_S = 20.0
+LATE_S = 18.0
+"""For two counts, and for the duties to look at the queue."""
+CONFIG = SimpleNamespace(
+    state_sync_interval_s=300, pin_recover_interval_s=720, disable_repinning=True
+)
+
+
+@dataclass
+class FailingTracker(Tracker):
+    error: str = ""
+    recovered: int = 0
+
+    async def status(self, cid: bytes) -> PinInfo:
+        return replace(await super().status(cid), error=self.error)
+
+    async def recover(self, cid: bytes) -> PinInfo:
+        self.recovered += 1
+        return await self.status(cid)
+
+    def fail(self, error: str) -> None:
+        self.held, self.error = TrackerStatus.PIN_ERROR, error
+
+
+@dataclass
+class Cluster:
+    """Member a comes first among those that count, and c leads. x was removed."""
+
+    world: World
+    peers: dict[str, PeerID]
+    monitor: MetricStore = field(default_factory=lambda: MetricStore(dict.fromkeys(PEERS, 1)))
+    trackers: dict[str, FailingTracker] = field(default_factory=dict)
+
+    async def pin(self, holders: str, factor: int) -> None:
+        allocations = [self.peers[name].multihash for name in holders]
+        factors = {"replication_factor_min": factor, "replication_factor_max": factor}
+        await self.world.leader.log_pin(
+            Pin.of(raw_sha256_cid(b""), allocations=allocations, **factors)
+        )
+
+    def holders(self) -> str:
+        names = {peer.multihash: name for name, peer in self.peers.items()}
+        [pin] = self.world.leader.state().list()
+        return "".join(names[peer] for peer in pin.allocations)
+
+    def stop_ipfs(self, name: str) -> None:
+        self.trackers[name].held = TrackerStatus.CLUSTER_ERROR
+        del self.monitor.space[self.peers[name]]
+
+    def start_ipfs(self, name: str) -> None:
+        self.trackers[name].held = TrackerStatus.PINNED
+        self.monitor.space[self.peers[name]] = 1
+
+
+@asynccontextmanager
+async def repairing(settings: Sequence[float | None] = (AFTER_S,) * 3) -> AsyncIterator[Cluster]:
+    """``settings`` has ``repair_after`` of each member, or None for a follower."""
+    async with three_peers() as world, trio.open_nursery() as nursery:
+        order: list[Consensus] = [
+            *sorted(world.followers, key=lambda c: str(c.peer_id)),
+            world.leader,
+        ]
+        cluster = Cluster(
+            world, dict(zip("abcx", [*(c.peer_id for c in order), THIRD], strict=True))
+        )
+        for name, consensus, after_s in zip("abc", order, settings, strict=True):
+            host = world.swarm.host(consensus.peer_id)
+            tracker = cluster.trackers[name] = FailingTracker(consensus)
+            member = Member(consensus, cluster.monitor, client=RpcClient(host), tracker=tracker)
+            pins = member.pins()
+            pins.is_follower = after_s is None
+            shortages = None if after_s is None else Shortages(consensus, after_s)
+            census = Census(consensus, tracker, member.client, shortages=shortages)
+            parts = member.directory, member.monitor, tracker, member.ipfs
+            services = ContentServices(tracker, None, None)
+            methods = consensus_methods(consensus) | services.methods() | census.methods()
+            server = RpcServer(methods, streams=services.streams())
+            host.serve(PROTOCOL_ID, server.handle)
+            nursery.start_soon(census.run)
+            nursery.start_soon(Duties(consensus, pins, *parts, CONFIG, shortages).run)
+        yield cluster
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("first", [AFTER_S, 0, None], ids=["on", "off", "follower"])
+async def test_pin_of_an_absent_holder_is_repaired_whatever_the_first_member_does(
+    autojump_clock, first: float | None
+) -> None:
+    async with repairing((first, AFTER_S, AFTER_S)) as cluster:
+        await cluster.pin("ab", 2)
+        cluster.stop_ipfs("b")
+        await trio.sleep(AFTER_S)
+        assert "ab" == cluster.holders()
+        await trio.sleep(LATE_S)
+
+        assert "ac" == cluster.holders()
+
+
+async def test_two_short_outages_move_nothing(autojump_clock) -> None:
+    async with repairing() as cluster:
+        await cluster.pin("ab", 2)
+        for _ in range(2):
+            cluster.stop_ipfs("b")
+            await trio.sleep(AFTER_S - 1)
+            cluster.start_ipfs("b")
+            await trio.sleep(7)
+
+        assert "ab" == cluster.holders()
+
+
+@pytest.mark.parametrize(
+    ("holders", "factor", "repaired"),
+    [("ax", 2, "ac"), ("a", 2, "ac"), ("x", 1, "x"), ("b", 1, "b")],
+)
+async def test_only_a_pin_with_a_confirmed_copy_gets_the_holders_that_it_lacks(
+    autojump_clock, holders: str, factor: int, repaired: str
+) -> None:
+    async with repairing() as cluster:
+        await cluster.pin(holders, factor)
+        cluster.stop_ipfs("b")
+        await trio.sleep(AFTER_S + LATE_S)
+
+        assert repaired == cluster.holders()
+
+
+@pytest.mark.parametrize(("error", "holders"), [(UNHEALABLE, "ac"), (DAMAGED, "ab")])
+async def test_without_the_setting_only_an_unhealable_copy_is_replaced(
+    autojump_clock, error: str, holders: str
+) -> None:
+    async with repairing((0, 0, 0)) as cluster:
+        await cluster.pin("ab", 2)
+        cluster.trackers["b"].fail(f"{error}: a block")
+        await trio.sleep(LATE_S)
+
+        assert holders == cluster.holders()
+
+
+async def test_working_holder_that_failed_to_pin_is_asked_again(autojump_clock) -> None:
+    async with repairing() as cluster:
+        await cluster.pin("ab", 2)
+        cluster.trackers["b"].fail("timeout")
+        await trio.sleep(AFTER_S + LATE_S)
+
+        assert ("ab", [0, 1, 0]) == (
+            cluster.holders(),
+            [t.recovered for t in cluster.trackers.values()],
+        )
