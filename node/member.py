@@ -25,6 +25,7 @@ from node.content.metric_store import TOPIC, MetricStore
 from node.content.own_allocator import OwnAllocator
 from node.content.services import ContentServices
 from node.content.settling import settled_method
+from node.content.shortages import Shortages
 from node.content.unusual import unusual_stream
 from node.content.verify_service import verify_method
 from node.http.backend import Backend
@@ -162,6 +163,9 @@ class Member:
             is_joining=lambda: absence.exists,
             disk=self._disk.report,
         )
+        shortages = None
+        if not config.cluster.follower_mode:
+            shortages = Shortages(consensus, config.cluster.repair_after_s, config.folder.path)
         self._duties = Duties(
             consensus,
             self._pins,
@@ -170,8 +174,11 @@ class Member:
             self._tracker,
             ipfs,
             config.cluster,
+            shortages,
         )
-        self._census = Census(consensus, self._tracker, self.client, scratch=config.folder.path)
+        self._census = Census(
+            consensus, self._tracker, self.client, scratch=config.folder.path, shortages=shortages
+        )
         self._space = IPFSSpace(consensus.peer_id, self._tracker, ipfs, self.client)
         self._overview = Overview(
             consensus,
