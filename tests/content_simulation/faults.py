@@ -180,7 +180,7 @@ FAULTS = (
     ),
     _fault(
         "the census counts allocations",
-        "content.census_round:CensusRound.tally",
+        "content.census_round:CensusRound._correct_lacks",
         "self._missing.lacks()",
         "()",
         "status is true",
