@@ -27,6 +27,7 @@ from node.content.copies import (
     is_outage,
     is_verified,
     is_without_ipfs,
+    needed_copies,
 )
 from node.content.member_trackers import MemberTrackers, has_no_tracker
 from node.content.pin_survey import CALL_FAILED
@@ -68,15 +69,10 @@ class Holders:
         self._consensus = consensus
         self._trackers = trackers
 
-    async def confirmed(
-        self, pins: Sequence[Pin], *, apart_from: str = ""
-    ) -> dict[bytes, frozenset[bytes]]:
+    async def confirmed(self, pins: Sequence[Pin]) -> dict[bytes, frozenset[bytes]]:
         """Return the result of :meth:`reporting` with one member for each IPFS daemon."""
         inquiry = Inquiry()
-        found = await self.reporting(pins, inquiry)
-        sharing = [PeerID(peer) for peer, ipfs in inquiry.ipfs_ids.items() if ipfs == apart_from]
-        shared = [pin.cid for pin in pins if any(is_holder(peer, pin) for peer in sharing)]
-        return _distinct(pins, found, inquiry) | dict.fromkeys(shared, frozenset())
+        return _distinct(pins, await self.reporting(pins, inquiry), inquiry)
 
     async def verified(
         self,
@@ -87,6 +83,8 @@ class Holders:
         apart_from: str = "",
     ) -> dict[bytes, frozenset[bytes]]:
         """Return the result of :meth:`confirmed`, but only the holders that have verified their copies.
+
+        A pin gets no holders while fewer than its minimum report it, because nobody could rely on these.
 
         Args:
             pins: the pins that are moved.
@@ -99,9 +97,10 @@ class Holders:
         inquiry = Inquiry()
         reported = await self._reporting(pins, inquiry, staying)
         whole: dict[bytes, set[bytes]] = {pin.cid: set() for pin in pins}
+        ready = [pin.cid for pin in pins if len(reported[pin.cid]) >= needed_copies(pin)]
 
         async def verify(peer: PeerID) -> None:
-            asked = {cid: began[cid] for cid in whole if peer.multihash in reported[cid]}
+            asked = {cid: began[cid] for cid in ready if peer.multihash in reported[cid]}
             with suppress(*CALL_FAILED):
                 for cid, verification in (await self._trackers.verify(peer, asked)).items():
                     if is_verified(verification):

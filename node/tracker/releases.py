@@ -1,10 +1,12 @@
 """Finds the evidence without which this peer gives up no copy.
 
 - A *removed* pin is released if it is absent after a sync that began later than its operation.
-- A *moved* pin is released if enough of its holders report it as stored.
+- A *moved* pin is released if enough of its holders have verified it since this peer learned of the move,
+  and report it as stored after that. The temporary pin of an upload is a moved pin. After a restart, the
+  holders verify again.
 
-From the start of the operation, this peer no longer reports the content as stored. The evidence is
-gathered after that, and ends with the operation. So two peers never release in reliance on each other.
+From the start of the operation, this peer no longer reports the content as stored. The reports are
+gathered after that, and end with the operation. So two peers never release in reliance on each other.
 """
 
 from __future__ import annotations
@@ -31,10 +33,10 @@ logger = logging.getLogger(__name__)
 class Witnesses(Protocol):
     """Asks the other members (``node.content.holders.Holders``)."""
 
-    async def confirmed(
-        self, pins: Sequence[Pin], *, apart_from: str = ""
+    async def verified(
+        self, pins: Sequence[Pin], began: Mapping[bytes, float], *, apart_from: str = ""
     ) -> Mapping[bytes, frozenset[bytes]]:
-        """Return the holders that report each pin as stored."""
+        """Return the holders that have verified each pin since its time in ``began``, and still store it."""
         ...
 
 
@@ -106,7 +108,7 @@ class Releases:
         try:
             await self._custody.histories.sync()
             await self._custody.histories.join(*moved)
-            stored = await self._stored_elsewhere(moved)
+            stored = await self._stored_elsewhere(operations)
             for operation in operations:
                 cid = operation.cid
                 if waiting.get(cid) is not operation:
@@ -126,8 +128,11 @@ class Releases:
             pause_s = limits.FIRST_BACKLOG_PAUSE_S
         await trio.sleep(pause_s)
 
-    async def _stored_elsewhere(self, pins: Sequence[Pin]) -> set[bytes]:
-        if self.holders is None or not self.ipfs_id:
+    async def _stored_elsewhere(self, operations: Sequence[Operation]) -> set[bytes]:
+        # A verification would only slow down an upload that still runs.
+        pins = [o.moved for o in operations if o.moved and not self._custody.is_kept(o.cid)]
+        if not pins or self.holders is None or not self.ipfs_id:
             return set()
-        confirmed = await self.holders.confirmed(pins, apart_from=self.ipfs_id)
-        return {p.cid for p in pins if len(confirmed[p.cid]) >= max(1, p.replication_factor_min)}
+        began = {operation.cid: operation.moved_time for operation in operations}
+        copies = await self.holders.verified(pins, began, apart_from=self.ipfs_id)
+        return {p.cid for p in pins if len(copies[p.cid]) >= max(1, p.replication_factor_min)}

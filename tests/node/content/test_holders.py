@@ -134,6 +134,13 @@ async def test_only_staying_holders_with_the_pin_verify(autojump_clock) -> None:
     assert [peer for peer, _, _ in member.verifications] == [OTHER]
 
 
+async def test_nobody_verifies_while_too_few_holders_have_the_pin(autojump_clock) -> None:
+    member = member_with(OTHER, THIRD).answer_statuses()
+    member.consensus.pins = PinState([member.pins().find(CID).replace(replication_factor_min=2)])
+    member.lacking.add((THIRD, CID))
+    assert (await verified(member), member.verifications) == ({CID: set()}, [])
+
+
 async def test_verified_holders_on_one_daemon_are_one_copy(autojump_clock) -> None:
     member = member_with(OTHER, THIRD).answer_statuses()
     member.ipfs_ids = dict.fromkeys([OTHER, THIRD], str(OTHER))

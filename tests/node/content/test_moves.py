@@ -111,7 +111,7 @@ async def test_holder_counts_only_with_this_version_and_its_own_copy(
     )
     member.client.replies[OTHER, "PinTracker.Status"] = encode_pin_info(info)
 
-    confirmed = await member.pins().holders.confirmed([pin], apart_from=str(own_ipfs))
+    confirmed = await member.pins().holders.verified([pin], {pin.cid: 0}, apart_from=str(own_ipfs))
 
     assert count == len(confirmed[CID])
 
