@@ -1778,7 +1778,7 @@ components:
         it.
       type: object
       required: [id, peername, time, leader, voters, quorum, may_fail, members, pins, copies, writes, problems,
-        events]
+        notes, events]
       properties:
         id: {type: string, description: The peer ID of this peer.}
         peername: {type: string}
@@ -1829,7 +1829,7 @@ components:
             The pins of the cluster [by their copies](../status.md#is-my-content-safe). The numbers are null before
             the first count.
           type: object
-          required: [verdict, reason, complete, too_few, none, unknown, new, age_s, is_stale]
+          required: [verdict, reason, complete, too_few, none, unknown, new, age_s, is_stale, certain_copies]
           properties:
             verdict: {enum: [safe, pending, unknown, degraded, missing]}
             reason: {type: string}
@@ -1840,6 +1840,9 @@ components:
             new: {type: [integer, "null"]}
             age_s: {type: [number, "null"], description: The age of the count.}
             is_stale: {type: boolean, description: The next count is overdue.}
+            certain_copies:
+              type: [integer, "null"]
+              description: Each pin that is not new has at least this many copies. It is null without current counts.
         writes:
           description: The writes of this peer. Percentiles are of the last minute.
           type: object
@@ -1851,6 +1854,10 @@ components:
               description: The 99th percentile of commits. Only a leader measures it.
             fsync_p99_s: {type: [number, "null"], description: The 99th percentile of writes to the disk.}
         problems: {type: array, items: {type: string}, description: "One sentence each, the most likely cause first."}
+        notes:
+          type: array
+          items: {type: string}
+          description: One sentence each if the scrub or the automatic repair is off.
         events:
           description: The latest 20 events of this peer, newest last.
           type: array
@@ -1867,7 +1874,7 @@ components:
       type: object
       required: [id, name, role, is_self, is_reachable, lag_entries, lag_s, disk, ipfs, ipfs_id, leftovers,
         is_draining, clock_offset_s, problem, last_failure, last_failure_s, is_disk_low, disk_free_bytes,
-        implementation, version, pinset]
+        implementation, version, pinset, checks, repair_after_s]
       properties:
         id: {type: string}
         name: {type: string, description: It includes the end of the ID if the name is not known or not unique.}
@@ -1893,6 +1900,32 @@ components:
             verdict: {enum: [equal, differs], description: A member of the majority counts as equal.}
             differs_from: {type: array, items: {type: string}, description: The IDs of the members with another pinset.}
             age_s: {type: number, description: The time since its latest comparison.}
+        checks:
+          description: >-
+            Its [damaged copies and its scrub](../status.md#damaged-copies-and-the-scrub). It is null if the member
+            cannot verify its copies.
+          type: [object, "null"]
+          required: [damaged, healed, without_source, scrub_interval_s, oldest_check_age_s, unchecked]
+          properties:
+            damaged: {type: integer, description: Copies with a missing or altered block.}
+            healed: {type: integer, description: Damaged copies that became whole since its start.}
+            without_source:
+              description: At most 5 of the pins with a block that no member has.
+              type: array
+              items:
+                type: object
+                required: [cid, name]
+                properties:
+                  cid: {type: string}
+                  name: {type: string}
+            scrub_interval_s: {type: number, description: It is 0 if the scrub is off.}
+            oldest_check_age_s:
+              type: [number, "null"]
+              description: It is null if the scrub is off, or has not checked every copy yet.
+            unchecked: {type: integer, description: "Pins that the scrub could not read, for another reason than damage."}
+        repair_after_s:
+          type: [number, "null"]
+          description: It is 0 if its automatic repair is off, and null in follower mode.
         ipfs: {enum: [ok, none, down, full, null], description: "The state of its IPFS daemon, up to 15 s old."}
         ipfs_id: {type: [string, "null"], description: The peer ID of its IPFS daemon.}
         leftovers: {type: [integer, "null"]}
