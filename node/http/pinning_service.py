@@ -28,7 +28,7 @@ from node.content.cluster_pins import ClusterPins, wait_for_change
 from node.content.member_trackers import FAILED, FETCHING
 from node.content.outcomes import outcome_of
 from node.content.pin_survey import GlobalPinInfo
-from node.content.replacing import successor_of
+from node.content.replacing import predecessor_of, successor_of
 from node.http.application import build_application
 from node.http.body import read_body
 from node.http.errors import APIError, Failure, bad_request
@@ -128,8 +128,21 @@ class _Handlers:
 
     async def _remove(self, request: Request) -> Response:
         cid = cid_of(request.path_params["request_id"])
+        if (pin := self._pins.find(cid)) is None or pin.pin_update:
+            await self._remove_replaced_by(cid)
         await self._pins.unpin(cid, timeout_s=self._timeout_s)
         return Response(status_code=HTTPStatus.ACCEPTED, media_type="application/json")
+
+    async def _remove_replaced_by(self, cid: bytes) -> None:
+        """Remove the pins that wait for ``cid``. This API's clients have seen them as deleted."""
+        self._pins.check_may_write()
+        state = await self._pins.latest_state(timeout_s=self._timeout_s)
+        replaced: dict[bytes, Pin] = {}
+        pin = state.get(cid)
+        while pin and (pin := predecessor_of(pin, state.get)) and pin.cid not in {cid, *replaced}:
+            replaced[pin.cid] = pin
+        if replaced:
+            await self._pins.moves.commit([(old, None) for old in reversed(replaced.values())])
 
     async def _list(self, request: Request) -> Response:
         """Return the newest pins that match, and the number of all that match."""
