@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from typing import Any, Final, TextIO
 
 import click
 
 from node.cli.console import print_json, print_table
 from node.cli.options import Options, api_options
+from node.errors import NodeError
 from node.escaping import escape_controls
 
 _NS_PER_S: Final = 1_000_000_000
+_UNLISTED: Final = re.compile(r"(\d{1,20}) more blocks are not listed")
+"""Ends a long list of removed blocks. It has the form of an error, but is none."""
 
 
 @click.group("health")
@@ -91,23 +96,39 @@ def ipfs_command() -> None:
     """Manage the peers' IPFS daemons."""
 
 
-@ipfs_command.command("gc")
+@ipfs_command.command("gc", short_help="Delete the blocks that no pin needs.")
 @click.option("--local", is_flag=True, help="Only on the contacted peer.")
+@click.option("--force", is_flag=True, help="Also delete what may be the only blocks of a pin.")
 @api_options
-def ipfs_gc(options: Options, *, local: bool) -> None:
-    """Delete blocks that are not pinned from the IPFS daemons of all peers."""
-    with options.client(is_local=local) as client:
-        answer = client.change("POST", "/ipfs/gc", {"local": "true"} if local else None)
-    if options.is_json:
-        print_json(answer)
-        return
-    rows = []
+def ipfs_gc(options: Options, *, local: bool, force: bool) -> None:
+    """Delete blocks that are not pinned from the IPFS daemons of all peers.
+
+    Lost pins are restored first. A peer that may have the only blocks of a pin refuses, and the command
+    names these pins. The exit code is 1 if a peer refused or failed. The default --timeout is 10m.
+    """
+    query = {name: "true" for name, is_set in (("local", local), ("force", force)) if is_set}
+    with replace(options, timeout=options.timeout or "10m").client(is_local=local) as client:
+        answer = client.change("POST", "/ipfs/gc", query)
+    rows, pins = [], dict[str, str]()
     for peer_id, peer in sorted(answer["peer_map"].items()):
         keys = peer.get("keys") or []
-        errors = [text for text in (peer.get("error"), *(key.get("error") for key in keys)) if text]
-        removed = sum(not key.get("error") for key in keys)
-        rows.append((peer.get("peername") or peer_id, str(removed), "; ".join(errors)))
-    print_table(("peer", "blocks removed", "error"), rows, right=("blocks removed",), styles={})
+        notes = [text for text in (peer.get("error"), *(key.get("error") for key in keys)) if text]
+        unlisted = [match for note in notes if (match := _UNLISTED.fullmatch(note))]
+        removed = sum(not key.get("error") for key in keys) + sum(int(m[1]) for m in unlisted)
+        errors = "; ".join(note for note in notes if not _UNLISTED.fullmatch(note))
+        rows.append((peer.get("peername") or peer_id, str(removed), errors))
+        pins |= {pin["cid"]: pin["reason"] for pin in peer.get("pins", ())}
+    if options.is_json:
+        print_json(answer)
+    else:
+        columns = ("peer", "blocks removed", "error")
+        print_table(columns, rows, right=("blocks removed",), styles={})
+        if pins:
+            click.echo()
+            print_table(("pin", "reason"), list(pins.items()), styles={})
+    if failed := sum(bool(errors) for _, _, errors in rows):
+        advice = ". Repeat it when the pins are stored, or remove them" if pins else ""
+        raise NodeError(f"garbage collection failed on {failed} of {len(rows)} peers{advice}")
 
 
 def _dot(graph: dict[str, Any], *, is_complete: bool) -> Iterator[str]:

@@ -21,9 +21,11 @@ from node.content.allocation import CannotAllocate, Rank
 from node.content.clocks import Clocks
 from node.content.cluster_status import ClusterStatus
 from node.content.follower import FollowerMode
+from node.content.garbage import GarbageCollection
 from node.content.moves import Moves, has_surplus
 from node.content.replacing import marked, unmarked
 from node.content.shards import parts_of
+from node.ipfs.repo_info import PeerGarbage
 from node.rpc.client import RpcClient
 from node.tracker.interface import PinTracker
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
@@ -42,8 +44,11 @@ if TYPE_CHECKING:
     from node.content.metric_store import MetricStore
     from node.ipfs.daemon import IPFSDaemon
     from node.peers.directory import Directory
+    from node.tracker.keeper import Keeper
 
 _FIND_EVERY_S: Final = 0.01
+_AFTER_KEEPING_S: Final = 1.0
+"""The end of a request's timeout, which is left for its answer or its next write."""
 _PARTS: Final[dict[int, str]] = {PinType.SHARD: "shard", PinType.CLUSTER_DAG: "Cluster DAG"}
 _SHARDED: Final = frozenset({PinType.META, *_PARTS})
 
@@ -79,12 +84,15 @@ class ClusterPins(ClusterStatus):
         clock: Callable[[], int] = time.time_ns,
         scratch: Path | None = None,
         is_follower: bool = False,
+        keeper: Keeper | None = None,
     ) -> None:
-        """``allocate_by`` and ``rank`` are those of ``Moves``."""
+        """``allocate_by`` and ``rank`` are those of ``Moves``. A program's own tracker has no ``keeper``."""
         super().__init__(consensus, directory, client, tracker, ipfs, clock=clock, scratch=scratch)
         self.moves = Moves(consensus, monitor, self.holders, allocate_by, rank)
         self.clocks = Clocks(consensus, self.trackers, clock=clock)
+        self.garbage = GarbageCollection(consensus, directory, client, ipfs, self)
         self.is_follower = is_follower
+        self._keeper = keeper
         self._is_go_in_term: dict[int, bool] = {}
         self._turns: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
 
@@ -102,7 +110,8 @@ class ClusterPins(ClusterStatus):
 
         Allocations of ``pin``, or else those of the earlier pin of its CID, are kept if these peers
         can hold content. Other holders of the earlier pin stay until the new ones have the content.
-        With ``pin_update`` this does the same as :meth:`update`.
+        Peers in ``user_allocations`` replace other holders. With ``pin_update`` this does the same as
+        :meth:`update`.
 
         Raises:
             CannotAllocate, PinConflict, NotPinned: nothing was committed.
@@ -116,7 +125,17 @@ class ClusterPins(ClusterStatus):
             await self._check_clock(deadline)
         if not self._consensus.raft.is_in_sync:
             await self._sync_for_write(deadline)
-        return await self._commit(pin, self.moves.allocate, deadline)
+        new = await self._commit(pin, self.moves.allocate, deadline)
+        await self.keep(new, deadline)
+        return new
+
+    async def keep(self, pin: Pin, deadline: float) -> None:
+        """Keep the content of a committed ``pin`` on this peer's IPFS daemon until the holders have it.
+
+        The methods that pin do this themselves. ``node.tracker.keeper`` has the rules.
+        """
+        if self._keeper is not None:
+            await self._keeper.keep(pin, deadline - _AFTER_KEEPING_S)
 
     async def ensure(self, pin: Pin, *, timeout_s: float) -> Pin:
         """Return the stored pin of the CID of ``pin``. If there is none, do as :meth:`pin`."""
@@ -132,6 +151,7 @@ class ClusterPins(ClusterStatus):
                 stored or pin.replace(allocations=self.allocate(pin), timestamp=self._clock())
             )
             if new == stored or await self._log_if_unchanged(stored, new, deadline):
+                await self.keep(new, deadline)
                 return new
             await self._sync(deadline)
 
@@ -150,7 +170,9 @@ class ClusterPins(ClusterStatus):
         deadline = trio.current_time() + timeout_s
         if pin.expire_at:
             await self._check_clock(deadline)
-        return await self._update(await self._model(old, deadline), old, pin, deadline)
+        new = await self._update(await self._model(old, deadline), old, pin, deadline)
+        await self.keep(new, deadline)
+        return new
 
     async def _model(self, old: bytes, deadline: float) -> Pin:
         await self._sync(deadline)
@@ -195,6 +217,8 @@ class ClusterPins(ClusterStatus):
             raise OutcomeUnknown(
                 f"{new.cid_text} was added, but the old pin may stay: {error}"
             ) from error
+        finally:
+            await self.keep(new, deadline)
         return new
 
     async def unpin(self, cid: bytes, *, timeout_s: float) -> Pin:
@@ -307,6 +331,12 @@ class ClusterPins(ClusterStatus):
         with trio.move_on_at(deadline):
             return await self.clocks.check_own()
         raise ProposalRefused("the clocks of the members could not be compared in time")
+
+    async def collect_garbage(
+        self, *, is_local: bool = False, force: bool = False
+    ) -> list[PeerGarbage]:
+        """Do as ``GarbageCollection.collect``."""
+        return await self.garbage.collect(is_local=is_local, force=force)
 
     # -- reading the pinset
 

@@ -330,6 +330,9 @@ class FakeClusterPins:
         await self.consensus.log_pin(pin, timeout_s=timeout_s)
         return pin
 
+    async def keep(self, pin: Pin, deadline: float) -> None:
+        pass
+
     async def ensure(self, pin: Pin, *, timeout_s: float) -> Pin:
         return self.find(pin.cid) or await self.pin(pin, timeout_s=timeout_s)
 
@@ -404,7 +407,7 @@ class FakeClusterPins:
         self.recovered += [pin.cid for pin in self.consensus.pins.list()]
         return self.status_all(is_local=is_local)
 
-    async def collect_garbage(self, *, is_local: bool = False) -> list[PeerGarbage]:
+    async def collect_garbage(self, *, is_local: bool, force: bool) -> list[PeerGarbage]:
         removed = [RemovedBlock(cid=parse_cid(CID_ABSENT)), RemovedBlock(error="disk full")]
         return [PeerGarbage(peer=self.consensus.peer_id, peername="node", removed=removed)]
 

@@ -11,8 +11,8 @@ from starlette.types import ASGIApp
 
 from keys.peer_id import PeerID
 from node import limits
+from node.content.garbage import UNLISTED, Refusal
 from node.content.pin_survey import CALL_FAILED
-from node.content.services import UNLISTED
 from node.http.backend import Backend
 from node.http.concurrent import call_each
 from node.http.errors import APIError
@@ -68,12 +68,15 @@ class RepoCommands:
         return (ipfs and ipfs.id) or str(peer)
 
     async def gc(self, command: Command, _request: Request) -> ASGIApp:
-        """Collect the garbage of all members. The command fails if one of them failed."""
+        """Collect the garbage of all members. The command fails if one of them failed or refused."""
         is_silent, lists_errors = command.flag("silent"), command.flag("stream-errors")
-        return streamed(self._collect(is_silent=is_silent, lists_errors=lists_errors))
+        force = command.flag("force")
+        return streamed(self._collect(is_silent=is_silent, lists_errors=lists_errors, force=force))
 
-    async def _collect(self, *, is_silent: bool, lists_errors: bool) -> AsyncGenerator[Lines]:
-        members = await self._backend.pins.collect_garbage()
+    async def _collect(
+        self, *, is_silent: bool, lists_errors: bool, force: bool
+    ) -> AsyncGenerator[Lines]:
+        members = await self._backend.pins.collect_garbage(force=force)
         failed: list[str] = []
         for garbage in members:
             name = garbage.peername or str(garbage.peer)
@@ -90,9 +93,10 @@ class RepoCommands:
             for batch in in_batches(lines):
                 yield batch
         if failed:
+            is_refused = len(failed) == sum(isinstance(garbage, Refusal) for garbage in members)
             raise APIError(
-                502,
+                500 if is_refused else 502,
                 f"garbage collection failed on {len(failed)} of {len(members)} members: "
                 + "; ".join(failed)[:2000],
-                outcome="unknown",
+                outcome="not-done" if is_refused else "unknown",
             )

@@ -9,8 +9,10 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
+from node.content.garbage import Refusal
 from node.content.metric_store import Metric
 from node.http.backend import Backend
+from node.http.errors import APIError
 from node.http.json_objects import JSONObject, json_response
 from node.http.rest.connection_graph import connection_graph
 from node.http.rest.pin_status import asks_only_this_peer
@@ -68,8 +70,12 @@ class HealthHandlers:
         return json_response(None)
 
     async def _collect_garbage(self, request: Request) -> Response:
-        is_local = asks_only_this_peer(request.query_params)
-        found = await self._backend.pins.collect_garbage(is_local=is_local)
+        query = request.query_params
+        if (force := query.get("force", "false")) not in {"true", "false"}:
+            raise APIError(400, f"force is true or false, not {force[:40]!r}")
+        found = await self._backend.pins.collect_garbage(
+            is_local=asks_only_this_peer(query), force=force == "true"
+        )
         return json_response(
             {"peer_map": {str(each.peer): _garbage_to_json(each) for each in found}}
         )
@@ -97,7 +103,7 @@ def _metric_to_json(metric: Metric) -> JSONObject:
 
 
 def _garbage_to_json(garbage: PeerGarbage) -> JSONObject:
-    """Return ``api.RepoGC`` of IPFS Cluster."""
+    """Return ``api.RepoGC`` of IPFS Cluster. Only a refusal has the field ``pins``."""
     removed = [
         {"key": cid_text(block.cid)} if block.cid else {"error": block.error}
         for block in garbage.removed
@@ -107,4 +113,8 @@ def _garbage_to_json(garbage: PeerGarbage) -> JSONObject:
         "peername": garbage.peername,
         "keys": removed,
     }
+    if isinstance(garbage, Refusal):
+        fields["pins"] = [
+            {"cid": cid_text(cid), "reason": reason} for cid, reason in garbage.pins.items()
+        ]
     return fields | {"error": garbage.error} if garbage.error else fields

@@ -81,5 +81,7 @@ class PinImport:
         await self._write_over(old, new, timeout_s)
 
     async def _write_over(self, old: Pin | None, new: Pin, timeout_s: float) -> None:
+        deadline = trio.current_time() + timeout_s
         if not all(await self._consensus.log_if_unchanged([(old, new)], timeout_s=timeout_s)):
             raise APIError(409, "the pin was written or removed meanwhile, and stays as it is now")
+        await self._pins.keep(new, deadline)

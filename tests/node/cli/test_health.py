@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from node.content.garbage import UNLISTED
 from tests.node.cli_runner import Run
 from tests.node.fake_daemon import FakeDaemon, ndjson
 
@@ -93,3 +94,26 @@ def test_ipfs_gc_shows_what_each_peer_removed(run: Run, daemon: FakeDaemon) -> N
         "12B                  0  down\n"
     )
     assert "true" == daemon.requests[0].query["local"]
+    assert (1, "error: garbage collection failed on 2 of 2 peers\n") == (ran.code, ran.err)
+
+
+@pytest.mark.parametrize("output", ["text", "json"])
+def test_refused_ipfs_gc_names_the_pins_and_fails(run: Run, daemon: FakeDaemon, output: str):
+    refusal = {"keys": [], "error": "refused", "pins": [{"cid": "QmA", "reason": "no copy"}]}
+    daemon.answers["POST /ipfs/gc"] = ndjson({"peer_map": {"12A": refusal, "12B": refusal}})
+
+    ran = run("--host", daemon.url, "--enc", output, "ipfs", "gc")
+
+    assert 1 == ran.code
+    assert ran.out.endswith("PIN  REASON\nQmA  no copy\n") if output == "text" else "QmA" in ran.out
+    assert "force" not in daemon.requests[0].query
+
+
+def test_forced_ipfs_gc_counts_the_blocks_that_are_not_listed(run: Run, daemon: FakeDaemon) -> None:
+    keys = [{"key": "Qm"}, {"error": f"7{UNLISTED}"}]
+    daemon.answers["POST /ipfs/gc"] = ndjson({"peer_map": {"12A": {"keys": keys}}})
+
+    ran = run("--host", daemon.url, "ipfs", "gc", "--force")
+
+    assert (0, ["12A", "8"]) == (ran.code, ran.out.splitlines()[1].split())
+    assert "true" == daemon.requests[0].query["force"]

@@ -7,8 +7,6 @@ import pytest
 from node.content.allocation import CannotAllocate, NotEnoughPeers
 from node.content.cluster_pins import NotPinned, PinConflict
 from node.errors import IPFSUnavailable
-from node.ipfs.daemon import RemovedBlock
-from node.ipfs.repo_info import PeerGarbage, encode_garbage
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, ErrorType
@@ -321,39 +319,13 @@ async def test_recovering_all_pins_asks_all_members() -> None:
     assert 2 == len(member.client.calls)
 
 
-# -- garbage
-
-
-async def test_garbage_is_collected_by_all_members() -> None:
-    member = _member()
-    member.ipfs.garbage = [RemovedBlock(cid=CID)]
-    theirs = PeerGarbage(peer=OTHER, removed=(RemovedBlock(cid=NEW_CID, error="busy"),))
-    member.client.replies[OTHER, "Cluster.RepoGCLocal"] = encode_garbage(theirs)
-    member.client.replies[THIRD, "Cluster.RepoGCLocal"] = CallNotSent("connection refused")
-
-    found = {garbage.peer: garbage for garbage in await member.pins().collect_garbage()}
-
-    assert [RemovedBlock(cid=CID)] == found[OWN].removed
-    assert theirs == found[OTHER]
-    assert "connection refused" == found[THIRD].error
-
-
-async def test_failed_garbage_collection_of_this_peer_is_reported() -> None:
-    member = _member()
-    member.ipfs.error = IPFSUnavailable("connection refused")
-
-    [own] = await member.pins().collect_garbage(is_local=True)
-
-    assert "connection refused" == own.error
-
-
 # -- over the wire
 
 
 async def test_members_answer_all_questions_over_rpc(autojump_clock, nursery) -> None:
     theirs = Tracker(OTHER)
     theirs.report(TrackerStatus.PIN_ERROR, CID)
-    content = FakeContent(statuses=list(theirs.infos.values()), removed=(RemovedBlock(cid=CID),))
+    content = FakeContent(statuses=list(theirs.infos.values()))
     services, swarm = content.services(), MemorySwarm(nursery)
     server = RpcServer(services.methods(), streams=services.streams())
     swarm.host(OTHER).serve(PROTOCOL_ID, server.handle)
@@ -365,8 +337,6 @@ async def test_members_answer_all_questions_over_rpc(autojump_clock, nursery) ->
     found = [await pins.status(CID), await pins.recover(CID)]
     found += [info async for info in pins.status_all(TrackerStatus.PIN_ERROR)]
     found += [info async for info in pins.recover_all()]
-    garbage = await pins.collect_garbage()
 
     assert [TrackerStatus.PIN_ERROR] * 4 == [info.peers[OTHER].status for info in found]
     assert [TrackerStatus.PIN_ERROR] == content.wanted
-    assert [(RemovedBlock(cid=CID),)] == [one.removed for one in garbage if one.peer == OTHER]

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from trio.testing import MockClock
 
+from node.content.garbage import UNLISTED, Refusal
 from node.content.replacing import successor_of
-from node.content.services import UNLISTED
 from node.http.proxy.limits import MAX_ARGUMENTS
 from node.ipfs.daemon import RemovedBlock, RepoStat
 from node.ipfs.repo_info import PeerGarbage
@@ -298,7 +298,7 @@ async def test_stat_says_how_many_members_are_in_its_sum(
 async def test_gc_lists_the_blocks_and_fails_if_a_member_failed(rig: Rig, error: str) -> None:
     blocks = [RemovedBlock(cid=parse_cid(A)), RemovedBlock(error=f"7{UNLISTED}")]
 
-    async def collect_garbage() -> list[PeerGarbage]:
+    async def collect_garbage(*, force: bool) -> list[PeerGarbage]:
         return [
             PeerGarbage(peer=OWN, removed=blocks),
             PeerGarbage(peer=OTHER, peername="other", error=error),
@@ -312,6 +312,20 @@ async def test_gc_lists_the_blocks_and_fails_if_a_member_failed(rig: Rig, error:
     assert [True] * bool(error) == [
         line["Message"].endswith(f"1 of 2 members: other: {error}") for line in others
     ]
+
+
+async def test_refused_gc_is_not_done_unless_it_is_forced(rig: Rig) -> None:
+    async def collect_garbage(*, force: bool) -> list[PeerGarbage]:
+        if force:
+            return [PeerGarbage(peer=OWN, removed=[RemovedBlock(cid=parse_cid(A))])]
+        return [Refusal(peer=OWN, peername="own", error=f"refused, because of {A}")]
+
+    rig.parts["pins"] = SimpleNamespace(collect_garbage=collect_garbage)
+
+    [refusal] = lines_of(await rig.ask("repo/gc"))
+
+    assert ("not-done", True) == (refusal["Outcome"], refusal["Message"].endswith(A))
+    assert [{"Key": {"/": A}}] == lines_of(await rig.ask("repo/gc?force=true"))
 
 
 @pytest.mark.parametrize("target", [f"pin/add?arg={C}", f"pin/rm?arg={A}", "add", "dag/put?pin=1"])

@@ -1,0 +1,210 @@
+"""Keeps content that this peer was asked to pin for other members, until they store it.
+
+A user puts blocks on this peer's IPFS daemon without a pin, and then asks this peer to pin them. If the
+pin is allocated to others, a garbage collection could delete the blocks before the holders fetch them.
+Invariants:
+
+1. Content is pinned here only after its pin is committed, and only if the daemon has all of it. So this
+   peer fetches nothing, and a failed write leaves no pin.
+2. ``Custody`` records the pin, and ``Releases`` removes it like a moved one, also after a restart.
+3. A request waits for that pin only while the daemon makes progress, and never fails because of it.
+   The work goes on after the request has ended.
+4. A pin that this peer holds costs nothing here. The tracker makes it.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from node import limits
+from node.consensus.interface import pinset_of
+from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.blocks import codec_and_multihash
+from node.tracker.backlog import Backlog
+from pinstate.pin import Pin, PinMode, PinType
+from raft_over_libp2p.errors import RaftError
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+    from node.ipfs.daemon import IPFSDaemon
+    from node.tracker.custody import Custody
+
+logger = logging.getLogger(__name__)
+
+PATIENCE_S: Final = 2.0
+"""A request stops waiting when the IPFS daemon has made no progress for this time."""
+MAX_WAITING_PINS: Final = 16_384
+"""Pins that wait for the IPFS daemon, for example while it is down. Further ones are not kept."""
+_QUESTION_S: Final = 60.0
+"""After this time, a question that the IPFS daemon has not answered is asked again."""
+_BATCH_PINS: Final = 256
+_CONCURRENT_PINS: Final = 16
+_RAW: Final = 0x55
+"""The codec of blocks that have no links."""
+
+
+class _Calls:
+    """The running calls of one kind to the IPFS daemon."""
+
+    def __init__(self) -> None:
+        self._count = 0
+        self._progress_at = 0.0
+
+    @property
+    def patience_ends_at(self) -> float:
+        return (self._progress_at if self._count else trio.current_time()) + PATIENCE_S
+
+    @contextmanager
+    def running(self) -> Iterator[Callable[[int], None]]:
+        """Yield a function that takes the number of blocks that the call has handled so far."""
+        last = 0
+
+        def progress(blocks: int) -> None:
+            nonlocal last
+            if blocks != last:
+                last, self._progress_at = blocks, trio.current_time()
+
+        if not self._count:
+            self._progress_at = trio.current_time()
+        self._count += 1
+        try:
+            yield progress
+        finally:
+            self._count -= 1
+        self._progress_at = trio.current_time()
+
+
+@dataclass(slots=True)
+class _Job:
+    """The attempts to keep one CID."""
+
+    pin: Pin
+    waits_for: _Calls
+    this_attempt: trio.Event | None = None
+    """Set for the requests that wait for the running attempt, when that ends."""
+    next_attempt: trio.Event | None = None
+    """The same for later requests. They need a new question, because blocks may have arrived."""
+    pause_s: float = limits.FIRST_BACKLOG_PAUSE_S
+
+
+class Keeper:
+    """Pins content on this peer's IPFS daemon for the holders."""
+
+    def __init__(self, consensus: Consensus, custody: Custody, ipfs: IPFSDaemon) -> None:
+        self._consensus = consensus
+        self._custody = custody
+        self._ipfs = ipfs
+        self._jobs: dict[bytes, _Job] = {}
+        self._backlog = Backlog()
+        """The jobs without a running attempt."""
+        self._questions, self._pins = _Calls(), _Calls()
+        self._places = trio.Semaphore(_CONCURRENT_PINS)
+        self._has_dropped = False
+
+    async def keep(self, pin: Pin, deadline: float) -> None:
+        """Pin the content of the committed ``pin``, if the IPFS daemon has it. Return by ``deadline``."""
+        if not self._is_for_others(pin) or self._custody.is_uploading(pin.cid):
+            return
+        if (job := self._jobs.get(pin.cid) or self._add(pin)) is None:
+            return
+        job.pin = pin
+        if job.next_attempt is None:
+            job.next_attempt = trio.Event()
+        tried = job.next_attempt
+        if pin.cid in self._backlog:
+            self._backlog.add(pin.cid)
+        while not tried.is_set():
+            until = min(deadline, job.waits_for.patience_ends_at)
+            if until <= trio.current_time():
+                return
+            with trio.move_on_at(until):
+                await tried.wait()
+
+    def _is_for_others(self, pin: Pin) -> bool:
+        if pin.is_everywhere or self._consensus.peer_id.multihash in (pin.allocations or ()):
+            return False
+        return pin.type != PinType.META and self._ipfs.is_configured and not self._ipfs.is_store
+
+    def _add(self, pin: Pin) -> _Job | None:
+        self._has_dropped &= bool(self._jobs)
+        if len(self._jobs) < MAX_WAITING_PINS:
+            self._backlog.add(pin.cid)
+            return self._jobs.setdefault(pin.cid, _Job(pin, self._questions))
+        if not self._has_dropped:
+            self._has_dropped = True
+            logger.warning(
+                "the IPFS daemon is down or slow, so this peer does not keep the content of new "
+                "pins for their holders; run no `ipfs repo gc` until the pins are stored"
+            )
+        return None
+
+    async def run(self) -> None:
+        """Keep content until cancelled."""
+        async with trio.open_nursery() as nursery:
+            await self._backlog.run(partial(self._ask, nursery), _BATCH_PINS)
+
+    async def _ask(self, nursery: trio.Nursery, cids: list[bytes]) -> None:
+        """Ask which root blocks the IPFS daemon has, and start a task for each of them."""
+        jobs = [self._jobs[cid] for cid in cids]
+        for job in jobs:
+            self._backlog.discard(job.pin.cid)
+            job.this_attempt, job.next_attempt = job.next_attempt, None
+        try:
+            with self._questions.running(), trio.fail_after(_QUESTION_S):
+                absent = await self._ipfs.absent_among(cids)
+        except (IPFSError, trio.TooSlowError):
+            for job in jobs:
+                self._end(job, is_done=False)
+            return
+        for job in jobs:
+            if job.pin.cid in absent:
+                self._end(job, is_done=True)
+            else:
+                job.waits_for = self._pins
+                nursery.start_soon(self._pin, job)
+
+    async def _pin(self, job: _Job) -> None:
+        async with self._places:
+            try:
+                with self._pins.running() as progress:
+                    await self._pin_if_whole(job, progress)
+            except (IPFSUnavailable, RaftError):
+                return self._end(job, is_done=False)
+            except IPFSError as error:
+                logger.info("%s is not kept for its holders: %s", job.pin.cid_text, error)
+            return self._end(job, is_done=True)
+
+    async def _pin_if_whole(self, job: _Job, progress: Callable[[int], None]) -> None:
+        await self._custody.histories.has_entered.wait()
+        # This peer may not have applied a new pin yet. Before a retry, the pin may have changed.
+        is_retry = job.this_attempt is None
+        pin = pinset_of(self._consensus).get(job.pin.cid) if is_retry else job.pin
+        if pin is None or not self._is_for_others(pin):
+            return
+        if not is_one_block(pin) and await self._ipfs.pin_mode(pin.cid) is not PinMode.RECURSIVE:
+            await self._ipfs.check_complete(pin.cid, progress)  # A pin would fetch missing blocks.
+        await self._custody.pin_for_holders(pin, progress)
+
+    def _end(self, job: _Job, *, is_done: bool) -> None:
+        job.waits_for = self._questions
+        if job.this_attempt is not None:
+            job.this_attempt.set()
+        if job.next_attempt is not None:
+            self._backlog.add(job.pin.cid)
+        elif is_done:
+            del self._jobs[job.pin.cid]
+        else:
+            self._backlog.add(job.pin.cid, after_s=job.pause_s)
+            job.pause_s = min(2 * job.pause_s, limits.LONGEST_BACKLOG_PAUSE_S)
+
+
+def is_one_block(pin: Pin) -> bool:
+    """Tell whether ``pin`` certainly covers no block but its root."""
+    return not pin.max_depth or codec_and_multihash(pin.cid)[0] == _RAW
