@@ -60,6 +60,7 @@ from node.swarm.dht import DHT
 from node.swarm.floodsub import Floodsub
 from node.swarm.mdns import discover
 from node.swarm.stream_host import SwarmStreams
+from node.tracker.block_sources import BlockSources, block_methods
 from node.tracker.interface import PinTracker
 from node.tracker.tracker import IPFSTracker
 from raft_over_libp2p.host.host import PeerSwarm
@@ -126,6 +127,7 @@ class Member:
         if isinstance(self._tracker, IPFSTracker):
             trackers = MemberTrackers(consensus.peer_id, self._tracker, self.client)
             self._tracker.rely_on(Holders(consensus, trackers))
+            self._tracker.heal_from(BlockSources(consensus.peer_id, consensus.peers, self.client))
             custody = self._tracker.custody
         self._intake = Intake(consensus.peer_id, self.client, config.folder.draining)
         self._informer = Informer(
@@ -247,6 +249,7 @@ class Member:
                 backend.consensus, self._swarm, self._addresses, backend.directory.describe_peer
             )
             | content.methods()
+            | block_methods(backend.ipfs)
             | settled_method(backend.consensus, backend.tracker)
             | verify_method(backend.tracker)
             | self._intake.methods()

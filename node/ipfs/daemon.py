@@ -97,6 +97,8 @@ class IPFSDaemon(IntegrityCommands):
         super().__init__(http, config)
         self.is_configured = bool(config.node_multiaddr)
         """False if this peer has no IPFS daemon."""
+        self.has_daemon = self.is_configured
+        """Differs from ``is_configured`` for a store."""
         self.is_unpin_disabled = config.unpin_disable
         self.pin_timeout_s = config.pin_timeout_s
         self.tells_names = True
@@ -234,7 +236,9 @@ class IPFSDaemon(IntegrityCommands):
     async def fetch_block(self, cid: bytes) -> None:
         """Wait until the daemon has the block ``cid``. The caller cancels this after ``pin_timeout_s``."""
         timeout_s = self.pin_timeout_s + self._request_timeout_s
-        await self._http.read("block/get", {"arg": cid_text(cid)}, timeout_s=timeout_s)
+        await self._http.read(
+            "block/get", {"arg": cid_text(cid)}, timeout_s=timeout_s, keep_bytes=1024
+        )
 
     async def unpin(self, cid: bytes) -> None:
         """Remove the pin of ``cid``, if there is one."""

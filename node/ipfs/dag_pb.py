@@ -84,6 +84,13 @@ def decode_node(block: bytes) -> Node:
     return Node(links, dict(_fields(data)))
 
 
+def link_cids(block: bytes) -> Iterator[bytes]:
+    """Yield the links of any DAG-PB block, or raise ValueError."""
+    for number, value in _fields(block):
+        if number == _LINK and isinstance(value, bytes):
+            yield _decode_link(value).cid
+
+
 def encode_node(node: Node) -> bytes:
     """Encode ``node``. Its links must be sorted by name."""
     links = (_encode([(1, link.cid), (2, link.name), (3, link.size_bytes)]) for link in node.links)

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import suppress
 from enum import StrEnum
 from typing import Final, NamedTuple
@@ -22,6 +22,7 @@ from typing import Final, NamedTuple
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import BlockCommands, codec_and_multihash, hash_of
 from node.ipfs.car import MAX_BLOCK_BYTES, MAX_HEADER_BYTES
+from node.ipfs.commands import checked
 from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
 
 _HASH_NAMES: Final[Mapping[int, str]] = {
@@ -37,6 +38,8 @@ _MISSING: Final = re.compile(
     r"ipld: could not find|block was not found locally|^open .*: no such file or directory$"
 )
 _ALTERED: Final = re.compile(f"{_WRONG_HASH}|^data in file did not match|^(unexpected )?EOF$")
+_CORRUPT: Final = re.compile(r"block (\w+) was corrupt \((.*)\)(, removed)?", re.DOTALL)
+_VERIFY_COMPLETE: Final = "verify complete"
 
 
 class Flaw(StrEnum):
@@ -44,6 +47,8 @@ class Flaw(StrEnum):
 
     MISSING = "is missing"
     ALTERED = "has a wrong hash"
+    UNKNOWN = "or one below it is missing or altered"
+    """A store tells no more."""
 
 
 class Fault(NamedTuple):
@@ -125,6 +130,38 @@ class IntegrityCommands(BlockCommands):
             return hashlib.new(name, data).digest()[:digest_bytes] == expected
         return await self.put_like(cid, data) == [cid]
 
+    async def altered_blocks(self, *, drops: bool) -> AsyncGenerator[bytes]:
+        """Read the whole repository, and yield the blocks with a wrong hash. Their CIDs are all raw.
+
+        With ``drops`` the daemon removes them, but also each block that it fails to read. The first such
+        block is yielded, too, and then the command is stopped.
+
+        Raises:
+            IPFSError: a block cannot be read or removed.
+
+        """
+        query, is_complete = {"drop": "true"} if drops else {}, False
+        try:
+            async with self._http.post(
+                "repo/verify", query, timeout_s=self._request_timeout_s
+            ) as answers:
+                while page := await answers.next_page():
+                    for message in filter(None, [str(answer.get("Msg", "")) for answer in page]):
+                        is_complete = message.startswith(_VERIFY_COMPLETE)
+                        found = _CORRUPT.fullmatch(message)
+                        if found and bool(found[3]) == drops:
+                            with checked("repo/verify", message):
+                                cid = parse_cid(found[1])
+                            yield cid
+                        if not is_complete:
+                            _check_report(message, drops=drops)
+        except IPFSError as error:
+            if drops or not str(error).startswith(_VERIFY_COMPLETE):
+                raise
+        else:
+            if not is_complete:
+                raise IPFSError("`ipfs repo verify` ended without a result")
+
     async def are_pinned(self, cids: Sequence[bytes]) -> bool:
         """Tell with one call whether all ``cids`` are pinned recursively. False if in doubt."""
         texts = cid_texts(cids)
@@ -132,6 +169,15 @@ class IntegrityCommands(BlockCommands):
             query = {"arg": texts, "type": "recursive"}
             return await self._ask("pin/ls", query, lambda a: a["Keys"].keys() >= set(texts))
         return False
+
+
+def _check_report(message: str, *, drops: bool) -> None:
+    """Raise ``IPFSError`` unless ``repo/verify`` reports a wrong hash, and has done what it should."""
+    found = _CORRUPT.fullmatch(message)
+    if not found or found[2] != _WRONG_HASH:
+        raise IPFSError(f"`ipfs repo verify` reports more than wrong hashes: {message}")
+    if drops and not found[3]:  # An old daemon ignores an unknown option.
+        raise IPFSError("this IPFS daemon lacks `ipfs repo verify --drop`; upgrade it")
 
 
 def _failed_link(error: str) -> list[bytes]:

@@ -149,6 +149,8 @@ class Custody:
             if update:  # The new pin inherits the name of the old one.
                 old = await self._ipfs.held(update)
                 update = update if old and old.name in {self.histories.pin_name, None} else None
+            if update and not self._ipfs.is_store:
+                await self.damage.suspect(pin.cid)  # An update reads only the blocks that differ.
             name = await self._claim(pin.cid, self.histories.mode_of(pin), held)
             await self._ipfs.pin(
                 pin.cid,
@@ -160,6 +162,12 @@ class Custody:
                 is_offline=is_offline,
             )
             self._note_made(pin.cid)
+
+    async def pin_again(self, cid: bytes) -> None:
+        """Have a store fetch content once more, if it still has it. An IPFS daemon must not pin twice."""
+        async with self._lock(cid):
+            if await self._ipfs.held(cid):
+                await self._ipfs.pin(cid, max_depth=DEPTH_OF_MODE[PinMode.RECURSIVE])
 
     def _note_made(self, cid: bytes) -> None:
         self.made[cid] = None

@@ -53,6 +53,8 @@ class Damage:
         """Of all marks. The table is not read while there are none."""
         self._unsaved: dict[bytes, Mark | None] = {}
         """Changes that the table may lack. None removes a mark."""
+        self.unchecked: dict[bytes, str] = {}
+        """Why the verification of a suspect copy has failed."""
 
     def __bool__(self) -> bool:
         return bool(self._count)
@@ -146,6 +148,11 @@ class Damage:
             self._set(cid, old, None)
             await self._try_to_save(cid)
 
+    def note_unchecked(self, cid: bytes, reason: str) -> None:
+        """Remember why ``cid`` could not be verified, if its copy is suspect."""
+        if (mark := self.get(cid)) and not mark.error and len(self.unchecked) < _MAX_UNSAVED_MARKS:
+            self.unchecked[cid] = f"the new copy could not be verified: {reason}"[:_MAX_ERROR_CHARS]
+
     async def save_all(self) -> None:
         """Write the changes whose write has failed."""
         for cid in list(self._unsaved):
@@ -155,6 +162,7 @@ class Damage:
         self._count += bool(new) - bool(old)
         self.damaged_count += bool(new and new.error) - bool(old and old.error)
         self._unsaved[cid] = new
+        self.unchecked.pop(cid, None)
 
     async def _try_to_save(self, cid: bytes) -> None:
         try:
@@ -169,7 +177,9 @@ class Damage:
         if self._record is None:
             raise StorageError("the pin tracker does not run")
         if mark := self._unsaved[cid]:
-            await self._record.write("REPLACE INTO damaged VALUES (?, ?, ?)", (cid, *mark))
+            await self._record.write(
+                "REPLACE INTO damaged VALUES (?, ?, ?)", (cid, *mark), is_durable=True
+            )
         else:
             await self._record.write("DELETE FROM damaged WHERE cid = ?", (cid,))
         if self._unsaved.get(cid, ()) is mark:

@@ -109,7 +109,9 @@ class Statuses:
         if mark.error:
             return replace(info, status=TrackerStatus.PIN_ERROR, error=mark.error, since=mark.since)
         if info.status == TrackerStatus.PINNED:
-            return replace(info, status=TrackerStatus.PINNING, since=mark.since)
+            error = self._custody.damage.unchecked.get(info.cid, "")
+            status = TrackerStatus.PIN_ERROR if error else TrackerStatus.PINNING
+            return replace(info, status=status, error=error, since=mark.since)
         return info
 
     async def _status(self, cid: bytes) -> PinInfo:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import AsyncExitStack, aclosing
+from contextlib import AsyncExitStack, aclosing, suppress
 from pathlib import Path
 from time import time_ns
 from typing import TYPE_CHECKING, Final
@@ -13,15 +13,17 @@ import trio
 from node import limits
 from node.config.settings import TrackerConfig
 from node.ipfs.daemon import IPFSDaemon
+from node.tracker.block_sources import BlockSources
 from node.tracker.comparisons import Comparisons
 from node.tracker.custody import Custody
 from node.tracker.daemon_watch import DaemonWatch
+from node.tracker.healer import Healer
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from node.tracker.queues import Operations
 from node.tracker.releases import Witnesses
 from node.tracker.share import Share
 from node.tracker.statuses import Statuses
-from node.tracker.verification import Finding, Verification
+from node.tracker.verification import DAMAGED, Finding, Verification
 from node.tracker.verifier import Verifier
 from node.tracker.workers import Workers
 from pinstate.log_op import LogOp, LogOpType
@@ -36,6 +38,8 @@ if TYPE_CHECKING:
 _RECOVERABLE: Final = (
     TrackerStatus.PIN_ERROR | TrackerStatus.UNPIN_ERROR | TrackerStatus.UNEXPECTEDLY_UNPINNED
 )
+_RECOVER_S: Final = 3.0
+"""How long ``recover`` waits for a verification. A caller on another member waits for 5 s or more."""
 _PIN_TYPES: Final = frozenset({LogOpType.PIN, LogOpType.UNPIN})
 
 
@@ -104,15 +108,29 @@ class IPFSTracker:
         )
         self.damage = self.custody.damage
         self._verifier = Verifier(ipfs, self._share, self.damage)
-        self.custody.on_change = self._verifier.forget
+        self._healer = Healer(
+            self.custody,
+            ipfs,
+            self._share,
+            self._verifier,
+            scratch=scratch,
+            on_healed=self._retry_operation,
+            clock=clock,
+        )
+        self.custody.on_change = self._healer.note_change
+        self._workers.on_success = self._healer.note_idle
+        self._workers.on_failure = self._healer.note_failure
         self._watch.on_stop += [self._verifier.forget_all, self.custody.made.clear]
 
     @property
     def failures(self) -> tuple[int, str]:
         count, error = self._operations.failures
-        if self.damage.damaged_count:
-            return count + self.damage.damaged_count, self.damage.latest_error
-        return count, error
+        if not self.damage.damaged_count:
+            return count, error
+        with suppress(StorageError):  # A pin can fail because of its damage.
+            both = self._operations.among(self.damage.after(b"")).values()
+            count -= sum(o.is_error and bool(self.damage.error_of(o.cid)) for o in both)
+        return count + self.damage.damaged_count, self.damage.latest_error
 
     @property
     def outage(self) -> str:
@@ -130,6 +148,10 @@ class IPFSTracker:
     def rely_on(self, holders: Witnesses) -> None:
         """Ask ``holders`` about moved pins. Until this is called, they stay on the daemon."""
         self._workers.releases.holders = holders
+
+    def heal_from(self, sources: BlockSources) -> None:
+        """Get blocks from ``sources``. Until this is called, only the IPFS daemon looks for them."""
+        self._healer.sources = sources
 
     async def run(self) -> None:
         """Follow the pinset until cancelled, or until ``consensus`` shuts down.
@@ -153,6 +175,7 @@ class IPFSTracker:
                     nursery.start_soon(self._watch.run)
                     nursery.start_soon(self._workers.run)
                     nursery.start_soon(self._verifier.run)
+                    nursery.start_soon(self._healer.run)
                     async for change in changes:
                         self._follow(change)
                 nursery.cancel_scope.cancel()
@@ -234,18 +257,30 @@ class IPFSTracker:
         return self._statuses.info(pin.cid, pin, None, is_held=True)
 
     async def recover(self, cid: bytes) -> PinInfo:
+        """Retry a failed operation, and verify and heal a stored copy. A large one goes on afterwards."""
+        until = trio.current_time() + _RECOVER_S
         info = await self.status(cid)
-        return (
-            self._retry(cid) if self._workers.restart(cid) or info.status & _RECOVERABLE else info
-        )
+        if not (info.status == TrackerStatus.PINNED or info.error.startswith(DAMAGED)):
+            is_due = self._workers.restart(cid) or info.status & _RECOVERABLE
+            return self._retry(cid) if is_due else info
+        self._retry_operation(cid)
+        await self.verify([cid], max_age_s=0, wait_s=max(0, until - trio.current_time()))
+        return await self.status(cid)
 
     async def recover_all(self) -> AsyncIterator[PinInfo]:
+        self._healer.retry_all()
         async with aclosing(self._statuses.pages(_RECOVERABLE, is_fresh=True)) as pages:
             async for page in pages:
                 for count, info in enumerate(page, 1):
                     yield self._retry(info.cid)
                     if count % limits.TRACKER_CHUNK_PINS == 0:
                         await trio.lowlevel.checkpoint()
+
+    def _retry_operation(self, cid: bytes) -> None:
+        """Repeat the pin of a damaged or healed copy, if it has failed or has stalled."""
+        operation = self._operations.get(cid)
+        if operation and not self._workers.restart(cid) and operation.has_failed:
+            self._workers.plan(cid, self._share.wanted(cid))
 
     def _retry(self, cid: bytes) -> PinInfo:
         self._workers.plan(cid, self._share.wanted(cid))
@@ -260,16 +295,29 @@ class IPFSTracker:
         """See ``Verifies.verify``."""
         if not self._ipfs.can_verify:
             return dict.fromkeys(cids, Verification(Finding.UNSUPPORTED))
-        del heals
         since = trio.current_time() - max_age_s
+        found: dict[bytes, Verification | None] = dict.fromkeys(cids)
         self._catch_up()
-        results = {cid: self._verifier.poll(cid, since) for cid in cids}
-        with trio.move_on_after(wait_s):
-            for cid, result in results.items():
-                results[cid] = result or await self._verifier.result(cid, since)
-        results = {cid: r or self._verifier.poll(cid, since) for cid, r in results.items()}
-        pending = Verification(Finding.PENDING)
-        return {cid: r.verification if r else pending for cid, r in results.items()}
+        try:
+            await self._poll(found, since, heals=heals)
+            with trio.move_on_after(wait_s):
+                for cid, known in found.items():
+                    found[cid] = known or await self._healer.result(cid, since, heals=heals)
+            await self._poll(found, since, heals=heals)
+            rest = Verification(Finding.PENDING)
+        except StorageError as error:
+            rest = Verification(Finding.NOT_CHECKED, str(error))
+        if self._changes is None:
+            rest = Verification(Finding.NOT_CHECKED, "the pin tracker does not run")
+        return {cid: known or rest for cid, known in found.items()}
+
+    async def _poll(
+        self, found: dict[bytes, Verification | None], since: float, *, heals: bool
+    ) -> None:
+        for count, (cid, known) in enumerate(found.items(), 1):
+            found[cid] = known or self._healer.poll(cid, since, heals=heals)
+            if count % limits.TRACKER_CHUNK_PINS == 0:
+                await trio.lowlevel.checkpoint()
 
     def has_made(self, cid: bytes) -> bool:
         """See ``Verifies.has_made``."""

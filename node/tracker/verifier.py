@@ -16,15 +16,15 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
-from weakref import WeakValueDictionary
 
 import trio
 
-from node.errors import IPFSError
+from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, short_question
 from node.ipfs.integrity import Fault
 from node.tracker.damage import Damage
 from node.tracker.share import Share
+from node.tracker.turns import Ends, Turns
 from node.tracker.verification import DAMAGED, Finding, Verification
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import StorageError
@@ -34,7 +34,7 @@ _LARGE_AT_ONCE: Final = 4
 _SMALL_S: Final = 1.0
 _MAX_JOBS: Final = 16_384
 """Verifications that wait or run. A caller gets PENDING for further ones, and asks again."""
-_MAX_RESULTS: Final = 32_768
+_MAX_RESULTS: Final = 16_384
 _ASKED_AT_ONCE: Final = 128
 """CIDs in one question about their pins."""
 _FAILURE_KEPT_S: Final = 1.0
@@ -52,6 +52,14 @@ class Result:
     is_recursive: bool
     verification: Verification
     fault: Fault | None = None
+    error: IPFSError | None = None
+    """Why the copy was not checked."""
+    has_marked: bool = False
+    """Whether the damage was not known before."""
+    has_healed: bool = False
+    """Whether it removed the mark of a damaged copy. The daemon need not have pinned that yet."""
+    heals: bool = False
+    """Whether a caller wants damage to be healed at once."""
     ended_at: float = math.inf
     expires_at: float = math.inf
 
@@ -59,6 +67,7 @@ class Result:
 @dataclass(slots=True, eq=False)
 class _Job:
     cid: bytes
+    heals: bool
     is_pinned: bool = False
     """Whether the daemon has just confirmed a recursive pin."""
     began_at: float = math.inf
@@ -66,25 +75,6 @@ class _Job:
     """Whether a caller needs a verification that begins later than this one."""
     is_void: bool = False
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
-
-
-class _Queue:
-    """Waiting jobs. The newest and the oldest take turns, so a long list buries no single request."""
-
-    def __init__(self) -> None:
-        self._jobs: OrderedDict[_Job, None] = OrderedDict()
-        self._takers = trio.lowlevel.ParkingLot()
-        self._takes_newest = False
-
-    def put(self, job: _Job) -> None:
-        self._jobs[job] = None
-        self._takers.unpark()
-
-    async def take(self, most: int) -> list[_Job]:
-        while not self._jobs:
-            await self._takers.park()
-        self._takes_newest = last = not self._takes_newest
-        return [self._jobs.popitem(last)[0] for _ in range(min(most, len(self._jobs)))]
 
 
 class Verifier:
@@ -96,18 +86,22 @@ class Verifier:
         self._share = share
         self._damage = damage
         self._jobs: dict[bytes, _Job] = {}
-        self._new, self._small, self._large = _Queue(), _Queue(), _Queue()
+        self._new: Turns[_Job] = Turns()
+        self._small: Turns[_Job] = Turns()
+        self._large: Turns[_Job] = Turns()
         self._large_places = trio.Semaphore(_LARGE_AT_ONCE)
         self._results: OrderedDict[bytes, Result] = OrderedDict()
+        self._long_results: OrderedDict[bytes, Result] = OrderedDict()
+        """Those of long verifications, which many small ones must not push out."""
         self._new_damage_at = -math.inf
         """Other pins may share the faulty block, so their results are doubted."""
-        self._ends: WeakValueDictionary[bytes, trio.Event] = WeakValueDictionary()
+        self._ends = Ends()
 
     # -- requests
 
-    def poll(self, cid: bytes, since: float) -> Result | None:
+    def poll(self, cid: bytes, since: float, *, heals: bool = True) -> Result | None:
         """Return the result of a verification that began at ``since`` or later, or else request one."""
-        result, now = self._results.get(cid), trio.current_time()
+        result, now = self._results.get(cid) or self._long_results.get(cid), trio.current_time()
         if (
             result
             and result.began_at >= since
@@ -120,8 +114,9 @@ class Verifier:
             return result
         if job := self._jobs.get(cid):
             job.must_repeat |= job.began_at < since
+            job.heals |= heals
         elif len(self._jobs) < _MAX_JOBS:
-            self._add(cid)
+            self._add(cid, heals=heals)
         return None
 
     def _is_doubted(self, result: Result) -> bool:
@@ -130,11 +125,19 @@ class Verifier:
     async def result(self, cid: bytes, since: float) -> Result:
         """Wait until :meth:`poll` has a result."""
         while (result := self.poll(cid, since)) is None:
-            if cid in self._jobs:
-                await self._ends.setdefault(cid, trio.Event()).wait()
-            else:
-                await trio.sleep(_SMALL_S)
+            await self.wait(cid)
         return result
+
+    async def wait(self, cid: bytes) -> None:
+        """Wait until :meth:`poll` may have more to say about ``cid``."""
+        if cid in self._jobs:
+            await self._ends.wait(cid)
+        else:
+            await trio.sleep(_SMALL_S)
+
+    def is_busy(self, cid: bytes) -> bool:
+        """Tell whether a verification of ``cid`` waits or runs."""
+        return cid in self._jobs
 
     def is_recursive(self, cid: bytes) -> bool:
         """Tell whether the copy of ``cid`` covers more than its root. That of an upload does."""
@@ -143,7 +146,7 @@ class Verifier:
 
     def forget(self, cid: bytes) -> None:
         """Void what was found about ``cid``, because its pin or its blocks have changed."""
-        self._results.pop(cid, None)
+        self._drop_result(cid)
         if job := self._jobs.get(cid):
             job.is_pinned = False
             if job.began_at < math.inf:
@@ -153,9 +156,14 @@ class Verifier:
     def forget_all(self) -> None:
         """Void all results. A running verification fails by itself if the daemon has stopped."""
         self._results.clear()
+        self._long_results.clear()
 
-    def _add(self, cid: bytes) -> None:
-        job = self._jobs[cid] = _Job(cid)
+    def _drop_result(self, cid: bytes) -> None:
+        self._results.pop(cid, None)
+        self._long_results.pop(cid, None)
+
+    def _add(self, cid: bytes, *, heals: bool) -> None:
+        job = self._jobs[cid] = _Job(cid, heals)
         self._new.put(job)
 
     # -- running
@@ -196,7 +204,8 @@ class Verifier:
                     self._large_places.acquire_nowait()
                     nursery.start_soon(self._hold_large_place, ended)
                 else:
-                    job.scope.cancel()
+                    if not self._ipfs.is_store:  # A thread cannot be stopped.
+                        job.scope.cancel()
                     await ended.wait()
 
         for _ in range(_SMALL_AT_ONCE):
@@ -222,23 +231,27 @@ class Verifier:
                 await self._verify(job, result)
             except (IPFSError, StorageError) as error:
                 result.verification = Verification(Finding.NOT_CHECKED, str(error))
+                kind = IPFSUnavailable if isinstance(error, IPFSUnavailable) else IPFSError
+                result.error = kind(str(error))  # Without its frames, which hold blocks.
         ended.set()
         result.ended_at = trio.current_time()
         if job.scope.cancelled_caught and not job.is_void:  # It found no place of a large one.
-            job = self._jobs[cid] = _Job(cid)
+            job = self._jobs[cid] = _Job(cid, job.heals)
             self._large.put(job)
             return
         del self._jobs[cid]
         if not job.is_void:
-            self._results.pop(cid, None)
-            self._results[cid] = result
-            if len(self._results) > _MAX_RESULTS:
-                self._results.popitem(last=False)
-            self.on_result(cid, result)
+            self._drop_result(cid)
+            is_long = result.ended_at - result.began_at > _SMALL_S
+            results = self._long_results if is_long else self._results
+            results[cid], result.heals = result, job.heals
+            if len(results) > _MAX_RESULTS:
+                results.popitem(last=False)
         if job.must_repeat:
-            self._add(cid)
-        if (end := self._ends.pop(cid, None)) is not None:
-            end.set()
+            self._add(cid, heals=job.heals)
+        if result.has_healed or not job.is_void:
+            self.on_result(cid, result)
+        self._ends.announce(cid)
 
     async def _verify(self, job: _Job, result: Result) -> None:
         cid, damage = job.cid, self._damage
@@ -248,18 +261,24 @@ class Verifier:
         is_pinned = job.is_pinned or await self._is_pinned(cid, result)
         if not (is_pinned or damage.error_of(cid)):
             raise IPFSError(_NO_PIN)
-        fault = await self._ipfs.find_fault(cid, is_recursive=result.is_recursive)
+        try:
+            fault = await self._ipfs.find_fault(cid, is_recursive=result.is_recursive)
+        except IPFSError as error:
+            damage.note_unchecked(cid, str(error))
+            raise
         if fault is None:
-            finding = Finding.HEALED if damage.error_of(cid) else Finding.WHOLE
+            result.has_healed = bool(damage.error_of(cid))
             await damage.clear(cid)
             if not is_pinned:
                 raise IPFSError(_NO_PIN)
-            result.verification = Verification(finding)
+            result.verification = Verification(
+                Finding.HEALED if result.has_healed else Finding.WHOLE
+            )
             return
         if not damage.error_of(cid):
             if not await self._is_pinned(cid, result):  # Its blocks were collected meanwhile.
                 raise IPFSError(_NO_PIN)
-            self._new_damage_at = trio.current_time()
+            self._new_damage_at, result.has_marked = trio.current_time(), True
             await damage.mark(cid, f"{DAMAGED}: {fault}")
         result.fault = fault
         result.verification = Verification(Finding.DAMAGED, f"{DAMAGED}: {fault}")

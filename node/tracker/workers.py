@@ -59,6 +59,9 @@ class Workers:
         self._touch = touch
         self._report_outage = report_outage
         self._clock = clock
+        self.on_success: Callable[[bytes], None] = lambda _cid: None
+        self.on_failure: Callable[[bytes], None] = lambda _cid: None
+        """Called with the CID of a pin that the daemon has refused, or that got no more blocks."""
         self.running: set[Operation] = set()
         self._queue = OperationQueue(operations, "fetch")
         self._slow_queue = OperationQueue(operations, "slow")
@@ -230,6 +233,8 @@ class Workers:
                 operation.interrupt()
             except (IPFSError, RaftError) as error:
                 operation.fail(str(error))
+                if pin is not None:
+                    self.on_failure(cid)
         self.running.remove(operation)
         self._end(operation)
 
@@ -241,6 +246,7 @@ class Workers:
         else:
             self._operations.remove(operation)
             self._touch(operation.cid)
+            self.on_success(operation.cid)
 
     def _has_evidence(self, operation: Operation, pin: Pin | None) -> bool:
         """Tell whether the evidence that ``Releases`` found holds for the latest ``pin``."""
@@ -258,6 +264,7 @@ class Workers:
         try:
             await self._custody.pin(pin, partial(self._report_progress, operation))
         except NoProviderError:
+            self.on_failure(pin.cid)
             operation.error = await self._ipfs.why_stalled()
             operation.interrupt()
 

@@ -1,0 +1,151 @@
+"""Hands blocks to other members, and gets blocks from them (``node.rpc.blocks``).
+
+A member hands out each intact block that its IPFS daemon has, whatever the status of its own copy.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import aclosing
+from typing import Final
+
+import trio
+
+from keys.peer_id import PeerID
+from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.car import Block
+from node.ipfs.daemon import IPFSDaemon
+from node.rpc.blocks import (
+    FULL_REPLY_BYTES,
+    MAX_BLOCKS_REPLY_BYTES,
+    MAX_READ_BLOCKS,
+    READ_BLOCKS,
+    BlocksReply,
+    BlocksRequest,
+    decode_blocks_reply,
+    decode_blocks_request,
+    encode_blocks,
+)
+from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.limits import SERVED_S
+from node.rpc.server import Method
+from node.rpc.wire import ErrorType
+from pinstate.pin import Pin
+from raft_over_libp2p.errors import MalformedMessage
+
+logger = logging.getLogger(__name__)
+
+_SERVED_AT_ONCE: Final = 8
+_FULL_REPLY_S: Final = 2.0
+"""A reply ends with the block that is read after this time."""
+_CALL_S: Final = 15.0
+
+
+def block_methods(ipfs: IPFSDaemon) -> dict[str, Method]:
+    """Return ``ReadBlocks`` by its name. A store without an IPFS daemon does not serve it."""
+    places = trio.Semaphore(_SERVED_AT_ONCE)
+
+    async def serve(_caller: PeerID, argument: bytes) -> bytes:
+        cids = decode_blocks_request(argument).cids
+        if not ipfs.is_configured:
+            return encode_blocks(BlocksReply([False] * len(cids)))
+        with trio.move_on_after(SERVED_S):
+            async with places:
+                return encode_blocks(await _read(ipfs, cids))
+        raise IPFSUnavailable("the IPFS daemon does not answer in time")
+
+    return {} if ipfs.is_store and not ipfs.has_daemon else {str(READ_BLOCKS): serve}
+
+
+async def _read(ipfs: IPFSDaemon, cids: Sequence[bytes]) -> BlocksReply:
+    blocks: list[bytes | bool] = []
+    size_bytes, until = 0, trio.current_time() + _FULL_REPLY_S
+    for cid in cids:
+        try:
+            data = await ipfs.read_checked(cid)
+        except IPFSUnavailable:
+            raise
+        except IPFSError:
+            blocks.append(True)
+        else:
+            # A store may have a block that the daemon beside it lacks.
+            blocks.append(data if isinstance(data, bytes) else ipfs.is_store)
+            size_bytes += len(data)
+        if size_bytes >= FULL_REPLY_BYTES or trio.current_time() > until:
+            break
+    return BlocksReply(blocks)
+
+
+class BlockSources:
+    """The other members."""
+
+    def __init__(
+        self, own: PeerID, members: Callable[[], Sequence[PeerID]], rpc: RpcClient
+    ) -> None:
+        self._own = own
+        self._members = members
+        self._rpc = rpc
+
+    def in_order(self, pin: Pin | None) -> dict[PeerID, bool]:
+        """Return the members, and whether each is a holder of ``pin``. The holders come first."""
+        holds = {
+            member: bool(pin and (pin.is_everywhere or member.multihash in (pin.allocations or ())))
+            for member in self._members()
+            if member != self._own
+        }
+        return dict(sorted(holds.items(), key=lambda item: not item[1]))
+
+    async def read(self, member: PeerID, cids: Sequence[bytes]) -> list[bytes | bool]:
+        """Return ``BlocksReply.blocks``. Raises the errors of ``RpcClient.call``, or ``MalformedMessage``."""
+        reply = await self._rpc.call(
+            member,
+            READ_BLOCKS,
+            encode_blocks(BlocksRequest(list(cids[:MAX_READ_BLOCKS]))),
+            timeout_s=_CALL_S,
+            max_reply_bytes=MAX_BLOCKS_REPLY_BYTES,
+        )
+        return decode_blocks_reply(reply).blocks
+
+
+class BlockSearch:
+    """Looks for blocks of one pin. A member that fails once is not asked again."""
+
+    def __init__(self, sources: BlockSources | None, ipfs: IPFSDaemon, pin: Pin | None) -> None:
+        self.unsure: set[PeerID] = set()
+        """The members that did not answer, or could not read a block."""
+        self.unable: set[PeerID] = set()
+        """The members that hand out no blocks: Go peers, releases before 0.4, and stores."""
+        self._sources = sources
+        self._ipfs = ipfs
+        self._members = sources.in_order(pin) if sources else {}
+        self.holders = {member for member, is_holder in self._members.items() if is_holder}
+
+    async def find(self, cids: Sequence[bytes]) -> AsyncGenerator[list[Block]]:
+        """Yield those of ``cids`` that a member has, a few at a time. Their hashes are checked."""
+        wanted = dict.fromkeys(cids)
+        for member in list(self._members):
+            async with aclosing(self._ask(member, list(wanted))) as replies:
+                async for blocks in replies:
+                    for block in blocks:
+                        del wanted[block.cid]
+                    yield blocks
+
+    async def _ask(self, member: PeerID, cids: list[bytes]) -> AsyncGenerator[list[Block]]:
+        while cids and self._sources:
+            try:
+                answers = await self._sources.read(member, cids)
+            except (CallNotSent, CallOutcomeUnknown, RemoteError, MalformedMessage) as error:
+                logger.debug("%s hands out no blocks: %s", member, error)
+                is_unable = isinstance(error, RemoteError) and error.error_type is ErrorType.SERVER
+                (self.unable if is_unable else self.unsure).add(member)
+                del self._members[member]
+                return
+            blocks = []
+            for cid, data in zip(cids, answers, strict=False):
+                if isinstance(data, bytes) and await self._ipfs.is_intact(cid, data):
+                    blocks.append(Block(cid, data))
+                elif data is not False:
+                    self.unsure.add(member)
+            cids = cids[len(answers) :]
+            yield blocks
