@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
-from inspect import iscoroutinefunction
+from contextlib import suppress
+from inspect import iscoroutinefunction, signature
 
 
 class ContentStore(ABC):
@@ -41,6 +42,16 @@ class ContentStore(ABC):
         """Tell whether :meth:`list` contains ``cid``. A large store needs a faster method of its own."""
         return cid in self.list()
 
+    def verify(self, cid: str) -> bool:
+        """Read all content of ``cid`` without the network, check each hash, and tell whether it is whole.
+
+        Return False only for missing or altered data. Raise an exception if anything else keeps you from
+        reading. After False, the member calls :meth:`pin` again, which should fetch the damaged parts.
+
+        This method is optional. Without it, the store's copies count without a verification.
+        """
+        raise NotImplementedError
+
 
 class AsyncContentStore(ABC):
     """A :class:`ContentStore` whose methods run in the event loop that opened the peer.
@@ -67,6 +78,21 @@ class AsyncContentStore(ABC):
     async def has(self, cid: str) -> bool:
         """As :meth:`ContentStore.has`."""
         return cid in await self.list()
+
+    async def verify(self, cid: str) -> bool:
+        """As :meth:`ContentStore.verify`."""
+        raise NotImplementedError
+
+
+def can_verify(store: ContentStore | AsyncContentStore) -> bool:
+    """Tell whether ``store`` implements ``verify``. An older store may use that name for something else."""
+    method = store.verify
+    if getattr(method, "__func__", None) in (ContentStore.verify, AsyncContentStore.verify):
+        return False
+    with suppress(TypeError, ValueError):
+        signature(method).bind("cid")
+        return iscoroutinefunction(method) == isinstance(store, AsyncContentStore)
+    return False
 
 
 def check_store(store: object) -> None:

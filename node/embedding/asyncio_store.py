@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 import trio
 
-from node.api.store import AsyncContentStore
+from node.api.store import AsyncContentStore, can_verify
 
 T = TypeVar("T")
 
@@ -20,6 +20,8 @@ class AsyncioStore(AsyncContentStore):
     def __init__(self, store: AsyncContentStore, loop: asyncio.AbstractEventLoop) -> None:
         self._store = store
         self._loop = loop
+        if not can_verify(store):
+            self.verify = super().verify  # type: ignore[method-assign]
 
     async def pin(self, cid: str) -> None:
         await self._in_loop(self._store.pin(cid))
@@ -38,6 +40,9 @@ class AsyncioStore(AsyncContentStore):
 
     async def has(self, cid: str) -> bool:
         return await self._in_loop(self._store.has(cid))
+
+    async def verify(self, cid: str) -> bool:
+        return await self._in_loop(self._store.verify(cid))
 
     async def _in_loop(self, call: Coroutine[Any, Any, T]) -> T:
         token, ended = trio.lowlevel.current_trio_token(), trio.Event()

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Any, Final
 
+import trio
 from multicodec import Code
 
 from keys.peer_id import PeerID
@@ -26,6 +27,7 @@ from node.rpc.iteration import closing
 from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
 
 _QUESTIONS_AT_ONCE: Final = 256
+_REMOVE_BLOCK_S: Final = 30.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -168,6 +170,16 @@ class BlockCommands(Commands):
         """Return the data of a block. A missing one is an error."""
         query = {"arg": cid_text(cid), "offline": "true"}
         return await self._http.read("block/get", query, timeout_s=self._request_timeout_s)
+
+    async def remove_block(self, cid: bytes) -> None:
+        """Remove a block. It is an error if a pin covers it, or if the daemon lacks it."""
+        # To check the pins, the daemon reads all pinned nodes. It may search for a missing one.
+        with trio.move_on_after(_REMOVE_BLOCK_S):
+            query = {"arg": cid_text(cid), "offline": "true"}
+            if error := await self._ask("block/rm", query, lambda answer: answer.get("Error")):
+                raise IPFSError(str(error))
+            return
+        raise IPFSError(f"the IPFS daemon has not removed the block in {_REMOVE_BLOCK_S:g} s")
 
     async def _refs(self, cid: bytes, *, fetch_s: float = 0) -> AsyncGenerator[bytes]:
         """Yield the CIDs below ``cid``.

@@ -31,7 +31,7 @@ from typing import Any, Final, TypeVar
 import trio
 
 from keys.peer_id import PeerID
-from node.api.store import AsyncContentStore, ContentStore
+from node.api.store import AsyncContentStore, ContentStore, can_verify
 from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import (
@@ -43,6 +43,7 @@ from node.ipfs.daemon import (
     http_client,
 )
 from node.ipfs.http_client import HTTPClient
+from node.ipfs.integrity import Fault, Flaw
 from node.rpc.peer_description import IPFSDescription
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import PinMode
@@ -57,6 +58,9 @@ MAX_CHANGES: Final = 64
 """Pins that run in a store at the same time. The same number of unpins may run beside them."""
 MAX_QUESTIONS: Final = 16
 """Other calls that run in the threads of a ``ContentStore`` at the same time."""
+MAX_VERIFICATIONS: Final = 12
+VERIFY_S: Final = 6 * 3600.0
+"""For the store to verify one pin."""
 LAST_PIN_S: Final = 5.0
 """For running pins to end when the peer stops."""
 LAST_UNPIN_S: Final = 60.0
@@ -79,7 +83,6 @@ class StoreConnector(IPFSDaemon):
     """Keeps pins in a store. Commands about blocks and paths go to the IPFS daemon, if there is one."""
 
     is_store = True
-    can_verify = False
 
     @classmethod
     @asynccontextmanager
@@ -107,6 +110,7 @@ class StoreConnector(IPFSDaemon):
     ) -> None:
         super().__init__(http, config)
         self.is_configured, self.tells_names = True, False
+        self.can_verify = can_verify(store)
         self._store = _InThreads(store) if isinstance(store, ContentStore) else store
         self._id = str(own)
         """Members count copies by the IDs of IPFS daemons, and each store is a copy of its own."""
@@ -223,6 +227,27 @@ class StoreConnector(IPFSDaemon):
             else:
                 await send.send([])
 
+    async def find_fault(self, root: bytes, **_: object) -> Fault | None:
+        if not self.can_verify:
+            raise IPFSError("the store cannot verify")
+        is_whole: object = None
+        with (
+            self._changed_meanwhile() as unsure,
+            trio.move_on_after(VERIFY_S) as waiting,
+            _as_ipfs_error(),
+            suppress(NotImplementedError),
+        ):
+            is_whole = await self._store.verify(cid_text(root))
+        if waiting.cancelled_caught:
+            raise IPFSError(f"the store has not verified it in {VERIFY_S:g} s")
+        if not isinstance(is_whole, bool):  # An older store may use the name for something else.
+            logger.warning("the store's verify() returns no bool, and is not called again")
+            self.can_verify = False
+            raise IPFSError("the store cannot verify")
+        if root in unsure:
+            raise IPFSError("the store pinned or unpinned it meanwhile")
+        return None if is_whole else Fault(root, Flaw.UNKNOWN)
+
     async def repo_stat(self) -> RepoStat:
         async def read() -> int:
             return min(max(0, int(await self._store.free_bytes())), 2**63 - 1)
@@ -277,6 +302,7 @@ class _InThreads:
         self._store = store
         self._changes = trio.CapacityLimiter(2 * MAX_CHANGES)
         self._questions = trio.CapacityLimiter(MAX_QUESTIONS)
+        self._verifications = trio.CapacityLimiter(MAX_VERIFICATIONS)
 
     async def pin(self, cid: str) -> None:
         await _in_thread(lambda: self._store.pin(cid), self._changes)
@@ -298,6 +324,9 @@ class _InThreads:
 
     async def has(self, cid: str) -> bool:
         return await _in_thread(lambda: self._store.has(cid), self._questions)
+
+    async def verify(self, cid: str) -> bool:
+        return await _in_thread(lambda: self._store.verify(cid), self._verifications)
 
 
 async def _in_thread(call: Callable[[], T], limiter: trio.CapacityLimiter) -> T:

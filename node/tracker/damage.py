@@ -9,6 +9,7 @@ Invariants:
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -45,6 +46,8 @@ class Damage:
         self.healed_count = 0
         """The copies that were damaged and then found whole, since the start."""
         self.latest_error = ""
+        self.found_at = math.inf
+        """When the latest copy became damaged, on trio's clock."""
         self.is_open = False
         """Whether the marks are known. Before, no copy may be reported as stored."""
         self._clock = clock
@@ -59,13 +62,18 @@ class Damage:
     def __bool__(self) -> bool:
         return bool(self._count)
 
-    def open(self, record: PinRecord) -> None:
+    async def open(self, record: PinRecord, *, can_verify: bool) -> None:
         """Use ``record`` until :meth:`close`."""
+        if not can_verify:  # A suspect copy would never count again.
+            with suppress(StorageError):
+                if record.read("SELECT 1 FROM damaged WHERE error = '' LIMIT 1"):
+                    await record.write("DELETE FROM damaged WHERE error = ''", ())
         [(self._count, self.damaged_count, _, error)] = record.read(
             "SELECT count(*), count(nullif(error, '')), max((error != '') * since), error "
             "FROM damaged"
         )
         self._record, self.latest_error, self.is_open = record, error or "", True
+        self.found_at = trio.current_time()
 
     def close(self) -> None:
         """Stop using the record."""
@@ -122,6 +130,8 @@ class Damage:
         if not (old and old.error == error):
             logger.warning("%s: %s", cid_text(cid), error)
             self.latest_error = error
+            if not (old and old.error):
+                self.found_at = trio.current_time()
             self._set(cid, old, Mark(old.since if old and old.error else self._clock(), error))
             await self._try_to_save(cid)
 

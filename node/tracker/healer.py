@@ -125,7 +125,7 @@ class Healer:
                 return Verification(Finding.DAMAGED, error)
             return None
         result = self._verifier.poll(cid, since, heals=heals)
-        return result and result.verification
+        return result.verification if result else None
 
     async def result(self, cid: bytes, since: float, *, heals: bool) -> Verification:
         """Wait until :meth:`poll` has a result."""

@@ -21,6 +21,7 @@ from node.tracker.healer import Healer
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from node.tracker.queues import Operations
 from node.tracker.releases import Witnesses
+from node.tracker.scrub import Scrub
 from node.tracker.share import Share
 from node.tracker.statuses import Statuses
 from node.tracker.verification import DAMAGED, Finding, Verification
@@ -106,6 +107,17 @@ class IPFSTracker:
             statuses=self._statuses,
             workers=self._workers,
         )
+        self.scrub = Scrub(
+            self,
+            self.custody.histories,
+            self._share,
+            self._operations,
+            interval_s=config.scrub_interval_s if ipfs.is_configured and ipfs.can_verify else 0,
+            running=lambda: list(self._workers.running),
+            outage=lambda: self._statuses.outage,
+            clock=clock,
+        )
+        self._watch.on_stop.append(self.scrub.note_stop)
         self.damage = self.custody.damage
         self._verifier = Verifier(ipfs, self._share, self.damage)
         self._healer = Healer(
@@ -167,10 +179,12 @@ class IPFSTracker:
         try:
             async with AsyncExitStack() as stack:
                 await self._open_record(stack)
-                self.damage.open(self.custody.histories.record)
+                record = self.custody.histories.record
+                await self.damage.open(record, can_verify=self._ipfs.can_verify)
                 stack.callback(self.damage.close)
                 nursery = await stack.enter_async_context(trio.open_nursery())
                 nursery.start_soon(self._comparisons.run)  # Statuses need it before the first sync.
+                nursery.start_soon(self.scrub.run)
                 if await self._get_ready():
                     nursery.start_soon(self._watch.run)
                     nursery.start_soon(self._workers.run)

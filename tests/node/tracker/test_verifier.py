@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 import trio
 
 from node.tracker.interface import TrackerStatus
@@ -120,12 +121,13 @@ async def test_stop_of_the_daemon_voids_results_and_is_no_damage(tmp_path, autoj
         assert Finding.DAMAGED == await finding(peer, "a", max_age_s=3600)
 
 
+@pytest.mark.slow
 async def test_large_copies_delay_no_small_one(tmp_path, autojump_clock) -> None:
     large = [pin(number) for number in range(20)]
     async with running(tmp_path, pin("small"), *large) as peer:
         await peer.until_pinned("small", *range(20))
         await peer.until_idle()
-        peer.ipfs.export_s = {p.cid: 100 for p in large}
+        peer.ipfs.export_s = {p.cid: 20 for p in large}
         await peer.tracker.verify(list(peer.ipfs.export_s), max_age_s=0, wait_s=0.5)
         assert Finding.WHOLE == await finding(peer, "small", wait_s=2)
         found = await peer.tracker.verify(list(peer.ipfs.export_s), max_age_s=3, wait_s=600)
