@@ -62,6 +62,7 @@ from node.swarm.mdns import discover
 from node.swarm.stream_host import SwarmStreams
 from node.tracker.block_sources import BlockSources, block_methods
 from node.tracker.interface import PinTracker
+from node.tracker.keeper import Keeper
 from node.tracker.tracker import IPFSTracker
 from raft_over_libp2p.host.host import PeerSwarm
 from raft_over_libp2p.storage.filesystem import RealFileSystem
@@ -129,6 +130,7 @@ class Member:
             self._tracker.rely_on(Holders(consensus, trackers))
             self._tracker.heal_from(BlockSources(consensus.peer_id, consensus.peers, self.client))
             custody = self._tracker.custody
+        self._keeper = Keeper(consensus, custody, ipfs) if custody else None
         self._intake = Intake(consensus.peer_id, self.client, config.folder.draining)
         self._informer = Informer(
             self._monitor,
@@ -151,6 +153,7 @@ class Member:
             rank=allocator and OwnAllocator(allocator, self._monitor, self._directory.name_of).rank,
             scratch=config.folder.path,
             is_follower=config.cluster.follower_mode,
+            keeper=self._keeper,
         )
         absence = AbsenceNote(RealFileSystem(), config.data_folder)
         self._disk = DiskSpace(consensus, (config.folder.path, config.data_folder))
@@ -262,6 +265,7 @@ class Member:
             methods,
             policy_of(backend.consensus),
             content.streams()
+            | self._pins.garbage.streams()
             | unusual_stream(backend.consensus, backend.tracker)
             | member_streams(backend.consensus),
         )
@@ -296,6 +300,8 @@ class Member:
             nursery.start_soon(self._floodsub.run)
             nursery.start_soon(self._monitor.run)
             nursery.start_soon(self._tracker.run)
+            if self._keeper:
+                nursery.start_soon(self._keeper.run)
             nursery.start_soon(self._informer.run)
             nursery.start_soon(self._overview.run)
             nursery.start_soon(self.backend.history.run)

@@ -622,8 +622,15 @@ paths:
       operationId: collectGarbage
       tags: [Content]
       summary: Delete the blocks that are not pinned from the IPFS daemons
+      description: >-
+        Lost pins are restored first. A member that may have the only blocks of a pin refuses. The status is
+        200 also if members refused or failed; their entries then have an error.
       parameters:
         - {$ref: "#/components/parameters/local"}
+        - name: force
+          in: query
+          description: No member refuses.
+          schema: {type: boolean, default: false}
       responses:
         "200":
           description: What each member deleted.
@@ -1707,7 +1714,16 @@ components:
             properties:
               key: {type: string, description: The CID of a deleted block.}
               error: {type: string, description: Why a block was not deleted.}
-        error: {type: string, description: Why the collection failed.}
+        error: {type: string, description: Why the collection failed or was refused.}
+        pins:
+          description: Present if the member refused. It lists at most about 1300 of the pins in danger.
+          type: array
+          items:
+            type: object
+            required: [cid, reason]
+            properties:
+              cid: {type: string}
+              reason: {type: string}
     Peer:
       description: A member, as it describes itself.
       type: object

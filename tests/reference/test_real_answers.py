@@ -18,11 +18,11 @@ import trio
 
 from keys.identity import Identity
 from node.api.events import EventsMissed, event_to_json
+from node.content.garbage import Refusal
 from node.content.pinset_check import Difference
 from node.content.progress import Progress
 from node.http.rest import check, health, moves
 from node.ipfs.daemon import RemovedBlock
-from node.ipfs.repo_info import PeerGarbage
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from pinstate.pin import Pin, PinType
 from raft_over_libp2p.errors import NoLeader
@@ -349,7 +349,8 @@ async def _rare_answers(conformance: Conformance) -> None:
         raise NoLeader("no leader")
 
     shard = Pin(cid=parse_cid(A), type=PinType.SHARD, reference=parse_cid(B))
-    garbage = PeerGarbage(peer=STRANGER, removed=[RemovedBlock(cid=b"", error="it is locked")])
+    locked = [RemovedBlock(cid=b"", error="it is locked")]
+    garbage = Refusal(peer=STRANGER, removed=locked, pins={shard.cid: "a copy is damaged"})
     _, [failure] = [lines async for lines in moves._lines(failing_round(), moves._to_json)]
     event, data = event_to_json(EventsMissed("the watch was read too slowly"))
     for name, value in {
