@@ -32,6 +32,7 @@ from node.http.backend import Backend
 from node.http.server.http_stream import HTTP_PROTOCOL, HTTPStream
 from node.http.server.server import APIServer
 from node.ipfs.daemon import IPFSDaemon
+from node.monitoring.block_checks import checks_report
 from node.monitoring.condition_monitor import ConditionMonitor
 from node.monitoring.content_overview import ContentSources
 from node.monitoring.digest_check import DigestCheck
@@ -53,6 +54,7 @@ from node.peers.leader_placement import LeaderPlacement
 from node.peers.places import Places
 from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
+from node.rpc.peer_report import ChecksReport
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import SwarmAddresses, own_addresses
@@ -203,6 +205,10 @@ class Member:
                 is_draining=lambda: self._intake.is_draining,
                 clock_offsets_s=lambda: self._pins.clocks.offsets_s,
                 space=self._space,
+                checks=self._checks,
+                repair_after_s=None
+                if config.cluster.follower_mode
+                else config.cluster.repair_after_s,
             ),
         )
         self.backend = Backend(
@@ -239,6 +245,12 @@ class Member:
     def _is_voter(self) -> bool:
         raft = self._consensus.raft
         return raft.configuration().is_voter(raft.server_id)
+
+    def _checks(self) -> ChecksReport | None:
+        tracker, ipfs = self._tracker, self.backend.ipfs
+        if isinstance(tracker, IPFSTracker) and ipfs.is_configured and ipfs.can_verify:
+            return checks_report(tracker.damage, tracker.scrub)
+        return None
 
     def _is_closed_to_pins(self) -> bool:
         is_full = self._space.why_full(self._consensus.peer_id) == DISK_FULL
