@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import threading
 from collections.abc import AsyncIterator
@@ -14,11 +15,13 @@ import pytest
 import trio
 
 from node import AsyncContentStore, ContentStore
-from node.api.store import check_store
+from node.api.store import can_verify, check_store
+from node.embedding.asyncio_store import AsyncioStore
 from node.errors import IPFSError
 from node.ipfs.store import StoreConnector
 from node.tracker.interface import TrackerStatus
 from node.tracker.tracker import IPFSTracker
+from node.tracker.verification import UNHEALABLE, Finding, Verification
 from pinstate import PinMode, PinState, cid_text
 from tests.node import fake_ipfs
 from tests.node.embedding.peers import SetStore
@@ -272,3 +275,83 @@ def test_store_whose_calls_would_never_be_awaited_is_refused() -> None:
         check_store(Mixed())
     with pytest.raises(TypeError, match="instance of a subclass"):
         check_store(ContentStore)
+
+
+@dataclass
+class VerifyingStore(SlowStore):
+    damaged: set[str] = field(default_factory=set)
+    can_heal: bool = False
+
+    async def pin(self, cid: str) -> None:
+        await super().pin(cid)
+        if self.can_heal:
+            self.damaged.discard(cid)
+
+    async def verify(self, cid: str) -> bool:
+        if cid in self.broken:
+            raise OSError("too many open files")
+        return cid not in self.damaged
+
+
+async def verified(peer: Peer, name: object) -> Verification:
+    await trio.sleep(0.1)
+    return (await peer.tracker.verify([cid(name)], max_age_s=0, wait_s=60))[cid(name)]
+
+
+async def test_store_that_verifies_is_healed_by_pinning_again(tmp_path, autojump_clock) -> None:
+    store = VerifyingStore()
+    async with running(tmp_path, store) as peer:
+        peer.consensus.pin(pin("a"))
+        await settle(peer)
+        assert Finding.WHOLE == (await verified(peer, "a")).finding
+        store.broken = {text("a")}
+        assert Finding.NOT_CHECKED == (await verified(peer, "a")).finding
+        assert TrackerStatus.PINNED == await peer.status("a")
+        store.broken, store.damaged = set(), {text("a")}
+        assert (await verified(peer, "a")).reason.startswith(UNHEALABLE)
+        assert TrackerStatus.PIN_ERROR == await peer.status("a")
+        store.can_heal = True
+        assert Finding.HEALED == (await verified(peer, "a")).finding
+
+
+async def _needs_a_signature(_cid: str, _signature: bytes) -> bool:
+    return False
+
+
+async def _returns_nothing(_cid: str) -> None:
+    pass
+
+
+@pytest.mark.parametrize("unrelated", [True, "ca.pem", _needs_a_signature, _returns_nothing, len])
+async def test_unrelated_attribute_named_verify_is_no_verification(
+    tmp_path, autojump_clock, unrelated
+) -> None:
+    store = SlowStore()
+    store.verify = unrelated
+    async with running(tmp_path, store) as peer:
+        peer.consensus.pin(pin("a"))
+        await settle(peer)
+        await verified(peer, "a")
+        assert Finding.UNSUPPORTED == (await verified(peer, "a")).finding
+        assert TrackerStatus.PINNED == await peer.status("a")
+
+
+async def test_verify_of_a_store_runs_in_a_thread_or_in_its_asyncio_loop() -> None:
+    class InThreads(ContentStore):
+        pin = unpin = list = free_bytes = None
+
+        def verify(self, cid: str) -> bool:
+            return cid == text("a") and threading.current_thread() is not threading.main_thread()
+
+    loop = asyncio.new_event_loop()
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+    try:
+        assert not can_verify(AsyncioStore(SlowStore(), loop))
+        for store in (InThreads(), AsyncioStore(VerifyingStore(damaged={text("b")}), loop)):
+            async with StoreConnector.open_store(store, WITHOUT_KUBO, OWN) as connector:
+                assert [False, True] == [bool(await connector.find_fault(cid(n))) for n in "ab"]
+    finally:
+        loop.call_soon_threadsafe(loop.stop)
+        thread.join()
+        loop.close()
