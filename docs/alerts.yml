@@ -111,6 +111,27 @@ groups:
           summary: "It is not known whether the pins in {{ $labels.job }} have their copies"
           description: "A holder does not answer, or no member can count. `raft-node status` tells which."
 
+      - alert: CopiesDamaged
+        # A member usually heals a copy long before.
+        expr: ipfscluster_copies_damaged > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} copies on {{ $labels.instance }} stay damaged"
+          description: "Check its disk. `raft-node status` names the pins with a block that no member has."
+
+      - alert: ScrubBehind
+        expr: >-
+          ipfscluster_scrub_unchecked_pins > 0
+          or ipfscluster_scrub_oldest_check_age_seconds > 2 * ipfscluster_scrub_interval_seconds
+        for: 2h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The scrub of {{ $labels.instance }} does not check all copies in time"
+          description: "Its log names pins that it cannot read. Otherwise scrub_interval is too short for its content."
+
       - alert: IPFSFull
         expr: ipfscluster_ipfs_is_full == 1
         for: 1m

@@ -27,7 +27,9 @@ tests:
       - {series: 'ipfscluster_copies_are_stale{job="raft-node", instance="a"}', values: "0x80"}
       - {series: 'ipfscluster_copies_are_stale{job="raft-node", instance="b"}', values: "1x80"}
       - {series: 'ipfscluster_ipfs_is_full{job="raft-node", instance="a"}', values: "0x80"}
+      - {series: 'ipfscluster_copies_damaged{job="raft-node", instance="a"}', values: "0 1 1 0x77"}
     alert_rule_test:
+      - {eval_time: 19m, alertname: CopiesDamaged}
       - {eval_time: 19m, alertname: PinsWithoutCopy}
       - {eval_time: 19m, alertname: PinsWithTooFewCopies}
       - {eval_time: 19m, alertname: PinCopiesUnknown}
@@ -269,3 +271,38 @@ tests:
             exp_annotations:
               summary: "The IPFS daemon of a is full"
               description: "It reached Datastore.StorageMax, or its disk is full. `raft-node status` tells which."
+
+  - name: copies stay damaged
+    interval: 1m
+    input_series:
+      - {series: 'ipfscluster_copies_damaged{job="raft-node", instance="a"}', values: "2x20"}
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: CopiesDamaged
+        exp_alerts:
+          - exp_labels: {job: raft-node, instance: a, severity: warning}
+            exp_annotations:
+              summary: 2 copies on a stay damaged
+              description: Check its disk. `raft-node status` names the pins with a block that no member has.
+
+  - name: one scrub is in time, one is late, and one cannot read a pin
+    interval: 1m
+    input_series:
+      - {series: 'ipfscluster_scrub_interval_seconds{job="raft-node", instance="a"}', values: "3600x130"}
+      - {series: 'ipfscluster_scrub_oldest_check_age_seconds{job="raft-node", instance="a"}', values: "3500x130"}
+      - {series: 'ipfscluster_scrub_unchecked_pins{job="raft-node", instance="a"}', values: "0x130"}
+      - {series: 'ipfscluster_scrub_interval_seconds{job="raft-node", instance="b"}', values: "3600x130"}
+      - {series: 'ipfscluster_scrub_oldest_check_age_seconds{job="raft-node", instance="b"}', values: "8000x130"}
+      - {series: 'ipfscluster_scrub_unchecked_pins{job="raft-node", instance="c"}', values: "1x130"}
+    alert_rule_test:
+      - eval_time: 125m
+        alertname: ScrubBehind
+        exp_alerts:
+          - exp_labels: {job: raft-node, instance: b, severity: warning}
+            exp_annotations:
+              summary: The scrub of b does not check all copies in time
+              description: Its log names pins that it cannot read. Otherwise scrub_interval is too short for its content.
+          - exp_labels: {job: raft-node, instance: c, severity: warning}
+            exp_annotations:
+              summary: The scrub of c does not check all copies in time
+              description: Its log names pins that it cannot read. Otherwise scrub_interval is too short for its content.

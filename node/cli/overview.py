@@ -13,12 +13,13 @@ from node.cli.console import new_console, print_fields, print_table
 from node.escaping import escape_controls
 
 if TYPE_CHECKING:
-    from node.monitoring.overview_body import CopiesView, MemberView, OverviewBody
+    from node.monitoring.overview_body import ChecksView, CopiesView, MemberView, OverviewBody
 
 
 _DEFAULT_SIZE: Final = (80, 24)
 """The columns and lines of a terminal, and of output that goes to a file."""
 _COLUMNS: Final = ("member", "role", "reached", "lag", "disk", "ipfs", "version")
+_CHECK_COLUMNS: Final = ("member", "damaged", "healed", "scrub", "oldest check")
 _MIN_NAME: Final = 8
 _MAX_NAME: Final = 28
 _MIN_PROBLEM_WIDTH: Final = 20
@@ -27,7 +28,7 @@ _LABEL: Final = len("leader  ")
 
 
 def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
-    """Print who leads, how many members may fail, the members and the problems.
+    """Print who leads, how many members may fail, the members, their checks and the problems.
 
     Unless ``is_verbose``, a long field is cut, and a long problem goes on in further lines.
     """
@@ -41,7 +42,9 @@ def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
     if pinsets := _pinsets(body):
         fields["pinset"] = pinsets
     if copies := body.get("copies"):
-        fields["copies"] = f"{copies['verdict']}: {copies['reason']}"
+        # The reason then begins with the number of copies, which says more than "unknown".
+        has_number = copies["verdict"] == "unknown" and copies.get("certain_copies")
+        fields["copies"] = ("" if has_number else f"{copies['verdict']}: ") + copies["reason"]
         if copies["age_s"] is not None and body["pins"]["total"]:
             fields[""] = f"{_duration(copies['age_s'])} ago: {_counts(copies)}"
     print_fields({name: _cut(value, width - _LABEL) for name, value in fields.items()})
@@ -60,24 +63,46 @@ def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
             "no": "red", "full": "red", "down": "red",
         },
     )  # fmt: skip
-    if body["problems"]:
-        _print_problems(body["problems"], width)
+    if checked := [(each, checks) for each in body["members"] if (checks := each.get("checks"))]:
+        click.echo()
+        print_table(
+            _CHECK_COLUMNS,
+            [
+                (_cut(member["name"], name_width), *_check_cells(checks))
+                for member, checks in checked
+            ],
+        )
+    notes = body.get("notes", [])
+    if body["problems"] or notes:
+        click.echo()
+    _print_sentences(body["problems"], "! ", "red", width)
+    _print_sentences(notes, "note: ", "cyan", width)
 
 
-def _print_problems(problems: list[str], width: int) -> None:
+def _print_sentences(sentences: list[str], mark: str, style: str, width: int) -> None:
     from rich.text import Text
 
     console = new_console()
-    console.print()
-    for problem in problems:
+    for sentence in sentences:
         lines = textwrap.wrap(
-            problem,
-            max(width - 2, _MIN_PROBLEM_WIDTH),
+            escape_controls(" ".join(sentence.split())),
+            max(width - len(mark), _MIN_PROBLEM_WIDTH),
             break_on_hyphens=False,
             max_lines=_PROBLEM_LINES,
         )
         for number, line in enumerate(lines):
-            console.print(Text.assemble(("  " if number else "! ", "red"), line))
+            console.print(Text.assemble((" " * len(mark) if number else mark, style), line))
+
+
+def _check_cells(checks: ChecksView) -> tuple[str, ...]:
+    age_s, interval_s = checks["oldest_check_age_s"], checks["scrub_interval_s"]
+    oldest = "first round" if age_s is None else f"{_duration(age_s)} ago"
+    return (
+        str(checks["damaged"]),
+        str(checks["healed"]),
+        f"every {_duration(interval_s)}" if interval_s else "off",
+        oldest if interval_s else "-",
+    )
 
 
 def _leader(body: OverviewBody) -> str:

@@ -7,8 +7,17 @@ from dataclasses import dataclass
 
 from keys.peer_id import PeerID
 from node.content.copy_counts import CopyCounts
+from node.limits import OVERVIEW_CALL_S
+from node.monitoring.block_checks import (
+    check_problems,
+    checked_members,
+    copies_are,
+    pins_without_source,
+    repairs_by_itself,
+)
 from node.monitoring.ipfs_space import IPFSSpace
-from node.monitoring.overview_body import CopiesView, OverviewBody, Verdict
+from node.monitoring.overview_body import CopiesView, MemberView, OverviewBody, Verdict
+from node.rpc.peer_report import ChecksReport
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -20,15 +29,31 @@ class ContentSources:
     is_draining: Callable[[], bool] = lambda: False
     clock_offsets_s: Callable[[], Mapping[PeerID, float]] = dict
     space: IPFSSpace | None = None
+    checks: Callable[[], ChecksReport | None] = lambda: None
+    repair_after_s: float | None = None
 
     def why_full(self, peer: PeerID) -> str:
         """Return why the IPFS daemon of ``peer`` is full; empty if it is not known to be."""
         return self.space.why_full(peer) if self.space else ""
 
 
-def copies_view(counts: CopyCounts | None, body: OverviewBody, applied_index: int) -> CopiesView:
-    """Return ``counts``, and what they mean for a cluster that is now as ``body`` says."""
+def copies_view(
+    counts: CopyCounts | None,
+    body: OverviewBody,
+    applied_index: int,
+    checks: Mapping[str, ChecksReport],
+) -> CopiesView:
+    """Return ``counts``, and what they mean for a cluster that is now as ``body`` and ``checks`` say."""
     verdict, reason = _verdict(counts, body, applied_index)
+    certain = _certain_copies(counts, body, checks) if counts else None
+    if counts and certain is not None:
+        pin = "older pin" if counts.new or counts.index < applied_index else "pin"
+        certainty = f"{certain} {'copy' if certain == 1 else 'copies'} of every {pin}"
+        certainty += " is certain" if certain == 1 else " are certain"
+        if verdict == "unknown":
+            reason = f"{certainty if certain else 'a pin may have no copy'}; {reason}"
+        elif verdict == "degraded" and certain:
+            reason = f"{reason}; {certainty}"
     return CopiesView(
         verdict=verdict,
         reason=reason,
@@ -39,18 +64,38 @@ def copies_view(counts: CopyCounts | None, body: OverviewBody, applied_index: in
         new=counts.new if counts else None,
         age_s=round(counts.age_s, 1) if counts else None,
         is_stale=counts is None or counts.is_stale,
+        certain_copies=certain,
     )
+
+
+def _certain_copies(
+    counts: CopyCounts, body: OverviewBody, checks: Mapping[str, ChecksReport]
+) -> int | None:
+    """Return the fewest copies of any pin, if each holder that has failed since the count had one."""
+    if counts.certain_copies is None or any(_doubts_about_the_count(counts, body)):
+        return None
+    if pins_without_source(body):
+        return 0
+    members = {member["id"]: member for member in body["members"]}
+    failed = {
+        peer
+        for peer, each in checks.items()
+        # The report may have been on its way while the count began.
+        if each.damaged and each.damage_age_s <= counts.age_s + OVERVIEW_CALL_S
+    }
+    failed |= {peer for peer in counts.holders if _why_silent(members.get(peer))}
+    return max(counts.certain_copies - len(failed.intersection(counts.holders)), 0)
 
 
 def _verdict(
     counts: CopyCounts | None, body: OverviewBody, applied_index: int
 ) -> tuple[Verdict, str]:
+    if counts and counts.none:
+        return "missing", f"{_pins_have(counts.none)} no copy"
+    if weakness := next(_weaknesses(counts, body), ""):
+        return "degraded", weakness
     if counts is None:
         return "unknown", "the copies are not counted yet"
-    if counts.none:
-        return "missing", f"{_pins_have(counts.none)} no copy"
-    if (shared := next(_shared_daemons(body), "")) or counts.too_few:
-        return "degraded", shared or f"{_pins_have(counts.too_few)} too few copies"
     if doubt := next(_doubts(counts, body), ""):
         return "unknown", doubt
     if counts.new or counts.index < applied_index:
@@ -61,27 +106,44 @@ def _verdict(
     return "safe", "every pin has all its copies" if counts.complete else "there are no pins"
 
 
+def _weaknesses(counts: CopyCounts | None, body: OverviewBody) -> Iterator[str]:
+    if damaged := sum(checks["damaged"] for _, checks in checked_members(body)):
+        yield f"{copies_are(damaged)} damaged"
+    if counts:
+        yield from _shared_daemons(body)
+    if counts and counts.too_few:
+        yield f"{_pins_have(counts.too_few)} too few copies"
+
+
 def _doubts(counts: CopyCounts, body: OverviewBody) -> Iterator[str]:
     """Yield the reasons why copies may be missing although the count found none missing."""
     members = {member["id"]: member for member in body["members"]}
+    yield from _doubts_about_the_count(counts, body)
+    for peer in (*counts.holders, *(counts.unknown_members if counts.unknown else ())):
+        if why := _why_silent(members.get(peer)):
+            yield why
+        elif peer in counts.unknown_members:
+            yield f"{members[peer]['name']}: {counts.unknown_members[peer]}"
+    if counts.unknown:
+        yield "a holder did not tell what it stores"
+
+
+def _doubts_about_the_count(counts: CopyCounts, body: OverviewBody) -> Iterator[str]:
     if body["leader"] is None:
         yield "the copies cannot be counted without a leader"
-    if any(view["differs_from"] for each in members.values() if (view := each.get("pinset"))):
+    if any(view["differs_from"] for each in body["members"] if (view := each.get("pinset"))):
         yield "the members have different pinsets"
     if counts.is_stale:
         yield "the counts are out of date"
-    for peer in (*counts.holders, *(counts.unknown_members if counts.unknown else ())):
-        member = members.get(peer)
-        if member is None:
-            yield "a holder left the cluster after the count"
-        elif not member["is_reachable"]:
-            yield f"{member['name']} does not respond"
-        elif member["ipfs"] == "down":
-            yield f"the IPFS daemon of {member['name']} is down"
-        elif peer in counts.unknown_members:
-            yield f"{member['name']}: {counts.unknown_members[peer]}"
-    if counts.unknown:
-        yield "a holder did not tell what it stores"
+
+
+def _why_silent(holder: MemberView | None) -> str:
+    """Return why ``holder`` confirms no copy now; nothing if it does."""
+    if holder is None:
+        return "a holder left the cluster after the count"
+    if not holder["is_reachable"]:
+        return f"{holder['name']} does not respond"
+    return f"the IPFS daemon of {holder['name']} is down" if holder["ipfs"] == "down" else ""
 
 
 def _shared_daemons(body: OverviewBody) -> Iterator[str]:
@@ -94,7 +156,8 @@ def _shared_daemons(body: OverviewBody) -> Iterator[str]:
 
 
 def content_problems(body: OverviewBody) -> Iterator[str]:
-    """Yield a sentence for shared IPFS daemons, missing copies, wrong clocks and leftovers."""
+    """Yield a sentence for damage, shared IPFS daemons, missing copies, wrong clocks and leftovers."""
+    yield from check_problems(body)
     for shared in _shared_daemons(body):
         yield f"{shared}, which is one copy; give each its own"
     copies = body.get("copies")
@@ -105,7 +168,10 @@ def content_problems(body: OverviewBody) -> Iterator[str]:
             yield f"{_pins_have(copies['none'])} no copy; see `raft-node pin status --filter error,queued`"
         if copies["too_few"]:
             pins_have = _pins_have(copies["too_few"])
-            yield f"{pins_have} too few copies; see `raft-node pin status`, `pin repair`"
+            if repairs_by_itself(body):
+                yield f"{pins_have} too few copies; automatic repair adds holders where it can"
+            else:
+                yield f"{pins_have} too few copies; see `raft-node pin status`, `pin repair`"
     for member in body["members"]:
         if offset_s := member.get("clock_offset_s"):
             side = "ahead" if offset_s > 0 else "behind"

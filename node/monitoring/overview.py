@@ -17,6 +17,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import pinset_of
 from node.consensus.services import VERSION
+from node.monitoring.block_checks import checked_members, checks_view, notes_of
 from node.monitoring.condition_monitor import IS_JOINING
 from node.monitoring.content_overview import ContentSources, content_problems, copies_view
 from node.monitoring.disk_space import describe_low
@@ -59,7 +60,7 @@ from node.tracker.interface import PinTracker
 from pinstate.cid import cid_text
 from pinstate.pin import NANOSECONDS_PER_S
 from raft_over_libp2p.core.ready import Role
-from raft_over_libp2p.errors import InconsistentState, RemoteProtocolError
+from raft_over_libp2p.errors import InconsistentState, RaftError, RemoteProtocolError
 from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.types import Configuration, Server, ServerID, Suffrage
 
@@ -145,6 +146,8 @@ class Overview:
             why_full=self.content.why_full(self._consensus.peer_id),
             leftovers=self.content.leftovers(),
             is_draining=self.content.is_draining(),
+            checks=self.content.checks(),
+            repair_after_s=self.content.repair_after_s,
         )
         return PeerReport(
             has_ipfs=self._has_ipfs,
@@ -204,9 +207,15 @@ class Overview:
                 since=led.since if led else since,
                 reason=led.reason if led else reason,
             )
+        checks = {
+            str(peer): each.content.checks
+            for peer, each in answers.items()
+            if each and each.content and each.content.checks
+        }
         body["copies"] = copies_view(
-            self.content.counts(), body, self._consensus.raft.applied_index
+            self.content.counts(), body, self._consensus.raft.applied_index, checks
         )
+        body["notes"] = list(notes_of(body))
         # A peer with an empty folder refuses everybody, and knows no members.
         lists = [self._directory.latest(peer).cluster_peers for peer in refusing]
         is_excluded = (
@@ -332,7 +341,17 @@ class Overview:
             disk_free_bytes=disk.free_bytes if disk else None,
             implementation=version.implementation,
             version=version.version,
+            checks=checks_view(content.checks, self._pin_name)
+            if content and content.checks
+            else None,
+            repair_after_s=content.repair_after_s if content else None,
         )
+
+    def _pin_name(self, cid: str) -> str:
+        with suppress(RaftError):
+            if pin := pinset_of(self._consensus).get(cid):
+                return pin.name
+        return ""
 
     def _ipfs(
         self, peer: PeerID, report: PeerReport | None
@@ -447,7 +466,8 @@ def problems_of(body: OverviewBody, *, is_removed: bool, is_excluded: bool) -> l
     pins = body["pins"]
     if pins["total"] is None:
         problems.append("the pinset of this peer is inconsistent; see `raft-node status --verbose`")
-    if pins["failed"]:
+    damaged = sum(checks["damaged"] for each, checks in checked_members(body) if each["is_self"])
+    if pins["failed"] > damaged:  # Damaged copies have a sentence of their own.
         noun = "pin" if pins["failed"] == 1 else "pins"
         problems.append(f"{pins['failed']} {noun} failed on this peer: {pins['error']}")
     return [*problems, *content_problems(body)]

@@ -29,6 +29,22 @@ class PinsetView(TypedDict):
     age_s: float
 
 
+class PinView(TypedDict):
+    cid: str
+    name: str
+
+
+class ChecksView(TypedDict):
+    """What a member knows about the blocks of its copies (``ChecksReport``)."""
+
+    damaged: int
+    healed: int
+    without_source: list[PinView]
+    scrub_interval_s: float
+    oldest_check_age_s: float | None
+    unchecked: int
+
+
 class MemberView(TypedDict):
     """One member.
 
@@ -43,6 +59,8 @@ class MemberView(TypedDict):
     - ``ipfs``: ``none`` if it has no IPFS daemon, ``down`` if that does not answer; up to 15 s old.
     - ``leftovers``: pins of an earlier history that are still on its IPFS daemon.
     - ``clock_offset_s``: how far its clock is ahead; null unless the clock is known to be off.
+    - ``checks``: null if it cannot verify its copies.
+    - ``repair_after_s``: 0 if its automatic repair is off; null if it has none, or is in follower mode.
     """
 
     id: str
@@ -66,10 +84,15 @@ class MemberView(TypedDict):
     implementation: NotRequired[Literal["python", "go"] | None]
     version: NotRequired[str | None]
     pinset: NotRequired[PinsetView | None]
+    checks: NotRequired[ChecksView | None]
+    repair_after_s: NotRequired[float | None]
 
 
 class CopiesView(TypedDict):
-    """The pins by their copies (``CopyCounts``). The numbers are null before the first count."""
+    """The pins by their copies (``CopyCounts``). The numbers are null before the first count.
+
+    Each pin that is not new has at least ``certain_copies`` now. It is null without current counts.
+    """
 
     verdict: Verdict
     reason: str
@@ -80,6 +103,7 @@ class CopiesView(TypedDict):
     new: int | None
     age_s: float | None
     is_stale: bool
+    certain_copies: NotRequired[int | None]
 
 
 class PinningView(TypedDict):
@@ -122,7 +146,8 @@ class OverviewBody(TypedDict):
 
     ``may_fail`` is the number of voters that may still fail before writes stop. It is 0 if none may, and
     -1 if there is no quorum now. ``problems`` begins with the most likely cause. ``unconnected`` has the
-    IDs of each pair of running members that cannot connect to each other.
+    IDs of each pair of running members that cannot connect to each other. ``notes`` names the protections
+    that are switched off, which is no problem by itself.
     """
 
     id: str
@@ -138,4 +163,5 @@ class OverviewBody(TypedDict):
     copies: NotRequired[CopiesView]
     writes: WritesView
     problems: list[str]
+    notes: NotRequired[list[str]]
     events: list[EventView]

@@ -9,13 +9,20 @@ import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from datetime import datetime
-from typing import Annotated
+from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
 from node import limits
 from node.rpc.wire import decode_bytes, encode_bytes
+from pinstate.cid import cid_text, parse_cid
 from raft_over_libp2p.errors import MalformedMessage
+
+MAX_NAMED_PINS: Final = 5
+"""Of the pins with a block that no member has."""
+
+_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=2**62)]
+_Seconds: TypeAlias = Annotated[float, msgspec.Meta(ge=0, le=1e15)]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,11 +53,34 @@ class LeaderReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ChecksReport:
+    """What a peer knows about the blocks of its copies."""
+
+    damaged: _Count = 0
+    healed: _Count = 0
+    """Since its start."""
+    damage_age_s: _Seconds = 0.0
+    """No copy has become damaged for this time."""
+    without_source: tuple[str, ...] = ()
+    """The CIDs of some pins with a block that no member has."""
+    scrub_interval_s: _Seconds = 0.0
+    """0 if its scrub is off."""
+    oldest_check_age_s: _Seconds | None = None
+    """None if its scrub is off, or has not checked every pin yet."""
+    unchecked: _Count = 0
+    """Pins whose latest check failed for another reason than damage."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ContentReport:
     why_full: str
     """Why its IPFS daemon is full; empty if it is not."""
     leftovers: int | None
     is_draining: bool
+    checks: ChecksReport | None = None
+    """None if the peer cannot verify its copies."""
+    repair_after_s: _Seconds | None = None
+    """0 if its automatic repair is off. None if it has none, or is in follower mode."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -105,6 +135,10 @@ def decode_report(data: bytes) -> PeerReport:
     """
     try:
         report = msgspec.json.decode(decode_bytes(data), type=PeerReport)
+        if report.content and (checks := report.content.checks):
+            cids = (cid_text(parse_cid(text)) for text in checks.without_source[:MAX_NAMED_PINS])
+            checks = replace(checks, without_source=tuple(cids))
+            report = replace(report, content=replace(report.content, checks=checks))
         if report.leader is None:
             return report
         datetime.fromisoformat(report.leader.since)

@@ -95,6 +95,7 @@ class Scrub:
         clock: Callable[[], int],
     ) -> None:
         """With an ``interval_s`` of 0, the scrub is off. ``running`` returns the workers' operations."""
+        self.interval_s = interval_s
         self._verifier = verifier
         self._histories = histories
         self._share = share

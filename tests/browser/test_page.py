@@ -12,6 +12,7 @@ from tests.browser.chromium import BINARY, Browser, chromium
 from tests.browser.fake_peer import (
     DEGRADED,
     FAKE_CLOCK,
+    HEALTHY,
     NO_QUORUM,
     FakePeer,
     member,
@@ -125,6 +126,29 @@ async def test_page_shows_missing_copies_and_a_full_member_that_is_drained(tmp_p
 
     assert "At risk 2 pins have too few copies" in shown
     assert "node-1 voter, draining, this peer responds none ok full" in shown
+
+
+async def test_page_tells_certain_copies_only_while_it_is_live_and_shows_the_checks(
+    tmp_path: Path,
+) -> None:
+    reason = "2 copies of every pin are certain; node-3 does not respond"
+    copies = HEALTHY["copies"] | {"verdict": "unknown", "reason": reason, "certain_copies": 2}
+    checks = {"damaged": 0, "healed": 3, "scrub_interval_s": 2_592_000, "oldest_check_age_s": 7200}
+    off = checks | {"damaged": 1, "scrub_interval_s": 0, "oldest_check_age_s": None}
+    members = [member(1, is_self=True, checks=checks), member(2, checks=off), member(3)]
+    notes = ["the scrub is off on <b>node-2"]
+    async with _page(tmp_path, copies=copies, members=members, notes=notes) as (browser, peer):
+        shown = await browser.text("main")
+        peer.stop.set()
+        await _state(browser, "stale")
+        outdated = await browser.text("#copies")
+
+    assert f"At least 2 copies {reason}" in shown
+    assert (
+        "node-1 0 3 every 30 days 2 h ago node-2 1 3 off \N{EN DASH} "
+        "Note: the scrub is off on <b>node-2"
+    ) in shown
+    assert outdated.startswith("Unknown this page is not up to date")
 
 
 async def test_page_follows_the_cluster_into_the_loss_of_its_quorum(tmp_path: Path) -> None:

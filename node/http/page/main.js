@@ -10,7 +10,7 @@ import { clock } from "./text.js";
 const POLL_MS = 2000;
 const STALE_MS = 6000;
 
-const SECTIONS = ["headline", "problems", "leader", "tolerance", "members", "pins", "events"];
+const SECTIONS = ["headline", "problems", "leader", "tolerance", "members", "checks", "notes", "pins", "events"];
 
 const charts = new Charts();
 const pauseButton = document.getElementById("pause");

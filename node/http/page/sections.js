@@ -2,7 +2,7 @@
 // All text is added as text nodes, so names of pins and peers cannot add elements.
 
 import { element } from "./elements.js";
-import { clock, count, counted, duration, shortened } from "./text.js";
+import { clock, count, counted, duration, shortened, visible } from "./text.js";
 
 /** Return whether writes work, in one sentence. */
 export function headline(overview) {
@@ -12,7 +12,12 @@ export function headline(overview) {
 
 /** Return the list of problems. */
 export function problems({ problems: all }) {
-  return all.map((problem) => element("li", {}, problem));
+  return all.map((problem) => element("li", {}, visible(problem)));
+}
+
+/** Return the protections that are switched off. */
+export function notes({ notes: all = [] }) {
+  return all.map((note) => element("p", { class: "quiet" }, `Note: ${visible(note)}`));
 }
 
 /** Return the level (ok, warning or error) of the cluster's condition, and a sentence. */
@@ -52,11 +57,13 @@ const COPIES = [
   ["new", "being stored"],
 ];
 
-/** Return whether all pins have their copies. An answer that is not live never says yes. */
+/** Return whether all pins have their copies. An answer that is not live promises no copy. */
 export function copies({ copies: found }, isLive) {
   if (!found) return [element("p", { class: "quiet" }, "This peer does not count copies.")];
-  const isOutdated = !isLive && found.verdict === "safe";
-  const [level, word] = VERDICTS[isOutdated ? "unknown" : found.verdict];
+  const hasNumber = found.verdict === "unknown" && found.certain_copies > 0;
+  const isOutdated = !isLive && (found.verdict === "safe" || found.certain_copies > 0);
+  const [level, verdict] = VERDICTS[isOutdated && found.verdict !== "degraded" ? "unknown" : found.verdict];
+  const word = hasNumber && !isOutdated ? `At least ${counted(found.certain_copies, "copy", "copies")}` : verdict;
   const age = isLive && found.age_s !== null ? `; counted ${duration(Math.max(Math.round(found.age_s), 1))} ago` : "";
   return [
     element("div", {},
@@ -110,14 +117,40 @@ export function tolerance({ members, voters, quorum, may_fail: mayFail }) {
 
 /** Return the table of members. */
 export function members({ members: all }) {
-  // On a phone, the stylesheet turns rows into blocks. The roles keep the table for screen readers.
   const titles = ["Member", "State", "Lag", "Disk", "IPFS", "Pinset", "Version", "Last problem"];
+  return [table("members-title", titles, all.map(memberRow))];
+}
+
+function table(labelId, titles, rows) {
+  // On a phone, the stylesheet turns rows into blocks. The roles keep the table for screen readers.
   const head = titles.map((title) => element("th", { role: "columnheader", scope: "col" }, title));
-  return [
-    element("table", { role: "table", "aria-labelledby": "members-title" },
-      element("thead", { role: "rowgroup" }, element("tr", { role: "row" }, ...head)),
-      element("tbody", { role: "rowgroup" }, ...all.map(memberRow))),
-  ];
+  return element("table", { role: "table", "aria-labelledby": labelId },
+    element("thead", { role: "rowgroup" }, element("tr", { role: "row" }, ...head)),
+    element("tbody", { role: "rowgroup" }, ...rows));
+}
+
+function cell(label, text, level) {
+  return element("td", { role: "cell", "data-label": label, class: level }, text ?? "–");
+}
+
+/** Return the damaged and the healed copies of each member that can verify them, and its oldest check. */
+export function checks({ members: all }) {
+  const rows = all.filter((member) => member.checks).map(checksRow);
+  if (rows.length === 0) return [element("p", { class: "quiet" }, "No member reports checks of its blocks.")];
+  return [table("checks-title", ["Member", "Damaged", "Healed", "Scrub", "Oldest check"], rows)];
+}
+
+function checksRow({ id, name, checks: found }) {
+  const { scrub_interval_s: intervalS, oldest_check_age_s: ageS } = found;
+  const oldest = ageS === null ? "first round" : `${duration(Math.max(Math.ceil(ageS), 1))} ago`;
+  return element("tr", { role: "row" },
+    element("th", { role: "rowheader", scope: "row", title: id },
+      element("span", { class: "name" }, name || shortened(id))),
+    cell("Damaged", count(found.damaged), found.damaged > 0 ? "error" : undefined),
+    cell("Healed", count(found.healed)),
+    cell("Scrub", intervalS ? `every ${duration(intervalS)}` : "off"),
+    cell("Oldest check", intervalS ? oldest : undefined, found.unchecked > 0 ? "warning" : undefined),
+  );
 }
 
 function memberRow(member) {
@@ -126,8 +159,6 @@ function memberRow(member) {
     member.is_draining ? "draining" : "",
     member.is_self ? "this peer" : "",
   ];
-  const cell = (label, text, level) =>
-    element("td", { role: "cell", "data-label": label, class: level }, text ?? "–");
   return element("tr", { role: "row" },
     element("th", { role: "rowheader", scope: "row", title: member.id },
       element("span", { class: "name" }, member.name || shortened(member.id)), " ",

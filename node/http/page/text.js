@@ -26,8 +26,8 @@ export function duration(seconds) {
   const minutes = Math.floor(seconds / 60);
   if (minutes < 60) return `${minutes} min`;
   const hours = Math.floor(minutes / 60);
-  if (hours < 24) return `${hours} h ${minutes % 60} min`;
-  return `${counted(Math.floor(hours / 24), "day")} ${hours % 24} h`;
+  if (hours < 24) return `${hours} h` + (minutes % 60 ? ` ${minutes % 60} min` : "");
+  return counted(Math.floor(hours / 24), "day") + (hours % 24 ? ` ${hours % 24} h` : "");
 }
 
 /** Return the time of day in the reader's time zone, with the date if it is not within a day of `now`. */

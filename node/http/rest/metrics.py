@@ -28,7 +28,7 @@ from keys.peer_id import PeerID
 from node.http.backend import Backend
 from node.monitoring.content_overview import ContentSources
 from node.monitoring.reachability import is_reachable, reachable_voters
-from node.rpc.peer_report import DiskReport, PinsetReport
+from node.rpc.peer_report import ChecksReport, DiskReport, PinsetReport
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import InconsistentState, NoState
 from raft_over_libp2p.raft.metrics import BOUNDS_S, Durations, RaftMetrics
@@ -87,6 +87,7 @@ class MetricsHandlers:
                 *_disk(self._overview.disk()),
                 *_pinsets(self._overview.pinsets()),
                 *_content(self._overview.content, self._consensus.peer_id),
+                *_checks(self._overview.content.checks()),
                 *self._process.collect(),
             ]
         )
@@ -203,6 +204,23 @@ def _pins(consensus: Consensus, tracker: PinTracker) -> list[Metric]:
     with suppress(NoState, InconsistentState):  # The number is not known.
         values.append(("", "Pins in the cluster's pinset.", len(consensus.state())))
     return [GaugeMetricFamily(f"ipfscluster_pins{name}", text, n) for name, text, n in values]
+
+
+def _checks(checks: ChecksReport | None) -> Iterator[Metric]:
+    if checks is None:
+        return
+    yield CounterMetricFamily(
+        "ipfscluster_copies_healed", "Damaged copies of this peer that became whole.", checks.healed
+    )
+    age_s = checks.oldest_check_age_s
+    for name, text, value in (
+        ("copies_damaged", "Copies of this peer with a missing or altered block.", checks.damaged),
+        ("scrub_interval_seconds", "The scrub's interval; 0 if it is off.", checks.scrub_interval_s),
+        ("scrub_oldest_check_age_seconds", "Age of the oldest check of this peer's copies.", age_s),
+        ("scrub_unchecked_pins", "Pins whose latest check had no result.", checks.unchecked),
+    ):  # fmt: skip
+        if value is not None:
+            yield GaugeMetricFamily(f"ipfscluster_{name}", text, float(value))
 
 
 def _content(content: ContentSources, own: PeerID) -> Iterator[Metric]:

@@ -9,6 +9,7 @@ import pytest
 
 from node.content.copy_counts import CopyCounts
 from node.http.rest.app import build_app
+from node.rpc.peer_report import ChecksReport
 from tests.interop.go_build import build_promtool, go_command
 from tests.node.fakes import (
     FakeConsensus,
@@ -42,7 +43,10 @@ def _check(promtool: Path, *arguments: str, text: str = "") -> None:
 
 async def test_metrics_pass_the_check(promtool: Path, tmp_path: Path) -> None:
     consensus, tracker = FakeConsensus(), ListingTracker()
-    overview = fake_overview(consensus, None, tracker, counts=CopyCounts, leftovers=lambda: 0)
+    checks = ChecksReport(oldest_check_age_s=1)
+    overview = fake_overview(
+        consensus, None, tracker, counts=CopyCounts, leftovers=lambda: 0, checks=lambda: checks
+    )
     backend = fake_backend(consensus, api_config(tmp_path), tracker=tracker, overview=overview)
     async with client_of(build_app(backend)) as client:
         text = (await client.get("/metrics")).text
