@@ -308,6 +308,8 @@ class FakeClusterPins:
     statuses: dict[str, PinInfo] = field(default_factory=dict)
     """What a member reports about every CID, by its ID."""
     recovered: list[bytes] = field(default_factory=list)
+    moves = holders = trackers = None
+    """Drains and repairs take these parts when the API is built. Their tests use real ones."""
 
     def check_may_write(self) -> None:
         pass
