@@ -4,6 +4,8 @@ Blocks travel over the cluster's connections (``IPFSConnector.BlockStream``), so
 not reach each other. Only large content is left to a connected daemon, which fetches it faster. A holder
 that does not report the pin gets the blocks again, because its garbage collection may have removed them.
 A holder with a store of its own may take no blocks, and fetches the content after the commit.
+
+A holder that had the pin before the upload counts only after a verification, which heals it from this peer.
 """
 
 from __future__ import annotations
@@ -13,17 +15,19 @@ from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass
 from itertools import groupby
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.copies import distinct, is_copy, needed_everywhere
+from node.content.copies import distinct, is_copy, is_verified, needed_everywhere
+from node.content.member_trackers import lacks_method
 from node.content.pin_survey import CALL_FAILED, reason_of
-from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.blocks import hash_of
-from node.ipfs.repo_info import decode_repo_stat, encode_block
+from node.content.settling import Settled
+from node.content.upload_content import UploadContent
+from node.errors import IPFSError
+from node.ipfs.repo_info import decode_repo_stat
 from node.ipfs.store import TAKES_NO_BLOCKS
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import (
@@ -32,6 +36,7 @@ from node.rpc.methods import (
 )
 from node.rpc.wire import EMPTY_STRUCT
 from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
+from node.tracker.verification import DAMAGED, Finding, Verification
 from pinstate.pin import Pin
 
 if TYPE_CHECKING:
@@ -39,10 +44,6 @@ if TYPE_CHECKING:
     from node.ipfs.daemon import IPFSDaemon
     from node.peers.directory import Directory
 
-BATCH_BYTES: Final = 2 * 1024 * 1024
-BATCH_BLOCKS: Final = 64
-"""A batch of blocks ends when it reaches one of these sizes. A holder acknowledges each batch, and only
-one for each holder is in memory. Content that does not fill a batch is small."""
 BLOCK_S: Final = 60.0
 """For a holder to accept one block, and to respond after the last one of a batch."""
 SPARE_HOLDER_S: Final = 5.0
@@ -57,6 +58,8 @@ STUCK_PIN_S: Final = 240.0
 Such a pin does not notice blocks that arrive under another CID version, and Go cannot restart it."""
 MAX_FETCH_S: Final = 120.0
 """How long a holder's growing repository counts as a sign that the holder fetches the content."""
+MAX_VERIFY_S: Final = 4 * 3600.0
+"""From the start of a delivery, for a holder to verify and heal a copy that it had before."""
 _HASH: Final = attrgetter("hash")
 _FIRST_RETRY_S: Final = 0.1
 """After a stream to a working holder broke. A peer resets streams while it serves too many."""
@@ -69,16 +72,6 @@ _POLL_GROWTH: Final = 1.2
 """The pause between two requests for a status grows by this factor."""
 
 
-class BlockSource(Protocol):
-    """Supplies the blocks to deliver for a root CID. ``IPFSDaemon`` supplies the root's DAG."""
-
-    def blocks(self, root: bytes, /) -> AsyncGenerator[tuple[bytes, bytes]]:
-        """Yield the CID and data of each block, or raise ``IPFSError``."""
-
-    async def check_complete(self, root: bytes, /) -> int:
-        """Return the number of blocks, or raise ``IPFSError`` if one is missing."""
-
-
 class TooFewCopies(Exception):
     """Too few holders have the content. The message gives the reason of each one that failed."""
 
@@ -86,16 +79,6 @@ class TooFewCopies(Exception):
         self.failed = frozenset(failed)
         """The multihashes of these holders."""
         super().__init__(message)
-
-
-class MissingBlocks(IPFSError):
-    """This peer's IPFS daemon cannot read the whole content."""
-
-    def __init__(self, reason: IPFSError) -> None:
-        self.reason = reason
-        super().__init__(
-            f"blocks of the upload are missing, perhaps after a garbage collection; repeat it: {reason}"
-        )
 
 
 class _GaveUp(Exception):
@@ -108,11 +91,6 @@ class _NoDaemon(_GaveUp):
 
 class _TakesNoBlocks(_GaveUp):
     """A holder can get the content only by a pin."""
-
-
-class _Block(NamedTuple):
-    hash: tuple[int, int]
-    encoded: bytes
 
 
 @dataclass(slots=True)
@@ -128,6 +106,16 @@ class _Holder:
     active_at: float | None = None
     """The time of the last progress, while blocks are sent to it."""
     reported: PinInfo | None = None
+    verification: Verification | None = None
+    """The latest answer, if it was asked to verify."""
+
+    @property
+    def is_verified(self) -> bool:
+        return self.verification is not None and is_verified(self.verification)
+
+    @property
+    def is_verifying(self) -> bool:
+        return self.verification is not None and self.verification.finding is Finding.PENDING
 
     def reports(self, status: TrackerStatus) -> bool:
         return self.reported is not None and bool(self.reported.status & status)
@@ -141,46 +129,22 @@ class Delivery:
 
     def __init__(
         self,
-        cid: bytes,
+        content: UploadContent,
         own: PeerID,
         pins: ClusterPins,
         ipfs: IPFSDaemon,
         client: RpcClient,
         directory: Directory,
-        source: BlockSource,
     ) -> None:
-        self._source = source
-        self._cid = cid
+        self.content = content
+        self._cid = content.cid
+        self._began = trio.current_time()
         self._own = own
         self._pins = pins
         self._ipfs = ipfs
         self._client = client
         self._directory = directory
         self._holders: dict[PeerID, _Holder] = {}
-        self._small: list[_Block] | None = None
-        """All blocks, if the content is small enough to keep in memory. Otherwise None."""
-
-    @property
-    def is_small(self) -> bool:
-        """Whether :meth:`read` has put all blocks into memory."""
-        return self._small is not None
-
-    async def read(self) -> int:
-        """Return the number of blocks, or raise ``MissingBlocks`` if this peer lacks one. Call this first.
-
-        Even with ``offline``, a pin of Kubo searches for missing blocks until it is cancelled.
-        """
-        try:
-            async with aclosing(self._batches()) as batches:
-                first = await anext(batches)
-            if _is_full(first):
-                return await self._source.check_complete(self._cid)
-        except IPFSUnavailable:
-            raise
-        except IPFSError as error:
-            raise MissingBlocks(error) from error
-        self._small = first
-        return len(first)
 
     async def send(self, peers: Sequence[PeerID], needed: int, *, is_pinned: bool) -> None:
         """Put the blocks on ``peers``. If a pin follows, it is enough that a peer can fetch them.
@@ -190,7 +154,7 @@ class Delivery:
 
         """
         connected: set[str] = set()
-        if is_pinned and not self.is_small:
+        if is_pinned and not self.content.is_small:
             with suppress(IPFSError):  # The daemon may run with --offline.
                 connected = set(map(str, await self._ipfs.swarm_peers()))
 
@@ -206,8 +170,10 @@ class Delivery:
 
         await self._gather(peers, needed, offer)
 
-    async def confirm(self, pin: Pin, peers: Sequence[PeerID], needed: int) -> None:
-        """Wait until ``needed`` of ``peers`` report ``pin``, which is in this peer's pinset, as stored.
+    async def confirm(self, pin: Pin, peers: Sequence[PeerID], needed: int) -> list[PeerID]:
+        """Wait until ``needed`` of ``peers`` report ``pin`` as stored, and return those that did.
+
+        ``pin`` is in this peer's pinset.
 
         Raises:
             TooFewCopies: they did not, or the pin was removed or got other holders.
@@ -222,13 +188,30 @@ class Delivery:
                 await trio.sleep(_HEAD_START_S)
             await self._wait_until_stored(pin, holder)
 
-        await self._gather(peers, needed, wait)
+        return await self._gather(peers, needed, wait)
+
+    async def verify(self, peers: Iterable[PeerID]) -> bool:
+        """Have ``peers`` verify and heal their copies, and tell whether all found them whole."""
+        holders = [self._holder(peer) for peer in peers]
+
+        async def wait(holder: _Holder) -> None:
+            with trio.move_on_at(self._began + MAX_VERIFY_S):
+                await self._verify(holder)
+                while holder.is_verifying:
+                    await trio.sleep(_FIRST_RETRY_S)
+                    await self._verify(holder)
+
+        async with trio.open_nursery() as nursery:
+            for holder in holders:
+                if not holder.is_verified:
+                    nursery.start_soon(wait, holder)
+        return all(h.verification and h.verification.finding.is_whole for h in holders)
 
     # -- all holders
 
     async def _gather(
         self, peers: Sequence[PeerID], needed: int, work: Callable[[_Holder], Awaitable[None]]
-    ) -> None:
+    ) -> list[PeerID]:
         """Run ``work`` for each peer, until enough have succeeded and no other one takes blocks."""
         holders = [self._holder(peer) for peer in peers]
         done: list[PeerID] = []
@@ -265,6 +248,7 @@ class Delivery:
                 "; ".join([f"{len(done)} of {copies()} needed holders got the content", *reasons]),
                 [peer.multihash for peer in failed],
             )
+        return done
 
     def _daemons(self, peers: Iterable[PeerID]) -> int:
         """Count the IPFS daemons of the holders ``peers``."""
@@ -291,26 +275,44 @@ class Delivery:
             nursery.cancel_scope.cancel()
 
     async def _is_stored(self, pin: Pin, holder: _Holder) -> bool:
-        info = holder.reported = await self._report_of(holder)
+        report = await self._report_of(holder)
+        holder.reported = report.info if report else None
         current = self._pins.find(pin.cid)
         if current is None or (current.allocations, current.mode) != (pin.allocations, pin.mode):
             raise _GaveUp("the pin was changed meanwhile")
-        return info is not None and is_copy(info, pin, current)
+        if report is None:
+            return False
+        is_listed = is_copy(report.info, pin, current)
+        is_read = holder.peer == self._own and self.content.is_verified
+        if is_listed and (holder.is_verified or is_read or not report.must_verify):
+            return True
+        if is_listed or holder.is_verifying or report.info.error.startswith(DAMAGED):
+            await self._verify(holder)  # The next report then follows the verification.
+        return False
 
-    async def _report_of(self, holder: _Holder) -> PinInfo | None:
-        ask = self._pins.trackers.settled if holder.can_wait else self._pins.trackers.status
+    async def _report_of(self, holder: _Holder) -> Settled | None:
         try:
-            return await ask(holder.peer, self._cid)
+            if holder.can_wait:
+                return await self._pins.trackers.settled(holder.peer, self._cid)
+            return Settled(await self._pins.trackers.status(holder.peer, self._cid))
         except CALL_FAILED as error:
-            holder.can_wait &= not isinstance(error, RemoteError)
+            holder.can_wait &= not lacks_method(error)
             return None
+
+    async def _verify(self, holder: _Holder) -> None:
+        try:
+            found = await self._pins.trackers.verify(holder.peer, {self._cid: self._began})
+            holder.verification = found[self._cid]
+        except CALL_FAILED as error:
+            holder.verification = Verification(Finding.NOT_CHECKED, reason_of(error))
 
     async def _supply(self, holder: _Holder) -> None:
         """Help ``holder`` to store the pin until cancelled, or raise ``_GaveUp``."""
         if holder.peer != self._own and not holder.has_blocks:
             if holder.may_fetch:
                 await self._wait_for_fetch(holder)
-            await self._retry(holder)
+            if not holder.is_verifying:
+                await self._retry(holder)
         await self._wait_and_retry(holder)
         if holder.reports(TrackerStatus.PINNING):
             with trio.move_on_after(STUCK_PIN_S):
@@ -319,6 +321,9 @@ class Delivery:
             await self._wait_and_retry(holder)
         if (info := holder.reported) is None:
             raise _GaveUp("it does not report the status of the pin")
+        if holder.verification and not (info.error or holder.is_verified):
+            reason = holder.verification.reason or "it took too long"
+            raise _GaveUp(f"it did not verify the copy that it had: {reason}")
         raise _GaveUp(info.error or f"its status is still {str(info.status.name).lower()}")
 
     async def _wait_and_retry(self, holder: _Holder) -> None:
@@ -326,6 +331,9 @@ class Delivery:
             if attempt:
                 await self._retry(holder)
             await trio.sleep(wait_s + holder.transfer_s)
+            with trio.move_on_at(self._began + MAX_VERIFY_S):
+                while holder.is_verifying:  # noqa: ASYNC110 - the holder is polled
+                    await trio.sleep(REPORT_WAITS_S[0])
 
     async def _retry(self, holder: _Holder) -> None:
         if holder.peer != self._own:
@@ -369,7 +377,7 @@ class Delivery:
         try:
             if holder.patience_s < SPARE_HOLDER_S:
                 await self._probe(holder)
-            async with aclosing(self._batches()) as batches:
+            async with aclosing(self.content.batches()) as batches:
                 async for batch in batches:
                     # A Go holder uses the hash function of a stream's first block for all of its blocks.
                     for _, alike in groupby(sorted(batch, key=_HASH), key=_HASH):
@@ -403,22 +411,6 @@ class Delivery:
                     raise _GaveUp(reason_of(error)) from error
             await trio.sleep(pause_s)
             pause_s = min(2 * pause_s, limits.MAX_STATUS_PAUSE_S)
-
-    async def _batches(self) -> AsyncGenerator[list[_Block]]:
-        batch = self._small or []
-        if not batch:
-            async with aclosing(self._source.blocks(self._cid)) as blocks:
-                async for cid, data in blocks:
-                    batch.append(_Block(hash_of(cid), encode_block(cid, data)))
-                    if _is_full(batch):
-                        yield batch
-                        batch = []
-        if batch:
-            yield batch
-
-
-def _is_full(batch: Sequence[_Block]) -> bool:
-    return len(batch) >= BATCH_BLOCKS or sum(len(b.encoded) for b in batch) >= BATCH_BYTES
 
 
 def _first_of(error: Exception) -> Exception:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from functools import partial
 from typing import Final, TypeVar
 
 import trio
@@ -15,7 +14,7 @@ from node import limits
 from node.content.copies import FAILED as FAILED  # noqa: PLC0414
 from node.content.copies import FETCHING as FETCHING  # noqa: PLC0414
 from node.content.copies import is_without_ipfs as is_without_ipfs  # noqa: PLC0414
-from node.content.settling import settled
+from node.content.settling import Settled, decode_settled, settled
 from node.content.verify_service import verify
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.iteration import closing
@@ -102,11 +101,14 @@ class MemberTrackers:
             return await self.own_tracker.recover(cid)
         return await self._call(peer, PIN_TRACKER_RECOVER, cid, limits.STATUS_S)
 
-    async def settled(self, peer: PeerID, cid: bytes) -> PinInfo:
+    async def settled(self, peer: PeerID, cid: bytes) -> Settled:
         """Return the status of a new pin after a short wait for its end. A Go member refuses this."""
         if peer == self._own:
-            return await settled(partial(self.own_tracker.status, cid))
-        return await self._call(peer, PIN_TRACKER_SETTLED, cid, limits.STATUS_S)
+            return await settled(self.own_tracker, cid)
+        argument, timeout_s = encode_bytes(cid), limits.STATUS_S
+        return decode_settled(
+            await self._client.call(peer, PIN_TRACKER_SETTLED, argument, timeout_s=timeout_s)
+        )
 
     async def verify(
         self, peer: PeerID, began: Mapping[bytes, float], *, heals: bool = True

@@ -1,22 +1,24 @@
 """``PinTracker.Settled``: the status of a new pin, as soon as a Python member has finished the pin.
 
 The answer is an ordinary status, and is evidence only by what it says. The wait only saves round trips.
+The further field ``v`` says that the member had the pin before, so its blocks may be lost or altered.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
 from node.content.services import cid_of, in_time
 from node.rpc.methods import PIN_TRACKER_SETTLED
+from node.rpc.pin_status import with_flag
 from node.rpc.server import Method
 from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
-from node.tracker.pin_info import encode_pin_info
+from node.tracker.pin_info import decode_pin_info, encode_pin_info
+from node.tracker.verification import Verifies
+from pinstate import go_msgpack
 from raft_over_libp2p.errors import RaftError
 
 if TYPE_CHECKING:
@@ -28,7 +30,15 @@ _FIRST_PAUSE_S: Final = 0.002
 _PAUSE_GROWTH: Final = 1.2
 
 
-async def settled(status: Callable[[], Awaitable[PinInfo]]) -> PinInfo:
+class Settled(NamedTuple):
+    """The reply of ``PinTracker.Settled``."""
+
+    info: PinInfo
+    must_verify: bool = False
+    """Whether the member can verify, and did not make this pin just now."""
+
+
+async def settled(tracker: PinTracker, cid: bytes) -> Settled:
     """Ask a tracker of this peer until the pin does not run, or for ``SETTLE_S``.
 
     The status of a running pin costs no call to the IPFS daemon.
@@ -36,10 +46,20 @@ async def settled(status: Callable[[], Awaitable[PinInfo]]) -> PinInfo:
     end, pause_s = trio.current_time() + SETTLE_S, _FIRST_PAUSE_S
     while True:
         await trio.sleep(pause_s)
-        info = await status()
+        info = await tracker.status(cid)
         if info.status != TrackerStatus.PINNING or trio.current_time() >= end:
-            return info
+            is_pinned = info.status == TrackerStatus.PINNED
+            return Settled(
+                info, is_pinned and isinstance(tracker, Verifies) and not tracker.has_made(cid)
+            )
         pause_s *= _PAUSE_GROWTH
+
+
+def decode_settled(data: bytes) -> Settled:
+    """Decode a reply, or raise ``MalformedMessage``."""
+    info = decode_pin_info(data)
+    fields = go_msgpack.read_struct(go_msgpack.unpack_first(data), (b"v",), skip_unknown=True)
+    return Settled(info, dict(fields).get(b"v") is True)
 
 
 def settled_method(consensus: Consensus, tracker: PinTracker) -> dict[str, Method]:
@@ -51,6 +71,7 @@ def settled_method(consensus: Consensus, tracker: PinTracker) -> dict[str, Metho
             # Without a request, the leader sends the commit index only after ``commit_timeout``.
             with suppress(RaftError):
                 await consensus.raft.wait_for_sync(timeout_s=SETTLE_S)
-        return encode_pin_info(await settled(partial(tracker.status, cid)))
+        info, must_verify = await settled(tracker, cid)
+        return with_flag(encode_pin_info(info), b"\xa1v") if must_verify else encode_pin_info(info)
 
     return {str(PIN_TRACKER_SETTLED): in_time(serve)}

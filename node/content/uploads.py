@@ -10,6 +10,8 @@ may remove them at any moment. :meth:`Uploads.store` does the rest, with these i
    A pin for everywhere needs two, unless no other member's IPFS daemon responds after the commit.
    Holders that share an IPFS daemon count once.
    A local upload needs only the pin of invariant 1. No timeout leads to success.
+   A holder that had the pin before counts only after a verification. This peer's copy is enough alone
+   only if the hash of each block was checked.
 4. Time limits apply to the lack of progress, never to a whole transfer.
 5. Once a pin may be committed, the only error is ``OutcomeUnknown``. A failed upload removes no pin,
    because another client may have added the same content.
@@ -32,7 +34,8 @@ from keys.peer_id import PeerID
 from node.content.allocation import CannotAllocate, NotEnoughPeers
 from node.content.cluster_pins import ClusterPins, PinConflict
 from node.content.copies import is_holder, is_version_of
-from node.content.delivery import BlockSource, Delivery, TooFewCopies
+from node.content.delivery import Delivery, TooFewCopies
+from node.content.upload_content import AlteredBlock, BlockSource, MissingBlocks, UploadContent
 from node.errors import IPFSError
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
 from raft_over_libp2p.errors import OutcomeUnknown, RaftError
@@ -104,23 +107,21 @@ class Uploads:
         source = self._ipfs if is_pinned else unpinned_blocks or self._ipfs
         for root in roots:
             pin = options.replace(cid=root)
-            delivery = Delivery(
-                root,
-                self._consensus.peer_id,
-                self._pins,
-                self._ipfs,
-                self._client,
-                self._directory,
-                source,
-            )
+            content = UploadContent(root, self._ipfs, source)
+            own = self._consensus.peer_id
+            delivery = Delivery(content, own, self._pins, self._ipfs, self._client, self._directory)
             try:
-                note_blocks(await delivery.read())
+                note_blocks(await self._read(delivery, is_local=is_local))
                 if is_pinned:
                     pin = await self._pin(pin, delivery, is_local=is_local, timeout_s=timeout_s)
                 else:
                     pin = await self._send(pin, delivery, is_local=is_local, is_pinned=False)
             except _FAILED as error:
                 _log.warning("the upload of %s failed: %s", pin.cid_text, error)
+                if (
+                    content.altered
+                ):  # If this peer has a pin now, its status must tell of the damage.
+                    await delivery.verify([own])
                 if holders and is_pinned:
                     raise OutcomeUnknown(
                         f"only the first {len(holders)} of {len(roots)} files are stored: {error}"
@@ -129,18 +130,38 @@ class Uploads:
             holders.append(self._holders_of(pin))
         return holders
 
+    async def _read(self, delivery: Delivery, *, is_local: bool) -> int:
+        """Return the number of blocks. If this peer has a damaged pin of them, heal that first."""
+        content = delivery.content
+        try:
+            return await content.read(verifies=is_local)
+        except (MissingBlocks, AlteredBlock):
+            if await delivery.verify([self._consensus.peer_id]):
+                return await content.read(verifies=is_local)
+            if content.altered is None:
+                raise
+            try:
+                await self._ipfs.remove_block(content.altered)
+            except IPFSError:  # A pin covers the block.
+                raise AlteredBlock(content.altered) from None
+            raise AlteredBlock(content.altered, "it is removed now, so repeat the upload") from None
+
     async def _pin(self, pin: Pin, delivery: Delivery, *, is_local: bool, timeout_s: float) -> Pin:
         is_safe_here = is_local and self._custody is not None
         async with AsyncExitStack() as kept:
             pin = await self._keep_and_send(kept, pin, delivery, is_local=is_local)
+            stored = self._pins.find(pin.cid)
             pin = await self._pins.pin(pin, timeout_s=timeout_s)
             try:
                 found = self._pins.find(pin.cid)
                 if found is None or not (found.timestamp and is_version_of(found, pin)):
                     await self._pins.latest_state(timeout_s=timeout_s)
-                return self._current(pin) if is_safe_here else await self._confirm(pin, delivery)
+                pin = self._current(pin) if is_safe_here else await self._confirm(pin, delivery)
             except _FAILED as error:
                 raise OutcomeUnknown(f"the upload was pinned, but is not safe: {error}") from error
+            if stored:  # Holders that were not needed heal, too, while this peer has the blocks.
+                await delivery.verify(p for p in self._holders_of(pin) if is_holder(p, stored))
+            return pin
 
     async def _keep_and_send(
         self, kept: AsyncExitStack, pin: Pin, delivery: Delivery, *, is_local: bool
@@ -152,7 +173,7 @@ class Uploads:
         """
         keeping = self._custody.keep(pin.cid) if self._custody else nullcontext()
         send = partial(self._send, pin, delivery, is_local=is_local, is_pinned=True)
-        if is_local or not (delivery.is_small and self._consensus.raft.is_in_sync):
+        if is_local or not (delivery.content.is_small and self._consensus.raft.is_in_sync):
             await kept.enter_async_context(keeping)
             return await send()
         sent: list[Pin | Exception] = []
@@ -204,20 +225,23 @@ class Uploads:
         chosen = found[: pin.replication_factor_max]
         if prefers_own and own not in chosen:
             chosen = (*chosen[:-1], own)
-        return pin.replace(allocations=chosen)
+        named = tuple(peer for peer in pin.user_allocations or () if peer not in excluded)
+        return pin.replace(allocations=chosen, user_allocations=named)
 
     async def _confirm(self, pin: Pin, delivery: Delivery) -> Pin:
         """Wait until ``pin`` has its copies, and return it with its current holders."""
         for _ in range(MAX_MOVES):
             current = self._current(pin)
             try:
-                await delivery.confirm(
+                copies = await delivery.confirm(
                     current, self._holders_of(current), pin.replication_factor_min
                 )
             except TooFewCopies:
                 if self._current(pin).allocations == current.allocations:
                     raise
             else:
+                if copies == [self._consensus.peer_id] and not delivery.content.is_verified:
+                    await delivery.content.read(verifies=True)
                 return current
         raise PinConflict(f"its holders were changed {MAX_MOVES} times meanwhile")
 

@@ -55,6 +55,11 @@ def encode_status(cid: bytes, pin: Pin, peer: PeerID, fields_of_peer: Iterable[b
     return go_msgpack.pack_map_header(len(present)) + b"".join(present)
 
 
+def with_flag(status: bytes, key: bytes) -> bytes:
+    """Add the encoded ``key`` with the value true to an encoded status, which has at most 15 fields."""
+    return go_msgpack.pack_map_header((status[0] & 0x0F) + 1) + status[1:] + key + b"\xc3"
+
+
 def encode_field(key: bytes, pack: Callable[[_T], bytes], value: _T | None) -> bytes:
     """Return the encoded field, or nothing for None."""
     return b"" if value is None else key + pack(value)

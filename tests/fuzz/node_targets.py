@@ -27,6 +27,7 @@ from node.config.durations import parse_duration
 from node.config.peer_multiaddr import split_peer_address
 from node.consensus.services import cluster_methods, consensus_methods
 from node.content.metric_store import TOPIC, decode_metric, encode_metric
+from node.content.settling import decode_settled
 from node.errors import ConfigError
 from node.http.errors import APIError
 from node.http.pinning_service import build_pinning_service
@@ -36,6 +37,7 @@ from node.ipfs.repo_info import decode_garbage, decode_repo_stat, encode_garbage
 from node.peers.discovery import MemberFinder, _Announcements
 from node.rpc import wire
 from node.rpc.peer_description import decode_description, encode_description
+from node.rpc.pin_status import with_flag
 from node.rpc.server import RpcServer
 from node.swarm.addresses import Peerstore, SwarmAddresses
 from node.swarm.delimited import delimited
@@ -188,7 +190,8 @@ def description(data: bytes) -> None:
 
 
 def pin_info(data: bytes) -> None:
-    found = decode_pin_info(data)
+    found = decode_settled(data).info
+    assert decode_settled(with_flag(encode_pin_info(found), b"\xa1v")) == (found, True)
     assert found == decode_pin_info(encode_pin_info(found))
 
 

@@ -11,15 +11,19 @@ import trio
 
 from keys.peer_id import PeerID
 from node.content.cluster_pins import ClusterPins
+from node.content.verify_service import verify
 from node.errors import IPFSError
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
-from node.rpc.methods import PIN_TRACKER_RECOVER, PIN_TRACKER_SETTLED, REPO_STAT
+from node.rpc.methods import PIN_TRACKER_RECOVER, PIN_TRACKER_SETTLED, PIN_TRACKER_VERIFY, REPO_STAT
 from node.rpc.peer_description import IPFSDescription, PeerDescription
+from node.rpc.pin_status import with_flag
+from node.rpc.verify import decode_verify_request, encode_verify
 from node.rpc.wire import ErrorType, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
+from node.tracker.verification import Finding, Verification
 from pinstate.cid import cid_text, raw_sha256_cid
 from pinstate.pin import Pin
 from tests.node.cluster_fakes import OTHER, OWN, THIRD, Consensus, Member, MetricStore
@@ -51,6 +55,22 @@ class Holder:
     """Until then its pin ignores new blocks. Then the pin fails until it is recovered."""
     earlier: Pin | None = None
     """The pin that it reports, if it lags."""
+    had_pin: bool = False
+    """Whether its IPFS daemon had the pin before the upload."""
+    finding: Finding = Finding.WHOLE
+    verified_at_s: float = 0.0
+    """Until then its verification is pending."""
+    verifications: int = 0
+
+    def has_made(self, _cid: bytes) -> bool:
+        return not self.had_pin
+
+    async def verify(self, cids, *, max_age_s: float, wait_s: float, heals: bool):
+        self.verifications += 1
+        await trio.sleep_until(min(self.verified_at_s, trio.current_time() + wait_s))
+        is_done = trio.current_time() >= self.verified_at_s
+        finding = self.finding if is_done else Finding.PENDING
+        return dict.fromkeys(cids, Verification(finding, "a reason"))
 
     async def reach(self, timeout_s: float) -> None:
         await trio.sleep(timeout_s if self.is_hanging else 0)
@@ -77,6 +97,33 @@ class Cluster(FakeIPFS):
     keep_s: float = 0.0
     """How long this peer's IPFS daemon needs for the temporary pin."""
     largest_batch: int = 0
+    own: Holder = field(default_factory=lambda: Holder(finding=Finding.NOT_CHECKED))
+    """What this peer's tracker finds."""
+    altered: set[bytes] = field(default_factory=set)
+    """The data of the blocks that have a wrong hash on this peer's IPFS daemon."""
+    blocks_read: int = 0
+
+    def has_made(self, cid: bytes) -> bool:
+        return self.own.has_made(cid)
+
+    async def verify(self, cids, **options):
+        found = await self.own.verify(cids, **options)
+        if self.own.finding is Finding.HEALED:
+            self.altered.clear()
+            self.lost.clear()
+        return found
+
+    async def is_intact(self, _cid: bytes, data: bytes) -> bool:
+        self.blocks_read += 1
+        return data not in self.altered
+
+    async def find_fault(self, _root: bytes, *, is_recursive: bool) -> None:
+        return None
+
+    async def remove_block(self, cid: bytes) -> None:
+        if self.own.had_pin:
+            raise IPFSError("pinned via another block")
+        self.altered = {data for data in self.altered if raw_sha256_cid(data) != cid}
 
     def pins(self) -> ClusterPins:
         return Member(self.consensus, self.monitor, self, self, self, self).pins()
@@ -110,6 +157,8 @@ class Cluster(FakeIPFS):
     async def status(self, cid: bytes) -> PinInfo:
         return PinInfo(cid=cid, status=TrackerStatus.PINNED, since=1, peer=OWN)
 
+    recover = status
+
     def latest(self, peer: PeerID) -> PeerDescription:
         if peer != OWN and self.holders[peer].is_known_as_failed:
             return PeerDescription(id=str(peer), error="cannot connect")
@@ -124,8 +173,10 @@ class Cluster(FakeIPFS):
         holder, now = self.holders[peer], trio.current_time()
         await holder.reach(timeout_s)
         holder.calls.append(method)
-        if method == PIN_TRACKER_SETTLED and holder.is_go:
-            raise RemoteError("rpc: can't find method Settled", ErrorType.SERVER)
+        if method in {PIN_TRACKER_SETTLED, PIN_TRACKER_VERIFY} and holder.is_go:
+            raise RemoteError(f"rpc: can't find method {method.method}", ErrorType.SERVER)
+        if method == PIN_TRACKER_VERIFY:
+            return encode_verify(await verify(holder, decode_verify_request(argument)))
         if method == REPO_STAT:
             return encode_repo_stat(
                 RepoStat(size_bytes=int(1000 * now / holder.fetch_s), max_bytes=1)
@@ -140,11 +191,13 @@ class Cluster(FakeIPFS):
             status = status if now < holder.stuck_until_s else TrackerStatus.PIN_ERROR
         elif holder.is_queued:
             status = TrackerStatus.PIN_QUEUED
-        elif peer in self.copies() or now >= holder.fetch_s:
+        elif holder.had_pin or peer in self.copies() or now >= holder.fetch_s:
             status = TrackerStatus.PINNED
         cid = decode_bytes(argument)
         pin = holder.earlier or self.consensus.pins.get(cid) or Pin()
-        return encode_pin_info(PinInfo(cid=cid, status=status, since=1, peer=peer, pin=pin))
+        reply = encode_pin_info(PinInfo(cid=cid, status=status, since=1, peer=peer, pin=pin))
+        is_flagged = holder.had_pin and method == PIN_TRACKER_SETTLED
+        return with_flag(reply, b"\xa1v") if is_flagged else reply
 
     @asynccontextmanager
     async def stream(self, peer: PeerID, _method: ServiceID, blocks, *, timeout_s: float):

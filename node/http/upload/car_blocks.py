@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import TYPE_CHECKING
 
-from node.content.delivery import MissingBlocks
+from node.content.upload_content import MissingBlocks
 from node.errors import IPFSError
 from node.http.upload.held_lines import HeldLines
 from node.ipfs.multipart import BadUpload

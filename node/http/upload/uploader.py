@@ -14,7 +14,7 @@ from typing import Final
 import trio
 
 from keys.peer_id import PeerID
-from node.content.delivery import MissingBlocks
+from node.content.upload_content import MissingBlocks
 from node.content.uploads import Uploads
 from node.errors import IPFSError
 from node.http.backend import Backend

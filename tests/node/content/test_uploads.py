@@ -8,11 +8,12 @@ import pytest
 import trio
 
 from keys.peer_id import PeerID
-from node.content import delivery
+from node.content import upload_content
 from node.content.delivery import TooFewCopies
 from node.content.uploads import Uploads
 from node.errors import IPFSError
-from node.rpc.methods import PIN_TRACKER_SETTLED, PIN_TRACKER_STATUS
+from node.rpc.methods import PIN_TRACKER_SETTLED, PIN_TRACKER_STATUS, PIN_TRACKER_VERIFY
+from node.tracker.verification import Finding
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -21,7 +22,7 @@ from tests.node.cluster_fakes import OTHER, OWN, THIRD
 from tests.node.upload_fakes import Cluster, Holder
 
 ROOT = raw_sha256_cid(b"root")
-LARGE = 3 * delivery.BATCH_BLOCKS
+LARGE = 3 * upload_content.BATCH_BLOCKS
 
 
 @pytest.fixture
@@ -222,7 +223,7 @@ async def test_slow_transfer_of_large_content_succeeds_in_batches(
     cluster.block_count, cluster.holders[OTHER] = LARGE, Holder(block_s=50)
 
     assert [OTHER] == await store(cluster, 1)
-    assert delivery.BATCH_BLOCKS == cluster.largest_batch
+    assert upload_content.BATCH_BLOCKS == cluster.largest_batch
 
 
 async def test_connected_daemon_fetches_large_content_itself(
@@ -286,6 +287,101 @@ async def test_upload_follows_its_pin_to_another_holder(
         nursery.start_soon(move)
         assert [THIRD] == await store(cluster, 1)
     assert THIRD in cluster.copies()
+
+
+# -- damaged copies
+
+
+@pytest.mark.parametrize("finding", [Finding.WHOLE, Finding.HEALED, Finding.UNSUPPORTED])
+async def test_upload_waits_for_a_long_verification_of_a_holder_that_had_the_pin(
+    cluster: Cluster, autojump_clock: object, finding: Finding
+) -> None:
+    holder = cluster.holders[OTHER] = Holder(had_pin=True, finding=finding, verified_at_s=200)
+
+    await store(cluster, 1, OTHER)
+
+    assert trio.current_time() >= 200
+    assert [PIN_TRACKER_VERIFY, PIN_TRACKER_SETTLED] == holder.calls[-2:]
+
+
+@pytest.mark.parametrize("finding", [Finding.DAMAGED, Finding.NOT_CHECKED])
+@pytest.mark.parametrize("holder", [OWN, OTHER], ids=["own", "other"])
+async def test_holder_that_had_the_pin_does_not_count_without_a_verification(
+    cluster: Cluster, autojump_clock: object, finding: Finding, holder: PeerID
+) -> None:
+    cluster.block_count = LARGE
+    cluster.own = cluster.holders[OTHER] = Holder(had_pin=True, finding=finding)
+
+    with pytest.raises(OutcomeUnknown, match="did not verify the copy that it had: a reason"):
+        await store(cluster, 1, holder)
+
+
+async def test_go_holder_that_had_the_pin_counts_by_its_status(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.consensus.pins = PinState([pin_of(1, OTHER)])
+    cluster.holders[OTHER] = Holder(had_pin=True, is_go=True)
+
+    assert [OTHER] == await store(cluster, 1, OTHER)
+
+
+@pytest.mark.parametrize("is_local", [False, True])
+async def test_repeated_upload_heals_a_holder_that_it_does_not_need(
+    cluster: Cluster, autojump_clock: object, *, is_local: bool
+) -> None:
+    cluster.consensus.pins = PinState([pin_of(-1)])
+    cluster.holders[THIRD] = Holder(had_pin=True, finding=Finding.HEALED, verified_at_s=30)
+
+    await store(cluster, is_local=is_local)
+
+    assert trio.current_time() >= 30
+
+
+async def test_new_large_upload_verifies_nothing(cluster: Cluster, autojump_clock: object) -> None:
+    cluster.block_count = LARGE
+    cluster.holders = {peer: Holder(is_connected=True, fetch_s=1) for peer in (OTHER, THIRD)}
+
+    await store(cluster)
+
+    assert upload_content.BATCH_BLOCKS == cluster.blocks_read
+    assert not any(holder.verifications for holder in (cluster.own, *cluster.holders.values()))
+
+
+@pytest.mark.parametrize(
+    ("block_count", "flags"), [(3, {}), (3, {"is_pinned": False}), (LARGE, {"is_local": True})]
+)
+async def test_altered_block_of_the_uploader_is_removed_so_that_a_second_upload_succeeds(
+    cluster: Cluster, autojump_clock: object, block_count: int, flags: dict
+) -> None:
+    cluster.block_count, cluster.altered = block_count, {b"%d" % (block_count - 1)}
+
+    with pytest.raises(IPFSError, match=r"damaged copy of block .* repeat the upload"):
+        await store(cluster, 1, OWN, **flags)
+
+    assert [] == cluster.consensus.committed
+    assert [OWN] == await store(cluster, 1, OWN, **flags)
+
+
+async def test_large_upload_does_not_succeed_with_only_an_altered_copy_of_the_uploader(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.block_count, cluster.altered = LARGE, {b"%d" % (LARGE - 1)}
+
+    with pytest.raises(OutcomeUnknown, match="damaged copy of block"):
+        await store(cluster, 1, OWN)
+
+    assert cluster.own.verifications
+
+
+async def test_uploader_heals_its_own_damaged_pin_first(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.own, cluster.altered = Holder(had_pin=True, finding=Finding.DAMAGED), {b"1"}
+    with pytest.raises(IPFSError, match="upload to another member"):
+        await store(cluster, is_local=True)
+
+    cluster.own.finding = Finding.HEALED
+    assert OWN in await store(cluster, is_local=True)
 
 
 # -- everywhere

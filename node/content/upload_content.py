@@ -1,0 +1,136 @@
+"""Reads the blocks of one upload from this peer's IPFS daemon, and checks their hashes.
+
+Kubo skips the put of a block that it has, also if its copy is altered. So a successful import does not
+show that the daemon can read the content.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+
+from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.blocks import hash_of
+from node.ipfs.integrity import Flaw
+from node.ipfs.repo_info import encode_block
+from pinstate.cid import cid_text
+
+if TYPE_CHECKING:
+    from node.ipfs.daemon import IPFSDaemon
+
+BATCH_BYTES: Final = 2 * 1024 * 1024
+BATCH_BLOCKS: Final = 64
+"""A batch of blocks ends when it reaches one of these sizes. A holder acknowledges each batch, and only
+one for each holder is in memory. Content that does not fill a batch is small."""
+
+
+class BlockSource(Protocol):
+    """Supplies the blocks to deliver for a root CID. ``IPFSDaemon`` supplies the root's DAG."""
+
+    def blocks(self, root: bytes, /) -> AsyncGenerator[tuple[bytes, bytes]]:
+        """Yield the CID and data of each block, or raise ``IPFSError``."""
+
+    async def check_complete(self, root: bytes, /) -> int:
+        """Return the number of blocks, or raise ``IPFSError`` if one is missing."""
+
+
+class MissingBlocks(IPFSError):
+    """This peer's IPFS daemon cannot read the whole content."""
+
+    def __init__(self, reason: IPFSError) -> None:
+        self.reason = reason
+        super().__init__(
+            f"blocks of the upload are missing, perhaps after a garbage collection; repeat it: {reason}"
+        )
+
+
+class AlteredBlock(IPFSError):
+    """This peer's IPFS daemon has wrong data for a block of the content."""
+
+    def __init__(self, cid: bytes, advice: str = "upload to another member") -> None:
+        self.cid = cid
+        super().__init__(
+            f"this peer's IPFS daemon had a damaged copy of block {cid_text(cid)}; {advice}"
+        )
+
+
+class Block(NamedTuple):
+    """An argument of ``IPFSConnector.BlockStream``, with the hash function of its CID."""
+
+    hash: tuple[int, int]
+    encoded: bytes
+
+
+class UploadContent:
+    """The blocks that ``source`` has for ``cid``. The methods raise ``IPFSError``."""
+
+    def __init__(self, cid: bytes, ipfs: IPFSDaemon, source: BlockSource) -> None:
+        self.cid = cid
+        self.is_verified = False
+        """Whether all blocks were read, and had the right hashes."""
+        self.altered: bytes | None = None
+        """A block that had a wrong hash."""
+        self._ipfs = ipfs
+        self._source = source
+        self._small: list[Block] | None = None
+
+    @property
+    def is_small(self) -> bool:
+        """Whether :meth:`read` has put all blocks into memory."""
+        return self._small is not None
+
+    async def read(self, *, verifies: bool) -> int:
+        """Return the number of blocks. Raise ``MissingBlocks`` or ``AlteredBlock``. Call this first.
+
+        Large content is verified only with ``verifies``, because that takes about as long as its import.
+        Even with ``offline``, a pin of Kubo searches for missing blocks until it is cancelled.
+        """
+        self.altered, count = None, 0
+        try:
+            async with aclosing(self.batches()) as batches:
+                async for batch in batches:
+                    if not count and not _is_full(batch):
+                        self._small = batch
+                    elif not verifies:
+                        return await self._source.check_complete(self.cid)
+                    count += len(batch)
+        except (IPFSUnavailable, AlteredBlock):
+            raise
+        except IPFSError as error:
+            await self._look_for_altered()
+            raise MissingBlocks(error) from error
+        return count
+
+    async def _look_for_altered(self) -> None:
+        """Raise ``AlteredBlock`` if a read failed because a block has wrong links, or cannot be decoded."""
+        try:
+            fault = await self._ipfs.find_fault(self.cid, is_recursive=True)
+        except IPFSError:
+            return
+        if fault and fault.flaw is Flaw.ALTERED:
+            self.altered = fault.cid
+            raise AlteredBlock(fault.cid)
+
+    async def batches(self) -> AsyncGenerator[list[Block]]:
+        """Yield all blocks."""
+        if self._small:
+            yield self._small
+            return
+        batch: list[Block] = []
+        async with aclosing(self._source.blocks(self.cid)) as blocks:
+            async for cid, data in blocks:
+                if not (self.is_verified or await self._ipfs.is_intact(cid, data)):
+                    self.altered = cid
+                    raise AlteredBlock(cid)
+                batch.append(Block(hash_of(cid), encode_block(cid, data)))
+                if _is_full(batch):
+                    yield batch
+                    batch = []
+        self.is_verified = True
+        if batch:
+            yield batch
+
+
+def _is_full(batch: Sequence[Block]) -> bool:
+    return len(batch) >= BATCH_BLOCKS or sum(len(b.encoded) for b in batch) >= BATCH_BYTES
