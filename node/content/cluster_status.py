@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -12,7 +11,6 @@ from typing import TYPE_CHECKING
 import trio
 
 from keys.peer_id import PeerID
-from node import limits
 from node.consensus.interface import pinset_of
 from node.content.copies import FETCHING, as_holder_of, is_without_ipfs, with_failure_shown
 from node.content.holders import Holders, Inquiry
@@ -25,18 +23,11 @@ from node.content.pin_survey import (
     reason_of,
     status_without_asking,
 )
-from node.content.services import removed_blocks
 from node.content.shards import needed_parts
 from node.content.surveyor import Surveyor
 from node.errors import IPFSError
-from node.ipfs.repo_info import PeerGarbage, decode_garbage
 from node.pinset.search import PinIndex
 from node.rpc.client import RpcClient
-from node.rpc.limits import MAX_GARBAGE_REPLY_BYTES
-from node.rpc.methods import (
-    REPO_GC_LOCAL,
-)
-from node.rpc.wire import EMPTY_STRUCT
 from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
@@ -118,34 +109,6 @@ class ClusterStatus:
     def recover_all(self, *, is_local: bool = False) -> PinSurvey:
         """Have all members retry failed operations, and iterate over the new status of these pins."""
         return PinSurvey(partial(self.surveyor.recover, is_local=is_local))
-
-    async def collect_garbage(self, *, is_local: bool = False) -> list[PeerGarbage]:
-        """Have the IPFS daemons of all members remove the blocks that no pin needs."""
-        own = self._consensus.peer_id
-        found: dict[PeerID, PeerGarbage] = {}
-
-        async def collect(peer: PeerID) -> None:
-            peername = self._directory.latest(peer).peername
-            try:
-                if peer == own:
-                    removed = await removed_blocks(self._ipfs)
-                    found[peer] = PeerGarbage(peer=peer, peername=peername, removed=removed)
-                else:
-                    reply = await self._client.call(
-                        peer,
-                        REPO_GC_LOCAL,
-                        EMPTY_STRUCT,
-                        timeout_s=limits.GARBAGE_COLLECTION_S,
-                        max_reply_bytes=MAX_GARBAGE_REPLY_BYTES,
-                    )
-                    found[peer] = replace(decode_garbage(reply), peer=peer)
-            except CALL_FAILED as error:
-                found[peer] = PeerGarbage(peer=peer, peername=peername, error=reason_of(error))
-
-        async with trio.open_nursery() as nursery:
-            for peer in [own] if is_local else self._consensus.peers():
-                nursery.start_soon(collect, peer)
-        return [found[peer] for peer in sorted(found)]
 
     async def _ask_holders(
         self,
