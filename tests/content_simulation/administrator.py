@@ -34,7 +34,7 @@ class Administrator:
             self._backups.append((cluster.pinset.state, cluster.pinset.index))
             if not await cluster.pause(_PAUSE_S, until):
                 return
-            cluster.is_disturbed = True
+            cluster.is_disturbed = cluster.has_had_procedure = True
             name, machine = (
                 self._rng.choice(cluster.profile.procedures),
                 self._rng.choice(cluster.machines),
@@ -55,6 +55,7 @@ class Administrator:
     async def lose_member(self) -> None:
         """Remove a member for good, together with its Kubo."""
         machine = self._rng.choice(self._cluster.machines[1:])
+        self._cluster.has_had_procedure = True
         await self._remove(machine)
         self._cluster.journal.note(machine, "is lost for good")
         machine.crash(math.inf)

@@ -33,6 +33,7 @@ def is_raw(cid: bytes) -> bool:
     return cid.startswith(_RAW)
 
 
+@lru_cache(1024)
 def is_intact(cid: bytes, block: bytes) -> bool:
     return cid.endswith(sha256(block).digest())
 

@@ -10,6 +10,7 @@ from random import Random
 import trio
 
 from tests.content_simulation.copies import Copies
+from tests.content_simulation.damage import Damage
 from tests.content_simulation.journal import Journal
 from tests.content_simulation.kubo import KuboPin
 from tests.content_simulation.machine import Machine
@@ -29,13 +30,16 @@ class Cluster:
         self.machines = [Machine(self, number) for number in range(1, profile.size + 1)]
         self.is_disturbed = False
         """Whether any fault or procedure has begun."""
+        self.has_had_procedure = False
         self.interfere: Callable[[bytes], None] | None = None
         """Starts a request about a CID, while users are active."""
         self.pinset = Pinset(journal)
-        self.copies = Copies(journal, self.pinset, self.machines)
+        self.damage = Damage(journal)
+        self.copies = Copies(journal, self.pinset, self.damage, self.machines)
         self.connect_kubos(self.machines)
         for machine in self.machines:
             machine.kubo.on_change = partial(self._on_kubo_change, machine)
+            machine.kubo.on_removal = partial(self.copies.on_removal, machine)
 
     def _on_kubo_change(self, machine: Machine, cid: bytes, old: KuboPin | None) -> None:
         self.copies.on_change(machine, cid, old)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
+from collections.abc import Mapping
 from itertools import takewhile
 from typing import TYPE_CHECKING
 
@@ -11,9 +12,11 @@ import trio
 
 from pinstate.cid import cid_text
 from pinstate.pin import Pin
+from tests.content_simulation.blocks import is_intact
+from tests.content_simulation.damage import Damage, blocks_of, has_blocks
 from tests.content_simulation.journal import Journal
 from tests.content_simulation.kubo import KuboPin
-from tests.content_simulation.pinset import Pinset, describe
+from tests.content_simulation.pinset import Pinset, Write, describe
 
 if TYPE_CHECKING:
     from tests.content_simulation.machine import Machine
@@ -33,13 +36,23 @@ def stores(machine: Machine, pin: Pin) -> bool:
     return machine.kubo.is_recursive(pin.cid) if pin.max_depth else pin.cid in machine.kubo.pins
 
 
+def has_copy(machine: Machine, pin: Pin) -> bool:
+    """Tell whether a copy is to count once its holder knows of all damage."""
+    return stores(machine, pin) and (has_blocks(machine, pin) or not machine.can_verify)
+
+
 class Copies:
-    def __init__(self, journal: Journal, pinset: Pinset, machines: list[Machine]) -> None:
+    def __init__(
+        self, journal: Journal, pinset: Pinset, damage: Damage, machines: list[Machine]
+    ) -> None:
         self._journal = journal
         self._pinset = pinset
+        self._damage = damage
         self._machines = list(machines)
         self.has_changed_members = False
         self.operator_pins: set[tuple[Machine, bytes]] = set()
+        self.collections: list[float] = []
+        """When the running requests for a garbage collection began."""
         self.promised: dict[bytes, str] = {}
         """The name of the latest pin of each CID whose upload succeeded."""
         self._inherited: set[KuboPin] = set()
@@ -58,6 +71,9 @@ class Copies:
         for cid in machine.kubo.pins:
             self._destroyed_at[machine, cid] = self._unpinned_at[machine, cid] = trio.current_time()
             self.operator_pins.discard((machine, cid))
+        good = filter(machine.kubo.has_intact, machine.kubo.blocks)
+        self._damage.note_loss(machine, good, is_fault=True)
+        self._damage.forget(machine)
         machine.kubo.pins.clear()
         machine.kubo.blocks.clear()
         machine.kubo.restart()
@@ -69,6 +85,10 @@ class Copies:
             m for m in self._machines if stores(m, pin) or self._destroyed_at[m, pin.cid] > since
         ]
 
+    def readable(self, pin: Pin, since: float) -> list[Machine]:
+        """Return the holders that may have passed a verification after the time ``since``."""
+        return [m for m in self.holders(pin) if self._damage.passes(m, pin, since)]
+
     def holders_since(self, cid: bytes, since: float) -> list[Machine]:
         """Return the machines that had a pin of ``cid`` at any time after ``since``."""
         return [
@@ -78,9 +98,13 @@ class Copies:
     def on_change(self, machine: Machine, cid: bytes, old: KuboPin | None) -> None:
         if new := machine.kubo.pins.get(cid):
             self._journal.note(machine, "stores", f"{cid_text(cid)} {new.type}")
+            machine.pinned_at[cid] = trio.current_time()
+            if new.is_update:
+                self._damage.on_update(machine, cid)
             return
         self._journal.note(machine, "unpins", cid_text(cid))
         self._unpinned_at[machine, cid] = trio.current_time()
+        self._damage.forget(machine, cid)
         deed = f"{machine} unpinned {cid_text(cid)}"
         self._journal.check(
             (machine, cid) not in self.operator_pins, "an operator's pin stays", deed
@@ -91,6 +115,29 @@ class Copies:
         elif cid in self._pinset.orphans and old in self._inherited:
             self._journal.check(
                 self.holders(Pin(cid=cid)), "the last copy stays", f"{deed}, which no user removed"
+            )
+
+    def on_removal(self, machine: Machine, command: str, blocks: Mapping[bytes, bytes]) -> None:
+        self._damage.on_removal(machine, command, blocks)
+        if command != "repo/gc" or machine.is_go:
+            return
+        self._journal.note(machine, "collects garbage on request", f"of {len(blocks)} blocks")
+        last = {
+            cid
+            for cid, block in blocks.items()
+            if is_intact(cid, block) and not any(m.kubo.has_intact(cid) for m in self._machines)
+        }
+        since = min(self.collections, default=trio.current_time() - EVIDENCE_S)
+        for pin in self._pinset.state.list():
+            versions = self._pinset.versions(pin.cid, since)
+            if not all(v and last.intersection(blocks_of(v)) for v in versions):
+                continue
+            # No member can know of damage that no verification has found.
+            seeming = self.holders_since(pin.cid, since - EVIDENCE_S)
+            self._journal.check(
+                any(not self._damage.is_known(m, pin, since) for m in seeming),
+                "our garbage collection keeps the last block",
+                f"{machine} removed the last block of {describe(pin)}",
             )
 
     def _informed_at(self, machine: Machine) -> float:
@@ -122,6 +169,18 @@ class Copies:
             "make before break",
             deed,
         )
+        # A copy that no move took from the member is the temporary one of an upload or a request.
+        began_at = self._pinset.move_began_at(pin.cid, machine.peer.multihash)
+        if began_at == -math.inf:
+            began_at = machine.pinned_at[pin.cid] - EVIDENCE_S
+        self._journal.check(
+            any(
+                len(self.readable(v, began_at)) >= max(1, v.replication_factor_min)
+                for v in versions
+            ),
+            "the last readable copy stays",
+            f"{deed}, of which only {self.readable(pin, began_at)} were whole since {began_at:.1f}",
+        )
 
     def _check_pinned_again(self, old: Pin, new: Pin) -> None:
         """Any member could be a Go peer, so a request must not drop all that store the content."""
@@ -134,16 +193,22 @@ class Copies:
             f"{describe(new)} drops {storing} in one commit",
         )
 
-    def _check_replaced(self, old: Pin, successors: list[bytes]) -> None:
+    def _check_replaced(self, old: Pin, writes: list[Write]) -> None:
         self._journal.events["replaces"] += 1
-        since = trio.current_time() - EVIDENCE_S
+        since, began_at = trio.current_time() - EVIDENCE_S, min(w.began_at for w in writes)
+
+        def is_stored(cid: bytes) -> bool:
+            versions = list(filter(None, self._pinset.versions(cid, since)))
+            holders = self.holders_since(cid, since)
+            return any(self._damage.passes(m, v, began_at) for m in holders for v in versions)
+
         self._journal.check(
             # A user who removes the replacement wants neither of the two.
             any(
-                self.holders_since(c, since)
+                is_stored(c)
                 or None in self._pinset.versions(c, since)[1:]
                 or c not in self._pinset.state
-                for c in successors
+                for c in (write.cid for write in writes)
             ),
             "make before break",
             f"{describe(old)} was removed before its replacement was stored",

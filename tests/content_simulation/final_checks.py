@@ -10,7 +10,8 @@ from node.content.replacing import successor_of
 from pinstate.cid import cid_text
 from pinstate.pin import Pin
 from tests.content_simulation.cluster import Cluster
-from tests.content_simulation.copies import is_allocated, stores
+from tests.content_simulation.copies import has_copy, is_allocated, stores
+from tests.content_simulation.damage import exists, is_spoiled
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.pinset import describe
 from tests.node.fake_floodsub import wall_clock
@@ -24,7 +25,9 @@ async def check_all(cluster: Cluster) -> None:
     for machine in cluster.machines:
         if not (machine.backend and machine.backend.consensus.raft.is_in_sync):
             violated("progress", f"{machine} is not in sync")
+    await check_healed(cluster, cluster.machines)
     _check_pinset(cluster)
+    await check_repaired(cluster, cluster.machines)
     for machine in cluster.python_machines:
         await _check_kubo(cluster, machine)
     for machine in cluster.python_machines:
@@ -51,12 +54,37 @@ def _check_pinset(cluster: Cluster) -> None:
             and _copies(cluster, new) >= max(1, new.replication_factor_min)
         ):
             violated("no pin stays behind", f"{describe(pin)} was replaced")
-        if any(stores(machine, pin) for machine in cluster.machines):
+        if exists(pin, cluster.machines):
             holders = [machine for machine in cluster.machines if is_allocated(machine, pin)]
-            if not all(stores(machine, pin) for machine in holders):
+            able = [machine for machine in holders if not is_spoiled(machine, pin)]
+            if not all(stores(machine, pin) for machine in able):
                 violated("progress", f"a holder does not fetch {describe(pin)}")
-            if not pin.is_everywhere and len(holders) > pin.replication_factor_max:
+            is_long = not pin.is_everywhere and len(holders) > pin.replication_factor_max
+            if is_long and able == holders:
                 violated("progress", f"the move of {describe(pin)} does not end")
+
+
+async def check_healed(cluster: Cluster, sources: list[Machine]) -> None:
+    """Raise ``Violation`` if a holder has not healed a copy whose blocks are on ``sources``."""
+    for pin in cluster.pinset.state.list():
+        for machine in cluster.machines:
+            is_damaged = stores(machine, pin) and not has_copy(machine, pin)
+            if (
+                is_damaged
+                and is_allocated(machine, pin)
+                and exists(pin, sources)
+                and not is_spoiled(machine, pin)
+            ):
+                violated("copies heal", f"{machine} has a damaged copy of {describe(pin)}")
+
+
+async def check_repaired(cluster: Cluster, running: list[Machine]) -> None:
+    """Raise ``Violation`` if a pin with a copy has too few, although ``running`` could hold enough."""
+    for pin in cluster.pinset.state.list() if cluster.profile.repair_after_s else ():
+        copies = [m for m in running if is_allocated(m, pin) and has_copy(m, pin)]
+        able = [m for m in running if m in copies or not is_spoiled(m, pin)]
+        if 0 < len(copies) < pin.replication_factor_min <= len(able) and exists(pin, running):
+            violated("pins get their copies", f"{describe(pin)} has copies only on {copies}")
 
 
 async def _check_kubo(cluster: Cluster, machine: Machine) -> None:
@@ -89,7 +117,9 @@ async def _check_kubo(cluster: Cluster, machine: Machine) -> None:
 
 
 def _copies(cluster: Cluster, pin: Pin) -> int:
-    return sum(is_allocated(machine, pin) and stores(machine, pin) for machine in cluster.machines)
+    return sum(
+        is_allocated(machine, pin) and has_copy(machine, pin) for machine in cluster.machines
+    )
 
 
 async def _check_status(cluster: Cluster, asked: Machine) -> None:
@@ -106,7 +136,8 @@ async def _check_status(cluster: Cluster, asked: Machine) -> None:
         violated("status is true", f"{asked} lists {sorted(listed)} instead of {sorted(pins)}")
     for text, pin in pins.items():
         has_lost_holder = not members.issuperset(pin.allocations or ())
-        is_failed = has_lost_holder or not _copies(cluster, pin)
+        holders = [machine for machine in cluster.machines if is_allocated(machine, pin)]
+        is_failed = has_lost_holder or _copies(cluster, pin) < max(1, len(holders))
         may_be_absent = any(is_retrying(machine, pin) for machine in cluster.machines)
         if (text in failed) != is_failed and not (is_failed and may_be_absent):
             violated(
@@ -114,7 +145,7 @@ async def _check_status(cluster: Cluster, asked: Machine) -> None:
             )
         for statuses in (listed[text], (await _statuses(asked, f"/pins/{text}"))[text]):
             for machine in cluster.machines:
-                expected = {"pinned"} if stores(machine, pin) else _ERRORS
+                expected = {"pinned"} if has_copy(machine, pin) else _ERRORS
                 if is_retrying(machine, pin):
                     expected |= {"pinning"}
                 if statuses.get(str(machine.peer)) not in (

@@ -13,15 +13,19 @@ IDENTITIES = [Identity(bytes([n]) * 32) for n in range(1, 6)]
 """The journal calls these members n1 to n5."""
 FILES = {split(data)[0]: data for data in (b"shared %dfile %03d" % (n % 3, n) for n in range(40))}
 """The files f0 to f39 by CID. Each shares a block with others."""
+BLOCKS = {cid: split(data)[1] for cid, data in FILES.items()}
+"""The blocks of each file. The journal calls the shared ones s0 to s2, and the other leaves l0 to l39."""
 
 _NAMES = {str(identity.peer_id): f"n{n}" for n, identity in enumerate(IDENTITIES, 1)} | {
-    cid_text(cid): f"f{n}" for n, cid in enumerate(FILES)
+    cid_text(cid): name
+    for n, blocks in enumerate(BLOCKS.values())
+    for cid, name in zip(blocks, (f"s{n % 3}", f"l{n}", f"f{n}"), strict=True)
 }
-_ANY_ID = re.compile("|".join(_NAMES))
+_ANY_ID = re.compile("(?:12D3KooW|baf)[A-Za-z0-9]{44,56}")
 
 
 def _shorten(text: object) -> str:
-    return _ANY_ID.sub(lambda found: _NAMES[found[0]], str(text))
+    return _ANY_ID.sub(lambda found: _NAMES.get(found[0], found[0]), str(text))
 
 
 class Journal(journal.Journal):

@@ -43,6 +43,7 @@ class KuboPin:
     type: str
     """``recursive`` or ``direct``."""
     name: str = ""
+    is_update: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +90,8 @@ class KuboModel(Blockstore):
         """When a command about each CID last began, or a pin of it last waited for a block."""
         self.asked_at = -math.inf
         """When a batch last read the list of all pins, in place of a question about each of its CIDs."""
+        self.verified_at = -math.inf
+        """When the last ``repo/verify`` without ``drop`` began."""
         self._fetching: list[bytes] = []
 
     def restart(self) -> None:
@@ -251,6 +254,8 @@ class KuboModel(Blockstore):
     async def _do_repo_verify(self, request: Request) -> Answers:
         """Read the files, and delete them, behind the back of the cache."""
         drops, corrupt = self.has_drop and request.flag("drop"), 0
+        if not drops:
+            self.verified_at = trio.current_time()
         for count, cid in enumerate(list(self.blocks), 1):
             if cid in self.blocks and (cid in self.unreadable or not self.has_intact(cid)):
                 corrupt += 1
@@ -333,7 +338,7 @@ class KuboModel(Blockstore):
                 if cid not in known:  # Kubo takes the others for granted.
                     await self._read(cid, request)
         if not self.is_recursive(new):
-            self.set_pin(new, KuboPin("recursive", name))
+            self.set_pin(new, KuboPin("recursive", name, is_update=True))
         yield {"Pins": [cid_text(old), cid_text(new)]}
 
     async def _do_pin_rm(self, request: Request) -> Answers:

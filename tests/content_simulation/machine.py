@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import shutil
 import tempfile
 import traceback
+from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
@@ -163,6 +165,10 @@ class Machine:
         self.fetched_until: dict[bytes, float] = {}
         """When the last pin of each CID in its store ended; infinite while it runs."""
         self.kubo = KuboModel(number, lambda: cluster.rng.random() ** 2 * profile.kubo_s)
+        self.kubo.has_drop = not (profile.has_old_kubo and number == 2)
+        self.can_verify = not (self.is_go or self.has_store)
+        self.pinned_at: dict[bytes, float] = defaultdict(lambda: -math.inf)
+        """When its Kubo last got a pin of each CID."""
         self.clock_offset_s = 0.0
         self.is_clock_checked = False
         """Whether the operator keeps the clock right."""
@@ -220,6 +226,7 @@ class Machine:
     def lose_record(self) -> None:
         self.crash()
         self.cluster.journal.note(self, "loses its record")
+        self.cluster.damage.forget(self)
         self.folder, self.may_have_leftovers = self._new_folder(), True
         if self.has_store:  # A store has no names by which the member could find its pins again.
             self.cluster.copies.operator_pins |= {(self, cid) for cid in self.kubo.pins}

@@ -6,14 +6,13 @@ import trio
 
 from tests.content_simulation.blockstore import DISK_BYTES
 from tests.content_simulation.cluster import Cluster
+from tests.content_simulation.disk_faults import DiskFaults
 from tests.content_simulation.machine import Machine
 
 
-class Nemesis:
+class Nemesis(DiskFaults):
     def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
-        self._rng = cluster.rng
-        self._note = cluster.journal.note
+        super().__init__(cluster)
         self._wrong_clock = cluster.rng.choice(cluster.machines)
 
     async def run(self, until: float) -> None:
@@ -28,10 +27,9 @@ class Nemesis:
                 lasts_s = min(rng.choice([1, 10, 30, 90]), until + 1 - trio.current_time())
                 nursery.start_soon(fault, rng.choice(cluster.machines), lasts_s)
 
-    async def collect_garbage(self) -> None:
+    async def collect_garbage(self, until: float) -> None:
         cluster = self._cluster
-        while True:
-            await trio.sleep(self._rng.expovariate(1 / cluster.profile.garbage_pause_s))
+        while await cluster.pause(cluster.profile.garbage_pause_s, until):
             machine = self._rng.choice(cluster.machines)
             if removed := machine.kubo.collect_garbage():
                 self._note(machine, "collects garbage", f"of {len(removed)} blocks")
@@ -85,6 +83,10 @@ class Nemesis:
         await trio.sleep(lasts_s)
         self._note(machine, "has a running Kubo")
         kubo.is_up, kubo.is_frozen = True, False
+
+    async def restart_kubo(self, machine: Machine, _: float) -> None:
+        self._note(machine, "restarts Kubo at once")
+        machine.kubo.restart()
 
     async def empty_kubo(self, machine: Machine, lasts_s: float) -> None:
         self._note(machine, "loses the repository of Kubo")

@@ -48,7 +48,8 @@ class Pinset:
         """The time of each log index."""
         self.orphans: set[bytes] = set()
         """The CIDs that a new history lacks, although no user removed them."""
-        self.on_replaced: Callable[[Pin, list[bytes]], None] = lambda _old, _successors: None
+        self.on_replaced: Callable[[Pin, list[Write]], None] = lambda _old, _successors: None
+        self.on_holder_added: Callable[[Pin], None] = lambda _new: None
         self.on_pinned_again: Callable[[Pin, Pin], None] = lambda _old, _new: None
         self._writes: list[Write] = []
         self._past: dict[bytes, list[tuple[float, Pin | None]]] = defaultdict(list)
@@ -60,11 +61,25 @@ class Pinset:
         return self._writes[-1]
 
     def was_requested(self, cid: bytes) -> bool:
-        return any(write.cid == cid for write in self._writes)
+        return bool(self.request_count(cid))
+
+    def request_count(self, cid: bytes) -> int:
+        return sum(write.cid == cid for write in self._writes)
 
     def versions(self, cid: bytes, since: float) -> list[Pin | None]:
         """Return each pin that ``cid`` had from the time ``since`` until now."""
         return [*(pin for until, pin in self._past[cid] if until > since), self.state.get(cid)]
+
+    def move_began_at(self, cid: bytes, peer: bytes) -> float:
+        """Return the start of the latest move that took ``cid`` from ``peer``, and has dropped it."""
+        began_at = found = -math.inf
+        past = self._past[cid]
+        for (at, old), new in zip(past, self.versions(cid, -math.inf)[1:], strict=True):
+            if new and _begins_move(old, new):
+                began_at = at
+            if _has(old, peer) and not _has(new, peer):
+                found = began_at
+        return found
 
     def begin_history(self, state: PinState, index: int) -> None:
         for cid in {pin.cid for pin in (*self.state.list(), *state.list())}:
@@ -112,13 +127,15 @@ class Pinset:
                 f"{describe(new)} follows {describe(old) if old else 'a removal'} without a request",
             )
             self._journal.events["moves"] += 1
+            if _begins_move(old, new):
+                self.on_holder_added(new)
 
     def _check_removal(self, old: Pin) -> None:
         if self._is_requested(old.cid, ""):
             return
         written_at = next(write.began_at for write in self._writes if write.name == old.name)
         successors = [
-            w.cid
+            w
             for w in self._writes
             if w.replaces == old.cid and w.is_committed and w.ended_at >= written_at
         ]
@@ -129,6 +146,14 @@ class Pinset:
         else:
             checker = "nothing expires early" if old.expire_at else "no write is undone"
             self._journal.fail(checker, f"{describe(old)} was removed without a request")
+
+
+def _has(pin: Pin | None, peer: bytes) -> bool:
+    return pin is not None and (pin.is_everywhere or peer in (pin.allocations or ()))
+
+
+def _begins_move(old: Pin | None, new: Pin) -> bool:
+    return not old or old.name != new.name or not all(_has(old, p) for p in new.allocations or ())
 
 
 def _options(pin: Pin) -> tuple[object, ...]:

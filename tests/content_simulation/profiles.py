@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 
 REQUESTS = (
@@ -34,6 +34,10 @@ FAULTS = (
     "shift_clock",
 )
 """The methods of ``Nemesis``."""
+DISK_FAULTS = ("damage_block", "damage_garbage", "damage_two_copies", "cut_power", "hide_block")
+"""The methods of ``DiskFaults``. Only a scrub finds all their damage."""
+HEALING_REQUESTS = ("pin_own_content", "collect_garbage", "verify", "recover", "update")
+"""More methods of ``Users``."""
 PROCEDURES = (
     "drain",
     "repair",
@@ -81,8 +85,30 @@ class Profile:
     """Whether the members keep the pinset in SQLite, as daemons do."""
     has_tiny_limits: bool = False
     """Whether the tracker parks almost all operations on disk, and works in pages and batches of two."""
+    scrub_interval_s: int = 0
+    repair_after_s: int = 0
+    has_old_kubo: bool = False
+    """Whether the Kubo of the second member cannot drop a block."""
+    last_outage: str = ""
+    """Lasts after the other faults until the cluster has healed: ``kubos`` cannot reach each other, or
+    a ``member`` is dead."""
     recovery_s: float = 1200
     """For the cluster to come to rest. Longer than a member keeps an upload with an unknown outcome."""
+
+    def with_healing(self, rng: Random) -> Profile:
+        """Return this profile with damaged blocks, a scrub and the automatic repair."""
+        return replace(
+            self,
+            requests=(*self.requests, *rng.sample(HEALING_REQUESTS, rng.randint(1, 4))),
+            faults=(*self.faults[:3], "restart_kubo", *rng.sample(DISK_FAULTS, rng.randint(1, 5))),
+            procedures=self.procedures[: rng.choice([0, 1, 4])],
+            fault_pause_s=rng.choice([3, 8]),
+            repins=rng.random() < 0.3,
+            scrub_interval_s=rng.choice([20, 200]),
+            repair_after_s=rng.choice([20, 60]),
+            has_old_kubo=rng.random() < 0.25,
+            last_outage=rng.choice(["", "", "kubos", "member"]),
+        )
 
     @staticmethod
     def draw(rng: Random) -> Profile:

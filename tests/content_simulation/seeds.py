@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import tempfile
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -13,10 +16,11 @@ import trio.testing
 from tests.content_simulation import final_checks, seams
 from tests.content_simulation.administrator import Administrator
 from tests.content_simulation.cluster import Cluster
+from tests.content_simulation.healing_users import HealingUsers
 from tests.content_simulation.journal import Journal
 from tests.content_simulation.nemesis import Nemesis
+from tests.content_simulation.patience import Patience
 from tests.content_simulation.profiles import Profile
-from tests.content_simulation.users import Users
 from tests.simulation.violation import Violation
 
 _FOUNDING_S = 15
@@ -27,7 +31,7 @@ def run_seed(seed: int, **fixed: object) -> Journal:
     """Return the journal of ``seed``. ``fixed`` replaces fields of its profile.
 
     Without ``fixed``, every fourth seed has a member with a store, every third one has tiny limits, and
-    every fifth one keeps the pinset in memory.
+    every fifth one keeps the pinset in memory. Four of seven have damaged blocks.
     """
     rng, journal = Random(seed), Journal()
     by_seed = {
@@ -36,6 +40,8 @@ def run_seed(seed: int, **fixed: object) -> Journal:
         "has_database": seed % 5 != 0,
     }
     profile = replace(Profile.draw(rng), **(fixed or by_seed))
+    if not fixed and seed % 7 % 2 == 0:
+        profile = profile.with_healing(rng)
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(rng, journal, profile, Path(folder))
         with seams.replaced(rng, journal, has_tiny_limits=profile.has_tiny_limits):
@@ -51,36 +57,65 @@ def try_seed(seed: int) -> str:
 
 
 async def _run(cluster: Cluster) -> None:
-    journal, nemesis = cluster.journal, Nemesis(cluster)
-    journal.note("run", "begins", cluster.profile)
+    journal, profile, nemesis = cluster.journal, cluster.profile, Nemesis(cluster)
+    journal.note("run", "begins", profile)
     with journal.scope:
         async with trio.open_nursery() as nursery:
             for machine in cluster.machines:
                 nursery.start_soon(machine.keep_running)
-            nursery.start_soon(nemesis.collect_garbage)
+                if machine.can_verify and profile.scrub_interval_s:
+                    nursery.start_soon(cluster.damage.watch, machine)
+            if profile.repair_after_s and not profile.repins:
+                nursery.start_soon(Patience(cluster).watch)
+            until = _FOUNDING_S + profile.faults_s
+            # A garbage collection would remove damaged blocks that the members have to replace.
+            nursery.start_soon(
+                nemesis.collect_garbage, until if profile.scrub_interval_s else math.inf
+            )
             await trio.sleep(_FOUNDING_S)
-            until = _FOUNDING_S + cluster.profile.faults_s
-            with trio.move_on_at(until + cluster.profile.recovery_s) as waiting:
+            with trio.move_on_at(until + profile.recovery_s) as waiting:
                 async with trio.open_nursery() as actors:
-                    for actor in (Users(cluster), nemesis, Administrator(cluster)):
+                    for actor in (HealingUsers(cluster), nemesis, Administrator(cluster)):
                         actors.start_soon(actor.run, until)
-                if cluster.profile.loses_member:
+                if profile.loses_member:
                     await Administrator(cluster).lose_member()
             journal.check(
                 not waiting.cancelled_caught, "progress", "a request or a procedure does not end"
             )
+            await _last_outage(cluster, nemesis)
             journal.note("run", "has no more faults")
-            await _await_rest(cluster)
+            await _await(cluster, partial(final_checks.check_all, cluster))
             journal.note("run", "ends")
             journal.scope.cancel()
 
 
-async def _await_rest(cluster: Cluster) -> None:
+async def _last_outage(cluster: Cluster, nemesis: Nemesis) -> None:
+    """Keep one fault until the members have done what they can in spite of it."""
+    machines = cluster.machines
+    if cluster.profile.last_outage == "kubos":
+        cluster.journal.note("Kubos", "stay cut off")
+        cluster.connect_kubos([])
+        await nemesis.damage_two_copies(cluster.any_python(), 0)
+        sources = [machine for machine in machines if machine.can_verify]
+        await _await(cluster, partial(final_checks.check_healed, cluster, sources))
+        cluster.connect_kubos(machines)
+    elif cluster.profile.last_outage == "member" and len(machines) > 2:
+        dead = cluster.rng.choice(machines)
+        cluster.journal.note(dead, "stays dead")
+        dead.crash(math.inf)
+        dead.kubo.is_up = False
+        running = [machine for machine in machines if machine is not dead]
+        await _await(cluster, partial(final_checks.check_repaired, cluster, running))
+        dead.kubo.restart()
+        dead.down_until, dead.kubo.is_up = 0, True
+
+
+async def _await(cluster: Cluster, check: Callable[[], Awaitable[None]]) -> None:
     deadline = trio.current_time() + cluster.profile.recovery_s
     while True:
         await trio.sleep(_CHECK_EVERY_S)
         try:
-            return await final_checks.check_all(cluster)
+            return await check()
         except Violation as violation:
             if trio.current_time() > deadline:
                 cluster.journal.fail(violation.checker, violation.message)

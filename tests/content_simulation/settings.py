@@ -25,6 +25,8 @@ def config_of(profile: Profile, path: Path) -> NodeConfig:
     for key, value in cluster.items():
         service.set(("cluster",), key, value)
     service.set(("ipfs_connector", "ipfshttp"), "pin_timeout", "20s")
+    service.set(("consensus", "raft_node"), "scrub_interval", f"{profile.scrub_interval_s}s")
+    service.set(("consensus", "raft_node"), "repair_after", f"{profile.repair_after_s}s")
     service.write()
     config = load_config(folder, {})
     raft = replace(

@@ -7,6 +7,7 @@ import json
 import trio
 
 from pinstate.cid import parse_cid
+from pinstate.pin import Pin
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.pinset import describe
@@ -31,6 +32,13 @@ async def repair(cluster: Cluster) -> None:
 
 
 async def _run_rounds(cluster: Cluster, path: str, leaving: Machine | None) -> bool:
+    first_at, damage = trio.current_time(), cluster.damage
+
+    def has_verified(machine: Machine, pin: Pin) -> bool:
+        """Only the pins that a drain has moved need a verification."""
+        moved_at = cluster.pinset.move_began_at(pin.cid, leaving.peer.multihash) if leaving else 0
+        return moved_at < first_at or damage.passes(machine, pin, first_at)
+
     for _ in range(_ROUNDS):
         began_at = trio.current_time()
         reply = await cluster.any_python().request(f"POST {path}")
@@ -43,7 +51,7 @@ async def _run_rounds(cluster: Cluster, path: str, leaving: Machine | None) -> b
                     holders = [
                         m
                         for m in cluster.copies.holders_since(pin.cid, began_at)
-                        if m is not leaving
+                        if m is not leaving and has_verified(m, pin)
                     ]
                     cluster.journal.check(
                         len(holders) >= max(1, pin.replication_factor_min),

@@ -11,11 +11,12 @@ import trio
 
 from node.ipfs.car import Block
 from pinstate.cid import cid_text, parse_cid
+from pinstate.pin import Pin
 from pinstate.pin_json import time_text
 from tests.content_simulation.asgi import Reply
-from tests.content_simulation.blocks import ADD_OPTIONS, multipart, split
+from tests.content_simulation.blocks import ADD_OPTIONS, multipart
 from tests.content_simulation.cluster import Cluster
-from tests.content_simulation.journal import FILES
+from tests.content_simulation.journal import BLOCKS, FILES
 from tests.content_simulation.kubo import KuboPin
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.pinset import Write
@@ -83,7 +84,7 @@ class Users:
         machine = self._cluster.any_python()
         async with trio.open_nursery() as nursery:
             for cid in self._rng.sample(self._cids, min(5, len(self._cids))):
-                blocks = split(FILES[cid])[1]
+                blocks = BLOCKS[cid]
                 for each in self._cluster.machines:
                     each.kubo.add_blocks(self._rng.choice([*[blocks] * 6, {cid: blocks[cid]}, {}]))
                 nursery.start_soon(self._pin, cid, None, machine)
@@ -137,7 +138,7 @@ class Users:
     async def upload_car(self) -> None:
         """Upload a file as one CAR or as two. Some users forget the first of the two."""
         cid, machine = self._rng.choice(self._cids), self._cluster.any_python()
-        blocks = [Block(*item) for item in split(FILES[cid])[1].items()]
+        blocks = [Block(*item) for item in BLOCKS[cid].items()]
         self._rng.shuffle(blocks)
         first = self._rng.choice([0, self._rng.randrange(len(blocks))])
         if first and self._rng.random() < 0.8:
@@ -178,7 +179,13 @@ class Users:
         if reply.status == 200 and any(line.get("cid") == cid_text(cid) for line in reply.objects):
             self._journal.events["upload succeeds"] += 1
             self._cluster.copies.promised[cid] = write.name
-            holders = self._cluster.copies.holders_since(cid, write.began_at)
+            # A pin that is older than the upload may have lost blocks, so it needs a verification.
+            holders = [
+                m
+                for m in self._cluster.copies.holders_since(cid, write.began_at)
+                if m.pinned_at[cid] > write.began_at
+                or self._cluster.damage.passes(m, Pin(cid=cid), write.began_at)
+            ]
             needed = max(1, options["replication-min"])
             if options["replication-min"] == -1 and not self._cluster.is_disturbed:
                 needed = 2
@@ -218,7 +225,7 @@ class Users:
         # A store cannot tell a second pin of a CID from the first.
         if is_quiet and not (machine.has_store and self._pinset.was_requested(cid)):
             self._journal.note(machine, "gets an operator's pin", cid_text(cid))
-            kubo.add_blocks(split(FILES[cid])[1])
+            kubo.add_blocks(BLOCKS[cid])
             kubo.pins[cid] = KuboPin("recursive", self._rng.choice(["", "mine"]))
             self._cluster.copies.operator_pins.add((machine, cid))
 
@@ -229,7 +236,7 @@ class Users:
         """Return a file. Most are on one Kubo until its next garbage collection."""
         cid = self._rng.choice(self._cids)
         if self._rng.random() < 0.9:
-            self._rng.choice(self._cluster.machines).kubo.add_blocks(split(FILES[cid])[1])
+            self._rng.choice(self._cluster.machines).kubo.add_blocks(BLOCKS[cid])
         return cid
 
     def _options(self, write: Write) -> dict[str, object]:
@@ -241,7 +248,7 @@ class Users:
 
     async def _pin(
         self, cid: bytes, more: dict[str, str] | None = None, machine: Machine | None = None
-    ) -> None:
+    ) -> Reply:
         write = self._pinset.expect(cid)
         options = self._options(write) | (more or {})
         if self._rng.random() < 0.05:
@@ -254,6 +261,7 @@ class Users:
                 "responses are true",
                 f"{write.name} got {reply}",
             )
+        return reply
 
     async def _send(
         self, write: Write, machine: Machine, line: str, body: bytes = b"", api: str = "rest"

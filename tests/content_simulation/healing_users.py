@@ -1,0 +1,95 @@
+"""The requests that verify copies, or that could destroy content which has no copy yet."""
+
+from __future__ import annotations
+
+import json
+
+import trio
+
+from pinstate.cid import cid_text, parse_cid
+from tests.content_simulation.copies import EVIDENCE_S, is_allocated
+from tests.content_simulation.journal import BLOCKS
+from tests.content_simulation.pinset import describe
+from tests.content_simulation.users import Users
+
+_PATIENCE_S = 2
+"""A slower request may have stopped waiting for Kubo."""
+
+
+class HealingUsers(Users):
+    async def pin_own_content(self) -> None:
+        """Add a new file to the Kubo of a member without a pin, and ask that member to pin it."""
+        new = [cid for cid in self._cids if not self._pinset.was_requested(cid)]
+        cid, machine = self._rng.choice(new or self._cids), self._cluster.any_python()
+        kubo, began_at = machine.kubo, trio.current_time()
+        kubo.add_blocks(BLOCKS[cid])
+        starts = kubo.starts
+        reply = await self._pin(cid, None, machine)
+        pin = self._pinset.state.get(cid)
+        is_quick = trio.current_time() < began_at + _PATIENCE_S
+        is_calm = kubo.is_up and kubo.starts == starts and not kubo.unreadable
+        is_alone = self._pinset.request_count(cid) == 1 and not machine.has_store
+        if not (pin and reply.is_success and is_quick and is_calm and is_alone):
+            return
+        if not is_allocated(machine, pin) and self._cluster.damage.has_kept(machine, pin, began_at):
+            self._journal.events["keeps content"] += 1
+            self._journal.check(
+                self._cluster.copies.holders_since(cid, began_at),
+                "content stays until it is stored",
+                f"{machine} has {describe(pin)} without a pin",
+            )
+
+    async def update(self) -> None:
+        """Pin a file as a new version of a pin with which it shares a block."""
+        old = self._pinned_cid()
+        cid = self._rng.choice([c for c in self._cids if BLOCKS[c].keys() & BLOCKS[old].keys()])
+        self._rng.choice(self._cluster.machines).kubo.add_blocks(BLOCKS[cid])
+        await self._pin(cid, {"pin-update": cid_text(old)})
+
+    async def collect_garbage(self) -> None:
+        collections = self._cluster.copies.collections
+        if not collections:
+            collections.append(trio.current_time())
+            query = self._rng.choice(["", "", "?local=true"])
+            if (await self._cluster.any_python().request(f"POST /ipfs/gc{query}")).is_unknown:
+                await trio.sleep(EVIDENCE_S)
+            collections.clear()
+
+    async def recover(self) -> None:
+        line, began_at = f"POST /pins/{cid_text(self._pinned_cid())}/recover", trio.current_time()
+        self._check_statuses(await self._cluster.any_python().request(line), began_at)
+
+    async def verify(self) -> None:
+        """Have the holders verify one pin or all. GET is a dry run."""
+        cluster, began_at = self._cluster, trio.current_time()
+        named = self._rng.choice([[], [self._pinned_cid()], [self._pinned_cid()]])
+        body = json.dumps({"cids": list(map(cid_text, named))}).encode() if named else b""
+        line = f"{self._rng.choice(['GET', 'POST', 'POST'])} /raft/verify"
+        reply = await cluster.any_python().request(line, body)
+        if not (reply.is_success and reply.objects[-1].get("is_complete")):
+            return
+        self._journal.events["verifies"] += 1
+        machines = {str(machine.peer): machine for machine in cluster.machines}
+        for result in (line for line in reply.objects if "cid" in line):
+            for copy in result["copies"]:
+                if copy["condition"] in {"damaged", "healed"}:
+                    self._journal.check(
+                        cluster.damage.was_harmed(machines[copy["peer"]], parse_cid(result["cid"])),
+                        "responses are true",
+                        f"no fault explains {result}",
+                    )
+        whole = [
+            machine
+            for cid in named or self._cids
+            for machine in cluster.copies.holders_since(cid, began_at)
+            if any(
+                pin and cluster.damage.was_whole(machine, pin, began_at)
+                for pin in self._pinset.versions(cid, began_at - EVIDENCE_S)
+            )
+        ]
+        counts = reply.objects[-1]
+        self._journal.check(
+            counts["whole"] + counts["healed"] <= len(whole),
+            "responses are true",
+            f"a verification of {body.decode() or 'all pins'} found {counts}, but only {whole} were whole",
+        )
