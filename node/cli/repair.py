@@ -21,8 +21,9 @@ def repair_command(
     """Give more holders to pins that have fewer copies than their replication factor.
 
     Run this after a restore, after a member was lost, and after members were added. A holder that
-    lacks the content is asked to fetch it. It is replaced if it does not answer, is full, or was
-    removed. If there are too few members, a pin gets as many holders as possible.
+    lacks the content is asked to fetch it. It is replaced if it does not answer, is full, was
+    removed, or cannot heal a damaged copy. If there are too few members, a pin gets as many holders as
+    possible. Copies that share a group are spread over the groups that have room.
 
     Exit code 1 if a pin cannot get its minimum number of holders. Only with --wait does exit code 0
     mean that the content is stored.

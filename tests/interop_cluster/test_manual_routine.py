@@ -10,7 +10,7 @@ import httpx
 import pytest
 
 from keys.cluster_secret import ClusterSecret
-from tests.interop_cluster.cluster import ADDRESS, Cluster, open_cluster, pinning
+from tests.interop_cluster.cluster import ADDRESS, Cluster, Member, open_cluster, pinning
 from tests.interop_cluster.manual import (
     PATIENT,
     empty_ipfs,
@@ -82,6 +82,29 @@ def test_emptied_ipfs_daemon_gets_its_content_back(cluster: Cluster) -> None:
         cluster.wait_until(lambda: second.holds(recovered), "the content is fetched again")
         repair(first)
         assert second.holds(repaired)
+
+
+def _restart_with_repair_after(member: Member, duration: str) -> None:
+    stop(member)
+    with member.daemon.settings() as service:
+        service["consensus"].setdefault("raft_node", {})["repair_after"] = duration
+    start(member)
+
+
+@follows("Automatic repair")
+def test_copy_of_a_stopped_member_is_restored_without_a_command(cluster: Cluster) -> None:
+    first, second, down = cluster.members
+    with sole_copies(cluster) as files:
+        only_on_down = list(files.texts)[-1]
+        cid = files.add(first, down)
+        stop(down)
+        _restart_with_repair_after(second, "1s")
+
+        cluster.wait_until(lambda: second.holds(cid), "another member stores the file")
+        assert [down.peer_id] == stored_pin(first, only_on_down)["allocations"]
+        start(down)
+        _restart_with_repair_after(second, "10m")
+        cluster.wait_until(lambda: not down.holds(cid), "the surplus copy is given up")
 
 
 @follows(
