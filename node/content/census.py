@@ -172,7 +172,9 @@ class Census:
         return counts
 
     async def _gone_holders(self, missing: MissingCopies) -> set[bytes]:
-        """Return the holders that were removed, or that have no IPFS daemon."""
+        """Return the holders that were removed, or that have no IPFS daemon. Only the repair needs them."""
+        if self._repair_after_s in {None, NEVER_S}:
+            return set()
         storing = {peer for peer, bit in missing.bits.items() if not bit & missing.without_ipfs}
         return await self._consensus.index.allocated_peers() - storing
 

@@ -10,8 +10,7 @@ holders and retries fetches. :meth:`Reconciler.finish` ends moves and replacemen
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -20,7 +19,7 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.content.copies import needed_to_be_safe
-from node.content.holders import Holders, Inquiry
+from node.content.holders import Holders
 from node.content.known_copies import KnownCopies
 from node.content.member_trackers import MemberTrackers
 from node.content.moves import Moves
@@ -92,17 +91,19 @@ class Reconciler:
             for member, info in known.lacks(each.old).items()
             if info.status & retried and (member in each.holders or each.old.is_everywhere)
         ]
+        waiting, unable = iter(fetches), known.inquiry.failed | known.inquiry.without_ipfs
 
-        async def recover(waiting: Iterator[tuple[bytes, bytes]], inquiry: Inquiry) -> None:
+        async def recover() -> None:
             for member, cid in waiting:
-                if member not in inquiry.failed and member not in inquiry.without_ipfs:
-                    with suppress(*CALL_FAILED):
+                try:
+                    if member not in unable:
                         await self._trackers.recover(PeerID(member), cid)
+                except CALL_FAILED:
+                    unable.add(member)
 
         async with trio.open_nursery() as nursery:
-            shared = iter(fetches)
             for _ in fetches[: limits.MAX_CONCURRENT_STATUSES]:
-                nursery.start_soon(recover, shared, known.inquiry)
+                nursery.start_soon(recover)
 
     async def finish(
         self, pins: Sequence[Pin], state: PinState, began: Mapping[bytes, float]
