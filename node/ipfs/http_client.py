@@ -113,6 +113,18 @@ class HTTPClient:
             await exchange.send(b"".join(heads))
             return await exchange.errors()
 
+    async def read_each(
+        self, command: str, queries: Sequence[Query], *, timeout_s: float, max_bytes: int
+    ) -> list[bytes | None]:
+        """As :meth:`post_each`, but return the raw data of each answer, or None after an error.
+
+        When more than ``max_bytes`` have arrived, the unfinished commands are cancelled and left out.
+        """
+        heads = (self._head(command, query, {"Content-Length": "0"}) for query in queries)
+        async with self._exchange(timeout_s, len(queries)) as exchange:
+            await exchange.send(b"".join(heads))
+            return await exchange.bodies(max_bytes)
+
     async def upload(
         self,
         command: str,
@@ -182,6 +194,7 @@ class Exchange:
         self._parser = HttpResponseParser(self)
         self._unparsed = bytearray()
         self._body = bytearray()
+        self._bodies: list[bytes | None] | None = None
         self._keep_bytes = sys.maxsize
         self._status = 0
         self._keeps_alive = True
@@ -257,19 +270,35 @@ class Exchange:
                 return self._errors
             await self._receive()
 
+    async def bodies(self, max_bytes: int) -> list[bytes | None]:
+        """Return the body of each response that ends within about ``max_bytes``; None for a failed one."""
+        bodies: list[bytes | None] = []
+        self._bodies = bodies
+        try:
+            while True:
+                max_bytes -= len(self._unparsed)
+                self._parse()
+                if self._is_complete or max_bytes < 0:
+                    return bodies
+                await self._receive(_LONG_READ_BYTES)
+        finally:
+            self._bodies, self._body = None, bytearray()  # This object is freed late.
+
     async def read(self, keep_bytes: int | None = None) -> bytes:
         """Return the body of the response, which need not be JSON, or its first ``keep_bytes``."""
         if keep_bytes is not None:
             self._keep_bytes = keep_bytes
-        while True:
-            self._parse()
-            self._check()
-            if self._is_complete:
-                # The parser and this object refer to each other, so they are freed late.
-                body, self._body = self._body, bytearray()
-                return bytes(body[:-1])  # on_message_complete appended a line end.
-            is_long = len(self._body) > _READ_BYTES
-            await self._receive(_LONG_READ_BYTES if is_long else _READ_BYTES)
+        try:
+            while True:
+                self._parse()
+                self._check()
+                if self._is_complete:
+                    return bytes(self._body[:-1])  # on_message_complete appended a line end.
+                is_long = len(self._body) > _READ_BYTES
+                await self._receive(_LONG_READ_BYTES if is_long else _READ_BYTES)
+        finally:
+            # The parser and this object refer to each other, so they are freed late.
+            self._body = bytearray()
 
     async def _receive(self, most_bytes: int = _READ_BYTES) -> None:
         with _reported(), trio.fail_after(self._timeout_s):
@@ -324,6 +353,8 @@ class Exchange:
         self._errors.append(
             self._stream_error if is_ok else _error_message(self._status, self._body)
         )
+        if self._bodies is not None:
+            self._bodies.append(None if self._errors[-1] else bytes(self._body[:-1]))
         self._is_complete = len(self._errors) >= self._requests
         if not self._is_complete:
             self._body, self._stream_error = bytearray(), ""

@@ -31,6 +31,8 @@ _HASH_NAMES: Final[Mapping[int, str]] = {
 }  # fmt: skip
 """By multihash code. The daemon computes the hashes of other functions."""
 _IDENTITY: Final = 0x00
+_SMALL_DAGS_BYTES: Final = 2 * 1024 * 1024
+"""Of all exports in one :meth:`IntegrityCommands.whole_among`."""
 _WRONG_HASH: Final = "block in storage has different hash than requested"
 _FAILED_LINK: Final = re.compile(r'could not load link "(\w+)"')
 # The later alternatives are the errors of a block that `ipfs add --nocopy` left in a file.
@@ -95,6 +97,22 @@ class IntegrityCommands(BlockCommands):
         if fault := await self._first_fault([root]):
             return fault
         raise IPFSError("the IPFS daemon's export does not begin with the root block")
+
+    async def whole_among(self, roots: Sequence[bytes]) -> set[bytes]:
+        """Return those of ``roots`` that are small and whole. Use :meth:`find_fault` for the others.
+
+        All exports are requested at once, which saves most of this peer's time for a small one.
+        """
+        queries = [{"arg": text, "offline": "true"} for text in cid_texts(roots)]
+        cars = await self._http.read_each(
+            "dag/export", queries, timeout_s=self._request_timeout_s, max_bytes=_SMALL_DAGS_BYTES
+        )
+        whole = set()
+        for root, car in zip(roots, cars, strict=False):
+            data = _first_block(car, root) if car else None
+            if data is not None and await self.is_intact(root, data):
+                whole.add(root)
+        return whole
 
     async def _first_fault(self, cids: Sequence[bytes]) -> Fault | None:
         for cid in cids:

@@ -35,12 +35,14 @@ _SMALL_S: Final = 1.0
 _MAX_JOBS: Final = 16_384
 """Verifications that wait or run. A caller gets PENDING for further ones, and asks again."""
 _MAX_RESULTS: Final = 16_384
-_ASKED_AT_ONCE: Final = 128
-"""CIDs in one question about their pins."""
+_GROUP_PINS: Final = 32
+"""Pins that are first tried together."""
+_GROUP_S: Final = 2.0
 _FAILURE_KEPT_S: Final = 1.0
 """How long NOT_CHECKED is repeated after a caller got it. A later caller causes a new attempt."""
 _SHARED_S: Final = 10.0
 """New damage voids the results that are older than this. Callers have yet to collect the others."""
+_WHOLE: Final = Verification(Finding.WHOLE)
 _NO_PIN: Final = "the IPFS daemon has no pin of it"
 
 
@@ -173,22 +175,38 @@ class Verifier:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._begin_small, nursery)
             nursery.start_soon(self._begin_large, nursery)
-            while True:
-                jobs = await self._new.take(_ASKED_AT_ONCE)
-                await self._ask_about_pins([job for job in jobs if self.is_recursive(job.cid)])
-                for job in jobs:
-                    self._small.put(job)
+            for _ in range(_SMALL_AT_ONCE):
+                nursery.start_soon(self._run_groups)
 
-    async def _ask_about_pins(self, jobs: Sequence[_Job]) -> None:
-        """Spare each of ``jobs`` a question of its own, which would double the time of a small pin."""
-        if len(jobs) > 1 and not self._ipfs.is_store:
-            are_pinned = False
+    async def _run_groups(self) -> None:
+        while True:
+            jobs = await self._new.take(_GROUP_PINS)
+            group = [job for job in jobs if self.is_recursive(job.cid)]
+            whole: set[bytes] = set()
+            if len(group) > 1 and not self._ipfs.is_store:
+                with suppress(IPFSError, StorageError), trio.move_on_after(_GROUP_S):
+                    whole = await self._verify_group(group)
             for job in jobs:
-                job.is_pinned = True  # ``forget`` resets this.
-            with suppress(IPFSError), short_question():
-                are_pinned = await self._ipfs.are_pinned([job.cid for job in jobs])
-            for job in jobs:
-                job.is_pinned &= are_pinned
+                if job.cid in whole and not job.is_void:
+                    self._end(job, Result(job.began_at, is_recursive=True, verification=_WHOLE))
+                else:
+                    self._small.put(self._renewed(job))
+
+    async def _verify_group(self, jobs: Sequence[_Job]) -> set[bytes]:
+        """Return the CIDs that are small and whole, and have no mark that must be removed."""
+        cids, now = [job.cid for job in jobs], trio.current_time()
+        for job in jobs:
+            job.began_at = now
+        if not await self._ipfs.are_pinned(cids):
+            return set()
+        for job in jobs:
+            job.is_pinned = not job.is_void
+        return await self._ipfs.whole_among(cids) - self._damage.among(cids).keys()
+
+    def _renewed(self, old: _Job) -> _Job:
+        """Replace a job that must begin again."""
+        job = self._jobs[old.cid] = _Job(old.cid, old.heals, old.is_pinned)
+        return job
 
     async def _begin_small(self, nursery: trio.Nursery) -> None:
         async def work() -> None:
@@ -234,11 +252,14 @@ class Verifier:
                 kind = IPFSUnavailable if isinstance(error, IPFSUnavailable) else IPFSError
                 result.error = kind(str(error))  # Without its frames, which hold blocks.
         ended.set()
-        result.ended_at = trio.current_time()
         if job.scope.cancelled_caught and not job.is_void:  # It found no place of a large one.
-            job = self._jobs[cid] = _Job(cid, job.heals)
-            self._large.put(job)
-            return
+            job.is_pinned = False
+            self._large.put(self._renewed(job))
+        else:
+            self._end(job, result)
+
+    def _end(self, job: _Job, result: Result) -> None:
+        cid, result.ended_at = job.cid, trio.current_time()
         del self._jobs[cid]
         if not job.is_void:
             self._drop_result(cid)

@@ -83,6 +83,23 @@ class KuboClient:
                 errors.append("")
         return errors
 
+    async def read_each(
+        self, command: str, queries: Sequence[Query], *, timeout_s: float, max_bytes: int
+    ) -> list[bytes | None]:
+        bodies: list[bytes | None] = []
+        for query in queries:
+            try:
+                body = await self.read(command, query, timeout_s=timeout_s)
+            except IPFSUnavailable:
+                raise
+            except IPFSError:
+                bodies.append(None)
+                continue
+            if (max_bytes := max_bytes - len(body)) < 0:
+                break
+            bodies.append(body)
+        return bodies
+
     async def upload(
         self, command: str, query: Query, body: AsyncIterable[bytes], _: str, *, timeout_s: float
     ) -> Answers:

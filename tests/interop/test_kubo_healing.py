@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
+from secrets import token_hex
 
 import pytest
 
@@ -130,6 +131,19 @@ async def test_only_a_missing_block_or_a_wrong_hash_is_a_fault(kubos) -> None:
             assert None is await daemon.find_fault(parse_cid(root), is_recursive=False)
         finally:
             leaf.unlink()
+
+
+async def test_exports_that_are_requested_together_confirm_only_small_whole_pins(kubos) -> None:
+    texts = ["first", "missing leaf", "empty root", "second", token_hex(2_000_000), "after it"]
+    roots = [
+        kubos[0].add(text, chunker=f"size-{4 if len(text) < 20 else 99_999}") for text in texts
+    ]
+    file_of(kubos[0], kubos[0].run("refs", roots[1]).split()[0]).unlink()
+    file_of(kubos[0], roots[2]).write_bytes(b"")
+    async with connected(kubos[0]) as daemon:
+        whole = await daemon.whole_among([DENIED, *map(parse_cid, roots)])
+    file_of(kubos[0], roots[2]).unlink()
+    assert {parse_cid(roots[0]), parse_cid(roots[3])} == whole
 
 
 async def test_changed_file_of_the_filestore_needs_another_holder(kubos, tmp_path) -> None:

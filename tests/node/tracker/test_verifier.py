@@ -134,6 +134,19 @@ async def test_large_copies_delay_no_small_one(tmp_path, autojump_clock) -> None
         assert {Finding.WHOLE} == {verification.finding for verification in found.values()}
 
 
+async def test_batch_gets_a_result_for_each_of_its_pins(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path, *map(pin, "abcd")) as peer:
+        await peer.until_pinned(*"abcd")
+        await peer.until_idle()
+        peer.ipfs.torn.add(cid("b"))
+        peer.ipfs.missing.add(cid("c"))
+        for names, expected in (("abcd", "WDDW"), ("axd", "WNW")):
+            await trio.sleep(1)
+            cids = [cid(name) for name in names]
+            found = await peer.tracker.verify(cids, max_age_s=0, wait_s=60, heals=False)
+            assert expected == "".join(found[each].finding.name[0] for each in cids)
+
+
 async def test_direct_pin_is_verified_by_its_root_alone(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, pin("a", max_depth=0, mode=PinMode.DIRECT)) as peer:
         await peer.until_pinned("a")
