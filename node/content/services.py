@@ -10,11 +10,11 @@ import trio
 
 from keys.peer_id import PeerID
 from node.errors import IPFSUnavailable
-from node.ipfs.daemon import IPFSDaemon, RemovedBlock
-from node.ipfs.repo_info import PeerGarbage, encode_garbage, encode_repo_stat
+from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.repo_info import encode_repo_stat
 from node.peers.directory import Directory
 from node.rpc.iteration import closing
-from node.rpc.limits import MAX_LISTED_GARBAGE, SERVED_S
+from node.rpc.limits import SERVED_S
 from node.rpc.methods import (
     BLOCK_STREAM,
     CLUSTER_ID_STREAM,
@@ -24,7 +24,6 @@ from node.rpc.methods import (
     PIN_TRACKER_STATUS_ALL,
     RECOVER_ALL_LOCAL,
     RECOVER_LOCAL,
-    REPO_GC_LOCAL,
     REPO_STAT,
     SWARM_PEERS,
 )
@@ -37,8 +36,6 @@ from node.tracker.pin_info import encode_pin_info
 from pinstate import go_msgpack
 from pinstate.cid import check_cid_bytes
 
-UNLISTED: Final = " more blocks are not listed"
-"""The suffix of the last item in a truncated list of removed blocks. That item does not report a failure."""
 _PUT_BLOCKS: Final = 64
 _PUT_BYTES: Final = 64 * 1024
 """Received blocks are buffered up to ``_PUT_BLOCKS`` blocks or this size, and then stored together."""
@@ -63,13 +60,12 @@ class ContentServices:
         }
 
     def streams(self) -> dict[str, StreamingMethod]:
-        """Return the streaming methods, and one that may take minutes."""
+        """Return the streaming methods."""
         return {
             str(CLUSTER_ID_STREAM): self._id_stream,
             str(CLUSTER_PEERS): self._peers,
             str(PIN_TRACKER_STATUS_ALL): self._status_all,
             str(RECOVER_ALL_LOCAL): self._recover_all,
-            str(REPO_GC_LOCAL): self._collect_garbage,
             str(BLOCK_STREAM): self._put_blocks,
         }
 
@@ -115,17 +111,6 @@ class ContentServices:
             async for status in statuses:
                 yield encode_pin_info(status)
 
-    async def _collect_garbage(
-        self, _caller: PeerID, arguments: AsyncIterator[bytes]
-    ) -> AsyncIterator[bytes]:
-        # Take the argument first: until then, the server does not notice that the caller disconnects.
-        await anext(arguments, None)
-        own = await self._directory.describe_self()
-        removed = await removed_blocks(self._ipfs)
-        yield encode_garbage(
-            PeerGarbage(peer=PeerID.parse(own.id), peername=own.peername, removed=removed)
-        )
-
     async def _put_blocks(
         self, _caller: PeerID, arguments: AsyncIterator[bytes]
     ) -> AsyncIterator[bytes]:
@@ -156,25 +141,6 @@ async def _batches_of_blocks(
             batch, size_bytes = [], 0
     if batch:
         yield batch
-
-
-async def removed_blocks(ipfs: IPFSDaemon) -> list[RemovedBlock]:
-    """Collect the garbage of ``ipfs``, and return at most ``MAX_LISTED_GARBAGE`` removed blocks.
-
-    If there are more, the last item has no CID, and says how many.
-    """
-    listed: list[RemovedBlock] = []
-    unlisted = 0
-    blocks = ipfs.collect_garbage()
-    async with closing(blocks):
-        async for block in blocks:
-            if len(listed) < MAX_LISTED_GARBAGE:
-                listed.append(block)
-            else:
-                unlisted += 1
-    if unlisted:
-        listed.append(RemovedBlock(cid=b"", error=f"{unlisted}{UNLISTED}"))
-    return listed
 
 
 def in_time(serve: Callable[[bytes], Awaitable[bytes]]) -> Method:

@@ -61,11 +61,17 @@ class FakeContent:
         for block in self.removed:
             yield block
 
+    async def absent_among(self, cids: list[bytes]) -> set[bytes]:
+        return set(cids) - {cid for cid, _ in self.blocks}
+
     async def swarm_peers(self) -> list[PeerID]:
         return self.ipfs_peers
 
     async def put_blocks(self, blocks: list[tuple[bytes, bytes]]) -> None:
         self.blocks += blocks
+
+    def latest(self, peer: PeerID) -> PeerDescription:
+        return PeerDescription(id=str(peer))
 
     async def describe_self(self) -> PeerDescription:
         return self.descriptions[0]

@@ -6,6 +6,7 @@ import json
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgpack
 import pytest
@@ -13,7 +14,7 @@ import trio
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.content.services import removed_blocks
+from node.content.garbage import REPO_GC_UNLESS, GarbageCollection, _Risks, removed_blocks
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
 from node.ipfs.repo_info import decode_garbage, decode_repo_stat
@@ -21,7 +22,7 @@ from node.rpc.client import CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import PIN_TRACKER_STATUS, PIN_TRACKER_STATUS_ALL, REPO_GC_LOCAL
 from node.rpc.peer_description import PeerDescription, decode_description
 from node.rpc.server import RpcServer
-from node.rpc.wire import PROTOCOL_ID, ObjectReader, encode_bytes
+from node.rpc.wire import PROTOCOL_ID, ObjectReader, encode_bytes, encode_object
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
 from pinstate.cid import raw_sha256_cid
@@ -73,12 +74,22 @@ def _content_of(method: str, replies: list[bytes]) -> FakeContent:
             return FakeContent(statuses=list(map(decode_pin_info, replies)))
 
 
+class _CollectionWithoutPins(GarbageCollection):
+    async def _prepare(self, **_: bool) -> _Risks:
+        return _Risks()
+
+
+def _streams(content: FakeContent) -> dict[str, object]:
+    consensus = SimpleNamespace(peer_id=PeerID.parse(content.descriptions[0].id))
+    collection = _CollectionWithoutPins(consensus, content, None, content, None)
+    return content.services().streams() | collection.streams()
+
+
 def _server(content: FakeContent) -> RpcServer:
-    services = content.services()
-    return RpcServer(services.methods(), streams=services.streams())
+    return RpcServer(content.services().methods(), streams=_streams(content))
 
 
-SERVED = {*FakeContent().services().methods(), *FakeContent().services().streams()}
+SERVED = {*FakeContent().services().methods(), *_streams(FakeContent())}
 CAPTURES = [
     pytest.param(*capture, id=f"{number}-{capture[0]}")
     for number, capture in enumerate(_captures())
@@ -211,8 +222,28 @@ async def test_list_of_removed_blocks_says_how_many_are_missing(monkeypatch) -> 
             for _ in range(5):
                 yield RemovedBlock(cid=CID)
 
-    monkeypatch.setattr("node.content.services.MAX_LISTED_GARBAGE", 3)
+    monkeypatch.setattr("node.content.garbage.MAX_LISTED_GARBAGE", 3)
     *listed, last = await removed_blocks(Daemon())  # type: ignore[arg-type]
 
     assert [RemovedBlock(cid=CID)] * 3 == listed
     assert RemovedBlock(cid=b"", error="2 more blocks are not listed") == last
+
+
+@pytest.mark.parametrize("argument", [None, {}, [7], [b"abc"]])
+async def test_malformed_condition_of_a_garbage_collection_is_refused(
+    client: RpcClient, failing: Failing, argument: object
+) -> None:
+    with pytest.raises(RemoteError, match="list of CIDs"):
+        await client.call(SERVER, REPO_GC_UNLESS, encode_object(argument), timeout_s=5)
+
+    assert not failing.ended.is_set()
+
+
+async def test_aborted_garbage_collection_names_the_block() -> None:
+    class Daemon:
+        async def collect_garbage(self) -> AsyncIterator[RemovedBlock]:
+            yield RemovedBlock(error="could not retrieve links for QmA")
+            raise IPFSError("encountered errors during gc run")
+
+    with pytest.raises(IPFSError, match="gc run: could not retrieve links for QmA"):
+        await removed_blocks(Daemon())  # type: ignore[arg-type]
