@@ -42,6 +42,22 @@ def test_wait_ends_when_all_members_hold_the_content(cluster: Cluster) -> None:
     assert 3 * [[member.name for member in cluster.members]] == held
 
 
+@pytest.mark.parametrize(("asked", "holder"), [(0, 2), (2, 0)], ids=["python", "go"])
+def test_garbage_collection_restores_a_lost_pin_of_the_other_language_first(
+    cluster: Cluster, asked: int, holder: int
+) -> None:
+    member, text = cluster.members[holder], f"lost by member {holder}"
+    cid, rubbish = member.kubo.add(text), member.kubo.add(f"rubbish of member {holder}")
+    options = ["--replication", "1", "--allocations", member.peer_id]
+    assert 0 == member.ctl("pin", "add", "--wait", *options, cid).returncode
+    member.kubo.run("pin", "rm", cid)
+
+    collected = cluster.members[asked].ctl("ipfs", "gc")
+
+    assert "ERROR" not in collected.stdout
+    assert (text, None) == (member.kubo.read(cid), member.kubo.read(rubbish))
+
+
 def test_content_is_fetched_after_the_daemon_that_it_was_added_to_is_gone(cluster: Cluster) -> None:
     """Only our peer is to hold it."""
     ours, other, first = cluster.members
