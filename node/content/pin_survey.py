@@ -17,7 +17,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.copies import is_holder as is_holder  # noqa: PLC0414
+from node.content.copies import is_holder
 from node.content.orphans import Orphans
 from node.content.status_table import Reports, StatusTable
 from node.errors import IPFSError

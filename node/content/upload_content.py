@@ -7,7 +7,7 @@ show that the daemon can read the content.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from node.errors import IPFSError, IPFSUnavailable
@@ -23,6 +23,8 @@ BATCH_BYTES: Final = 2 * 1024 * 1024
 BATCH_BLOCKS: Final = 64
 """A batch of blocks ends when it reaches one of these sizes. A holder acknowledges each batch, and only
 one for each holder is in memory. Content that does not fill a batch is small."""
+MAX_REMOVED_BLOCKS: Final = 65_536
+"""Altered blocks that one failed upload removes."""
 
 
 class BlockSource(Protocol):
@@ -48,7 +50,9 @@ class MissingBlocks(IPFSError):
 class AlteredBlock(IPFSError):
     """This peer's IPFS daemon has wrong data for a block of the content."""
 
-    def __init__(self, cid: bytes, advice: str = "upload to another member") -> None:
+    def __init__(
+        self, cid: bytes, advice: str = "upload to another member, or unpin it first"
+    ) -> None:
         self.cid = cid
         super().__init__(
             f"this peer's IPFS daemon had a damaged copy of block {cid_text(cid)}; {advice}"
@@ -111,6 +115,30 @@ class UploadContent:
         if fault and fault.flaw is Flaw.ALTERED:
             self.altered = fault.cid
             raise AlteredBlock(fault.cid)
+
+    async def remove_altered(self) -> bool:
+        """Remove the altered blocks, so that the next import stores them. False if a pin covers the first.
+
+        A power failure can leave many. Those below an altered block are found only by the next upload.
+        """
+        if self.altered is None:
+            return False
+        others: list[bytes] = []
+        with suppress(IPFSError):  # The search needs the links of blocks that it would remove.
+            async with aclosing(self._source.blocks(self.cid)) as blocks:
+                async for cid, data in blocks:
+                    if cid != self.altered and not await self._ipfs.is_intact(cid, data):
+                        others.append(cid)
+                    if len(others) == MAX_REMOVED_BLOCKS:
+                        break
+        try:
+            await self._ipfs.remove_block(self.altered)
+        except IPFSError:
+            return False
+        for cid in others:
+            with suppress(IPFSError):
+                await self._ipfs.remove_block(cid)
+        return True
 
     async def batches(self) -> AsyncGenerator[list[Block]]:
         """Yield all blocks."""

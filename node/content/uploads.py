@@ -50,6 +50,8 @@ if TYPE_CHECKING:
 
 MAX_MOVES: Final = 10
 """How often the holders of a pin may change while its upload waits for them."""
+_RELEASE_S: Final = 5.0
+"""For the tracker to remove the temporary pin of a failed upload."""
 _FAILED: Final = (CannotAllocate, PinConflict, TooFewCopies, IPFSError, RaftError)
 
 _log = logging.getLogger(__name__)
@@ -116,35 +118,44 @@ class Uploads:
                     pin = await self._pin(pin, delivery, is_local=is_local, timeout_s=timeout_s)
                 else:
                     pin = await self._send(pin, delivery, is_local=is_local, is_pinned=False)
-            except _FAILED as error:
-                _log.warning("the upload of %s failed: %s", pin.cid_text, error)
-                if (
-                    content.altered
-                ):  # If this peer has a pin now, its status must tell of the damage.
-                    await delivery.verify([own])
+            except _FAILED as cause:
+                _log.warning("the upload of %s failed: %s", pin.cid_text, cause)
+                error = await self._after_failure(delivery, cause)
                 if holders and is_pinned:
                     raise OutcomeUnknown(
                         f"only the first {len(holders)} of {len(roots)} files are stored: {error}"
-                    ) from error
-                raise
+                    ) from cause
+                if error is cause:
+                    raise
+                raise error from cause
             holders.append(self._holders_of(pin))
         return holders
 
     async def _read(self, delivery: Delivery, *, is_local: bool) -> int:
         """Return the number of blocks. If this peer has a damaged pin of them, heal that first."""
         content = delivery.content
+        is_only_copy = is_local or len(self._consensus.peers()) == 1
         try:
-            return await content.read(verifies=is_local)
+            return await content.read(verifies=is_only_copy)
         except (MissingBlocks, AlteredBlock):
-            if await delivery.verify([self._consensus.peer_id]):
-                return await content.read(verifies=is_local)
-            if content.altered is None:
+            if not await delivery.verify([self._consensus.peer_id]):
                 raise
-            try:
-                await self._ipfs.remove_block(content.altered)
-            except IPFSError:  # A pin covers the block.
-                raise AlteredBlock(content.altered) from None
-            raise AlteredBlock(content.altered, "it is removed now, so repeat the upload") from None
+        return await content.read(verifies=is_only_copy)
+
+    async def _after_failure(self, delivery: Delivery, error: Exception) -> Exception:
+        """Remove or report altered blocks of this peer's IPFS daemon. Return the error for the client."""
+        content = delivery.content
+        if content.altered is None:
+            return error
+        if isinstance(error, OutcomeUnknown) or self._pins.find(content.cid):
+            await delivery.verify([self._consensus.peer_id])  # The status must tell of the damage.
+            return error
+        with trio.move_on_after(_RELEASE_S):
+            while self._custody and self._custody.is_recorded(content.cid):  # noqa: ASYNC110 - nothing tells when
+                await trio.sleep(_RELEASE_S / 50)
+        if await content.remove_altered():
+            return AlteredBlock(content.altered, "it is removed now, so repeat the upload")
+        return error
 
     async def _pin(self, pin: Pin, delivery: Delivery, *, is_local: bool, timeout_s: float) -> Pin:
         is_safe_here = is_local and self._custody is not None

@@ -113,6 +113,9 @@ class Cluster(FakeIPFS):
             self.lost.clear()
         return found
 
+    def is_recorded(self, _cid: bytes) -> bool:
+        return False
+
     async def is_intact(self, _cid: bytes, data: bytes) -> bool:
         self.blocks_read += 1
         return data not in self.altered

@@ -353,13 +353,25 @@ async def test_new_large_upload_verifies_nothing(cluster: Cluster, autojump_cloc
 async def test_altered_block_of_the_uploader_is_removed_so_that_a_second_upload_succeeds(
     cluster: Cluster, autojump_clock: object, block_count: int, flags: dict
 ) -> None:
-    cluster.block_count, cluster.altered = block_count, {b"%d" % (block_count - 1)}
+    cluster.block_count = block_count
+    cluster.altered = {b"%d" % (block_count - back) for back in (1, 2)}
 
     with pytest.raises(IPFSError, match=r"damaged copy of block .* repeat the upload"):
         await store(cluster, 1, OWN, **flags)
 
     assert [] == cluster.consensus.committed
     assert [OWN] == await store(cluster, 1, OWN, **flags)
+
+
+async def test_altered_block_that_is_found_while_sending_is_removed(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.block_count, cluster.altered = LARGE, {b"%d" % (LARGE - 1)}
+
+    with pytest.raises(IPFSError, match="repeat the upload"):
+        await store(cluster, 2, OTHER, THIRD)
+
+    assert {OTHER, THIRD} == set(await store(cluster, 2, OTHER, THIRD))
 
 
 async def test_large_upload_does_not_succeed_with_only_an_altered_copy_of_the_uploader(
