@@ -4,6 +4,13 @@ from __future__ import annotations
 
 from node.monitoring.member_version import version_of
 from node.monitoring.pinset_overview import pinset_views
+from node.rpc.blocks import (
+    BlocksReply,
+    BlocksRequest,
+    decode_blocks_reply,
+    decode_blocks_request,
+    encode_blocks,
+)
 from node.rpc.peer_report import DiskReport, PeerReport, PinsetReport, decode_report, encode_report
 from node.rpc.pinset_digests import PinsetDigests, decode_digests, encode_digests
 from node.rpc.verify import (
@@ -41,6 +48,24 @@ def verify_reply(data: bytes) -> None:
     assert decode_verify_reply(encode_verify(reply)) == reply
 
 
+def blocks_request(data: bytes) -> None:
+    request = decode_blocks_request(encode_bytes(data))
+    assert decode_blocks_request(encode_blocks(request)) == request
+
+
+def blocks_reply(data: bytes) -> None:
+    reply = decode_blocks_reply(encode_bytes(data))
+    assert decode_blocks_reply(encode_blocks(reply)) == reply
+
+
+def _blocks_requests() -> list[bytes]:
+    return [decode_bytes(encode_blocks(BlocksRequest([raw_sha256_cid(b"a")] * 2)))]
+
+
+def _blocks_replies() -> list[bytes]:
+    return [decode_bytes(encode_blocks(BlocksReply([b"data", False, True, b""])))]
+
+
 def _verify_requests() -> list[bytes]:
     pins = [(raw_sha256_cid(b"a"), 0.0), (raw_sha256_cid(b"b"), 61.5)]
     return [decode_bytes(encode_verify(VerifyRequest(pins=pins, wait_s=1.0, heals=False)))]
@@ -73,4 +98,6 @@ TARGETS = (
     Target("rpc-member-report", member_report, _reports, (MalformedMessage,)),
     Target("rpc-verify-request", verify_request, _verify_requests, (MalformedMessage,)),
     Target("rpc-verify-reply", verify_reply, _verify_replies, (MalformedMessage,)),
+    Target("rpc-blocks-request", blocks_request, _blocks_requests, (MalformedMessage,)),
+    Target("rpc-blocks-reply", blocks_reply, _blocks_replies, (MalformedMessage,)),
 )
