@@ -1,6 +1,5 @@
 """An IPFS daemon that restarts quickly, returns with an old repository, loses a pin or refuses a CID."""
 
-import pytest
 import trio
 
 from node.tracker.interface import TrackerStatus
@@ -8,8 +7,6 @@ from pinstate.cid import cid_text
 from pinstate.pin import PinMode
 from tests.node.fake_ipfs import Refused
 from tests.node.tracker_rig import cid, on_other_peer, pin, running
-
-pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 
 async def restart(peer, pinned, names):
@@ -21,7 +18,7 @@ async def restart(peer, pinned, names):
     await peer.until_idle()
 
 
-async def test_restart_between_two_checks_is_noticed(tmp_path):
+async def test_restart_between_two_checks_is_noticed(tmp_path, autojump_clock):
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
         await peer.until_idle()
@@ -29,7 +26,7 @@ async def test_restart_between_two_checks_is_noticed(tmp_path):
         assert cid("a") in peer.ipfs.pinned
 
 
-async def test_cancelled_pin_is_no_restart(tmp_path):
+async def test_cancelled_pin_is_no_restart(tmp_path, autojump_clock):
     async with running(tmp_path) as peer:
         await peer.until_idle()
         stops = []
@@ -42,7 +39,7 @@ async def test_cancelled_pin_is_no_restart(tmp_path):
         assert stops == []
 
 
-async def test_own_pins_in_a_restored_repository_are_found(tmp_path):
+async def test_own_pins_in_a_restored_repository_are_found(tmp_path, autojump_clock):
     async with running(tmp_path, pin("removed"), pin("moved"), pin("taken")) as peer:
         await peer.until_pinned("removed", "moved", "taken")
         await peer.until_idle()
@@ -61,7 +58,7 @@ async def test_own_pins_in_a_restored_repository_are_found(tmp_path):
         assert leftovers == [(cid("removed"), PinMode.RECURSIVE)]
 
 
-async def test_lost_pin_that_a_count_finds_is_pinned_at_once(tmp_path):
+async def test_lost_pin_that_a_count_finds_is_pinned_at_once(tmp_path, autojump_clock):
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
         await peer.until_idle()
@@ -71,7 +68,7 @@ async def test_lost_pin_that_a_count_finds_is_pinned_at_once(tmp_path):
         assert cid("a") in peer.ipfs.pinned
 
 
-async def test_refused_cid_is_an_error_of_that_pin_only(tmp_path):
+async def test_refused_cid_is_an_error_of_that_pin_only(tmp_path, autojump_clock):
     async with running(tmp_path, pin("blocked"), pin("b")) as peer:
         await peer.until_pinned("blocked", "b")
         await peer.until_idle()
