@@ -9,7 +9,7 @@ import json
 import shutil
 import signal
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import cache, partial
 from pathlib import Path
@@ -60,6 +60,8 @@ class Machine:
     daemon: Daemon
     kubo: Kubo
     is_peer_up: bool = True
+    is_serving: bool = True
+    """The peer has answered as a voter since its start. On a busy machine, a start takes long."""
     is_kubo_up: bool = True
     is_gone: bool = False
     """It is lost for good."""
@@ -73,7 +75,7 @@ class Machine:
 
     @property
     def is_up(self) -> bool:
-        return self.is_peer_up and self.is_kubo_up
+        return self.is_serving and self.is_kubo_up
 
     def ask(self, request: str, *, timeout_s: float = _PATIENCE_S, **more: Any) -> list[Any]:
         """Send ``request``, such as ``GET /id``, to the peer. Return the lines, or raise ``Failed``."""
@@ -105,7 +107,7 @@ class Machine:
 
     def kill(self, *, peer: bool, kubo: bool) -> None:
         if peer and self.is_peer_up:
-            self.is_peer_up = False
+            self.is_peer_up = self.is_serving = False
             self.daemon.stop(signal.SIGKILL)
         if kubo:
             self.is_kubo_up = False
@@ -119,6 +121,13 @@ class Machine:
         if not self.is_kubo_up:
             self.kubo.start()
             self.is_kubo_up = True
+
+    def probe(self) -> None:
+        """Note whether a peer that was started serves by now."""
+        if self.is_peer_up and not self.is_serving:
+            with suppress(Failed):
+                status = self.ask("GET /raft/status", timeout_s=1)[0]
+                self.is_serving = status["standing"] == "voter"
 
     def wipe(self) -> None:
         """Replace the repository of the stopped Kubo with an empty one. Only the log stays."""
@@ -143,8 +152,8 @@ class Machines:
         return [machine for machine in self.all if not machine.is_gone]
 
     def serving(self) -> list[Machine]:
-        """Return the machines whose peer runs."""
-        return [machine for machine in self.all if machine.is_peer_up]
+        """Return the machines whose peer answers. The faults leave at least three."""
+        return [machine for machine in self.all if machine.is_serving]
 
     def pinset(self) -> dict[bytes, Placement]:
         """Return the pinset with all acknowledged writes, or raise ``Failed``."""
@@ -186,7 +195,7 @@ class Machines:
             service["consensus"]["raft_node"]["join_multiaddresses"] = addresses
         daemon.start()
         shutil.rmtree(removed.daemon.folder)
-        new = Machine(daemon, kubo)
+        new = Machine(daemon, kubo, is_serving=False)
         self.all = [new if machine is removed else machine for machine in self.all]
         return new
 

@@ -58,7 +58,7 @@ class Nemesis:
     def run(self, seconds: float) -> None:
         """Make faults, and then start all daemons again. A machine that is gone by then stays gone."""
         end, next_at = time.monotonic() + seconds, time.monotonic() + 5
-        while (now := time.monotonic()) < end and not self._workload.is_over.wait(0.1):
+        while (now := time.monotonic()) < end and not self._workload.is_over.wait(0.2):
             self.watch()
             for machine, returns_at in list(self._returns_at.items()):
                 if now >= returns_at:
@@ -76,8 +76,9 @@ class Nemesis:
         for upload in list(self._workload.acknowledged):
             if upload.root not in self.links:
                 learn_links(self.links, upload.root, repositories)
-        for machine in self._machines.serving():
-            if (code := machine.daemon.process.poll()) is not None:
+        for machine in self._machines.living():
+            machine.probe()
+            if machine.is_peer_up and (code := machine.daemon.process.poll()) is not None:
                 self.crashes.append(f"{machine} ended by itself with the exit code {code}")
                 self._journal.write("crash", self.crashes[-1])
                 machine.daemon.start()

@@ -51,7 +51,7 @@ class Workload:
     def cancel_drains(self) -> bool:
         """Try to let all members take pins again, and tell whether they do."""
         for machine in list(self._drained):
-            asked = machine if machine.is_peer_up else self._machines.serving()[0]
+            asked = machine if machine.is_serving else self._machines.serving()[0]
             request = partial(asked.ask, f"DELETE /raft/drain/{machine.peer_id}")
             if machine.is_gone or self._try("cancel", str(machine), request):
                 self._drained.remove(machine)
