@@ -25,7 +25,7 @@ from node.content.copies import distinct, is_copy, is_verified, needed_everywher
 from node.content.member_trackers import lacks_method
 from node.content.pin_survey import CALL_FAILED, reason_of
 from node.content.settling import Settled
-from node.content.upload_content import UploadContent
+from node.content.upload_content import AlteredBlock, UploadContent
 from node.errors import IPFSError
 from node.ipfs.repo_info import decode_repo_stat
 from node.ipfs.store import TAKES_NO_BLOCKS
@@ -151,6 +151,7 @@ class Delivery:
 
         Raises:
             TooFewCopies: fewer than ``needed`` peers got them.
+            AlteredBlock: this peer has wrong data for one of them.
 
         """
         connected: set[str] = set()
@@ -168,7 +169,13 @@ class Delivery:
                 with suppress(_TakesNoBlocks) if is_pinned else nullcontext():
                     await self._send_blocks(holder)
 
-        await self._gather(peers, needed, offer)
+        try:
+            await self._gather(peers, needed, offer)
+        except TooFewCopies:
+            if not self.content.altered:
+                raise
+        if self.content.altered:  # No holder is to blame, and this peer must not replace one.
+            raise AlteredBlock(self.content.altered)
 
     async def confirm(self, pin: Pin, peers: Sequence[PeerID], needed: int) -> list[PeerID]:
         """Wait until ``needed`` of ``peers`` report ``pin`` as stored, and return those that did.

@@ -363,15 +363,18 @@ async def test_altered_block_of_the_uploader_is_removed_so_that_a_second_upload_
     assert [OWN] == await store(cluster, 1, OWN, **flags)
 
 
-async def test_altered_block_that_is_found_while_sending_is_removed(
-    cluster: Cluster, autojump_clock: object
+@pytest.mark.parametrize("options", [[1, OTHER], [2, OTHER, THIRD], [-1]])
+async def test_altered_block_that_is_found_while_sending_is_removed_before_any_commit(
+    cluster: Cluster, autojump_clock: object, options: list
 ) -> None:
     cluster.block_count, cluster.altered = LARGE, {b"%d" % (LARGE - 1)}
+    cluster.holders[OTHER].block_s = 0.01
 
     with pytest.raises(IPFSError, match="repeat the upload"):
-        await store(cluster, 2, OTHER, THIRD)
+        await store(cluster, *options)
 
-    assert {OTHER, THIRD} == set(await store(cluster, 2, OTHER, THIRD))
+    assert [] == cluster.consensus.committed
+    assert OTHER in await store(cluster, *options)
 
 
 async def test_large_upload_does_not_succeed_with_only_an_altered_copy_of_the_uploader(
