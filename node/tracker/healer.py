@@ -92,6 +92,7 @@ class Healer:
         on_healed: Callable[[bytes], None],
         clock: Callable[[], int],
     ) -> None:
+        """``on_healed`` is called with a CID that the daemon may be able to pin now."""
         self.sources: BlockSources | None = None
         self._custody = custody
         self._damage = custody.damage
@@ -142,6 +143,12 @@ class Healer:
         for retry in self._retries.values():
             retry.due_at = 0
 
+    def note_stop(self) -> None:
+        """End the pauses after failed attempts, because a restart of the daemon may have helped."""
+        for retry in self._retries.values():
+            if retry.pause_s:
+                retry.due_at = 0
+
     def note_change(self, cid: bytes) -> None:
         """Note that a pin on the daemon was made or removed."""
         self._verifier.forget(cid)
@@ -160,8 +167,9 @@ class Healer:
             self._failed_pins.put(cid)
 
     def _note_result(self, cid: bytes, result: Result) -> None:
-        if result.has_healed:
+        if result.has_healed or result.verification.finding.is_whole:
             self._retries.pop(cid, None)
+        if result.has_healed:
             self._on_healed(cid)
         elif result.has_marked:
             if result.heals:
@@ -241,15 +249,23 @@ class Healer:
         while True:
             [cid] = await self._failed_pins.take(1)
             with suppress(IPFSError, StorageError):
-                if self._damage.error_of(cid) or self._damage.is_full:
-                    continue
-                async with BlockList.open(self._scratch) as blocks:
-                    await blocks.add([cid])
-                    fault = await find_altered_node(self._ipfs, blocks)
-                if fault and self._share.wanted(cid):
-                    self._verifier.forget(cid)
-                    await self._damage.mark(cid, f"{DAMAGED}: {fault}")
-                    self._request(cid, trio.current_time())
+                await self._inspect(cid)
+
+    async def _inspect(self, cid: bytes) -> None:
+        async with BlockList.open(self._scratch) as blocks:
+            await blocks.add([cid])
+            fault = await find_altered_node(self._ipfs, blocks)
+        if fault is None or self._share.wanted(cid) is None or self._damage.is_full:
+            return
+        if not self._damage.error_of(cid):
+            self._verifier.forget(cid)
+            await self._damage.mark(cid, f"{DAMAGED}: {fault}")
+        # The daemon refuses this for a pinned block. Otherwise it can now fetch the block from anywhere.
+        with suppress(IPFSError):
+            await self._ipfs.remove_block(fault.cid)
+            self._verifier.forget(cid)
+            self._on_healed(cid)
+        self._request(cid, trio.current_time())
 
     # -- healing
 

@@ -130,6 +130,7 @@ class IPFSTracker:
             clock=clock,
         )
         self.custody.on_change = self._healer.note_change
+        self._watch.on_stop.append(self._healer.note_stop)
         self._workers.on_success = self._healer.note_idle
         self._workers.on_failure = self._healer.note_failure
         self._watch.on_stop += [self._verifier.forget_all, self.custody.made.clear]

@@ -168,6 +168,7 @@ async def test_one_run_heals_altered_blocks_of_pins_that_were_not_verified(
 
 
 @pytest.mark.parametrize("kind", ["missing", "altered"])
+@pytest.mark.slow
 async def test_block_that_no_member_has_is_named_and_healed_when_it_appears(
     tmp_path, autojump_clock, kind
 ) -> None:
@@ -276,10 +277,15 @@ async def test_healing_survives_a_kill_after_any_command(tmp_path, autojump_cloc
 
 
 @pytest.mark.parametrize("kind", ["garbled", "misleading"])
-async def test_pin_that_fails_over_a_torn_block_is_healed(tmp_path, autojump_clock, kind) -> None:
+@pytest.mark.parametrize("source", ["member", "network"])
+async def test_pin_that_fails_over_a_torn_block_is_healed(
+    tmp_path, autojump_clock, kind, source
+) -> None:
     kubo = Kubo(0)
     kubo.damage(ROOT, kind)
-    async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
+    kubo.peers = [Kubo(2)] if source == "network" else []
+    member = Kubo(1, BLOCKS if source == "member" else {})
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(member)) as peer:
         await peer.until(TrackerStatus.PINNED)
     assert BLOCKS == kubo.blocks
 
