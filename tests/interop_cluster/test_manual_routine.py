@@ -84,11 +84,9 @@ def test_emptied_ipfs_daemon_gets_its_content_back(cluster: Cluster) -> None:
         assert second.holds(repaired)
 
 
-def _restart_with_repair_after(member: Member, duration: str) -> None:
-    stop(member)
+def _set_repair_after(member: Member, duration: str) -> None:
     with member.daemon.settings() as service:
         service["consensus"].setdefault("raft_node", {})["repair_after"] = duration
-    start(member)
 
 
 @follows("Automatic repair")
@@ -97,13 +95,15 @@ def test_copy_of_a_stopped_member_is_restored_without_a_command(cluster: Cluster
     with sole_copies(cluster) as files:
         only_on_down = list(files.texts)[-1]
         cid = files.add(first, down)
-        stop(down)
-        _restart_with_repair_after(second, "1s")
+        stop(second, down)
+        _set_repair_after(second, "1s")
+        start(second)
 
         cluster.wait_until(lambda: second.holds(cid), "another member stores the file")
         assert [down.peer_id] == stored_pin(first, only_on_down)["allocations"]
-        start(down)
-        _restart_with_repair_after(second, "10m")
+        stop(second)
+        _set_repair_after(second, "10m")
+        start(second, down)
         cluster.wait_until(lambda: not down.holds(cid), "the surplus copy is given up")
 
 
