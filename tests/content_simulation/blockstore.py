@@ -10,7 +10,7 @@ import trio
 
 from node.errors import IPFSError
 from pinstate.cid import cid_text
-from tests.content_simulation.blocks import as_node, as_raw, is_intact
+from tests.content_simulation.blocks import as_raw, is_intact
 
 DISK_BYTES = 1_000_000
 DAMAGES: Mapping[str, Callable[[bytes], bytes | None]] = {
@@ -50,6 +50,8 @@ class Blockstore:
         """Called after a command removed blocks."""
         self._cache: set[bytes] = set()
         """The blocks that Kubo believes it has."""
+        self._keys: dict[bytes, bytes] = {}
+        """The CID with which each block was first stored, by its raw form."""
 
     @property
     def size_bytes(self) -> int:
@@ -61,6 +63,7 @@ class Blockstore:
     def add_blocks(self, blocks: Mapping[bytes, bytes]) -> None:
         """Store ``blocks`` at once, also on a full disk."""
         for cid, block in blocks.items():
+            self._keys.setdefault(as_raw(cid), cid)
             if cid not in self._cache:
                 self.blocks[cid] = block
                 self._cache.add(cid)
@@ -73,8 +76,7 @@ class Blockstore:
 
     def _key(self, cid: bytes) -> bytes:
         """Kubo stores a block under its hash, so a CID with another codec names it, too."""
-        forms = (cid, as_node(cid), as_raw(cid))
-        return next((form for form in forms if form in self.blocks or form in self._cache), cid)
+        return self._keys.get(as_raw(cid), cid)
 
     def _store(self, cid: bytes, block: bytes) -> None:
         cid = self._key(cid)

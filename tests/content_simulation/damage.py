@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from tests.content_simulation.machine import Machine
 
 _LOOK_EVERY_S = 2
+_DROP_S = 12
+"""Longer than a ``repo/verify`` and the one with ``drop`` that follows it."""
 
 
 def blocks_of(pin: Pin) -> Iterable[bytes]:
@@ -96,8 +98,9 @@ class Damage:
             self._journal.note(machine, "drops a block", " ".join(map(cid_text, blocks)))
             for cid in good:
                 # Kubo has no conditional drop, so no member can spare a block that fails after its check.
+                hidden_at = self.hidden_at.get((machine, cid), -math.inf)
                 self._journal.check(
-                    self.hidden_at.get((machine, cid), -math.inf) > machine.kubo.verified_at,
+                    hidden_at > machine.kubo.verified_at > trio.current_time() - _DROP_S,
                     "healing removes no good block",
                     f"{command} on {machine} removed {cid_text(cid)}",
                 )

@@ -10,6 +10,7 @@ from tests.simulation.faults import Fault, fault_of
 _fault = partial(fault_of, package="node", within_seeds=20)
 
 _LOST = ("the last copy stays", "make before break", "an upload has its copies")
+_UNREADABLE = ("the last readable copy stays", "an upload has its copies")
 _UNDONE = ("no write is undone", "nothing expires early")
 
 
@@ -25,6 +26,14 @@ def _world(*requests: str, **fields: object) -> dict[str, object]:
     }
     short = {"size": 3, "faults_s": 60, "request_pause_s": 1, "fault_pause_s": 8, "files": 12}
     return calm | short | {"requests": requests} | fields
+
+
+def _healing(*requests: str, **fields: object) -> dict[str, object]:
+    """Return such fields for a short run with a scrub and the automatic repair."""
+    quick = {"kubo_s": 0.002, "delay_s": 0.001, "garbage_pause_s": 1000, "recovery_s": 80}
+    short = {"faults_s": 30, "request_pause_s": 2, "fault_pause_s": 2, "files": 4}
+    healing = {"scrub_interval_s": 20, "repair_after_s": 20, "repins": False}
+    return _world(*requests, **quick | short | healing | fields)
 
 
 FAULTS = (
@@ -214,6 +223,115 @@ FAULTS = (
         "log_if_unchanged([(self._consensus.state().get(o.cid) or o, n) for o, n in changes],",
         *_UNDONE,
         world=_world("pin_with_expiry", "pin_again", interference=1),
+    ),
+    # Verify before giving up.
+    _fault(
+        "a verification reads only the root",
+        "ipfs.integrity:IntegrityCommands.find_fault",
+        "if not is_recursive:",
+        "if True:",
+        *_UNREADABLE,
+        world=_healing("upload", "move", "move", faults=("damage_garbage",), request_pause_s=1),
+    ),
+    _fault(
+        "a move needs no verification",
+        "content.holders:Holders.verified",
+        "nursery.start_soon(verify, peer)",
+        "whole = reported",
+        *_UNREADABLE,
+        world=_healing("upload", "move", "move", faults=("damage_garbage",), request_pause_s=1),
+    ),
+    # Heal.
+    _fault(
+        "a restart forgets damage",
+        "tracker.damage:Damage.open",
+        "self._record, self.latest_error, self.is_open =",
+        "self._count = 0; self._record, self.latest_error, self.is_open =",
+        "known damage is reported",
+        world=_healing(
+            "upload",
+            "verify",
+            faults=("damage_block", "damage_block", "crash_briefly"),
+            size=2,
+            files=12,
+            request_pause_s=1,
+            fault_pause_s=3,
+            faults_s=50,
+            recovery_s=1200,
+        ),
+        with_=(
+            _fault(
+                "no check after a stop",
+                "tracker.scrub:Scrub._next_batch",
+                "record.due(PAGE_PINS)",
+                "[]",
+            ),
+        ),
+    ),
+    _fault(
+        "healing drops blocks without a check",
+        "tracker.altered_blocks:AlteredBlocks.replace",
+        "await self._check_repository()",
+        "pass",
+        "healing removes no good block",
+        world=_healing(
+            "upload", faults=("damage_block", "hide_block"), size=2, scrub_interval_s=5, files=12
+        ),
+    ),
+    _fault(
+        "healing needs a connection between the Kubos",
+        "tracker.healer:Healer._heal_blocks",
+        "BlockSearch(self.sources,",
+        "BlockSearch(None,",
+        "copies heal",
+        world=_healing(
+            "upload", size=2, faults_s=12, request_pause_s=1, last_outage="kubos", recovery_s=40
+        ),
+    ),
+    # Repair without an operator.
+    _fault(
+        "no pin is repaired",
+        "content.shortages:Shortages._enqueue",
+        "if rows:",
+        "if False:",
+        "pins get their copies",
+        world=_healing(
+            "upload", faults_s=20, request_pause_s=1, files=40, last_outage="member", recovery_s=100
+        ),
+    ),
+    _fault(
+        "a short outage moves pins",
+        "content.shortages:Shortages.end",
+        ">= self.after_s",
+        ">= 0",
+        "a short restart moves nothing",
+        world=_healing(
+            "upload",
+            faults_s=20,
+            request_pause_s=1,
+            files=40,
+            last_outage="member",
+            repair_after_s=90,
+        ),
+    ),
+    # Our own commands destroy nothing.
+    _fault(
+        "a member does not keep content for its holders",
+        "tracker.keeper:Keeper._pin_if_whole",
+        "await self._custody.pin_for_holders(pin, progress)",
+        "pass",
+        "content stays until it is stored",
+        world=_healing("pin_own_content", faults=("partition_kubos",), files=40),
+    ),
+    _fault(
+        "the garbage collection ignores pins without a copy",
+        "content.garbage:GarbageCollection._risk_of",
+        "if is_damaged or not copies:",
+        "if False:",
+        "our garbage collection keeps the last block",
+        world=_healing(
+            "pin", "pin", "collect_garbage", faults=("partition_kubos",), files=40, faults_s=60
+        ),
     ),
 )
 

@@ -37,6 +37,10 @@ class Nemesis(DiskFaults):
     async def crash(self, machine: Machine, lasts_s: float) -> None:
         machine.crash(lasts_s)
 
+    async def crash_briefly(self, machine: Machine, _: float) -> None:
+        if machine.process:
+            machine.crash(self._rng.choice([1, 5]))
+
     async def crash_at_next_pin(self, machine: Machine, lasts_s: float) -> None:
         """Crash between a change on Kubo and its response."""
         machine.crashes_at_next_pin = True

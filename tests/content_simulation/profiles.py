@@ -34,6 +34,7 @@ FAULTS = (
     "shift_clock",
 )
 """The methods of ``Nemesis``."""
+_QUICK_RESTARTS = ("crash_briefly", "restart_kubo")
 DISK_FAULTS = ("damage_block", "damage_garbage", "damage_two_copies", "cut_power", "hide_block")
 """The methods of ``DiskFaults``. Only a scrub finds all their damage."""
 HEALING_REQUESTS = ("pin_own_content", "collect_garbage", "verify", "recover", "update")
@@ -100,7 +101,11 @@ class Profile:
         return replace(
             self,
             requests=(*self.requests, *rng.sample(HEALING_REQUESTS, rng.randint(1, 4))),
-            faults=(*self.faults[:3], "restart_kubo", *rng.sample(DISK_FAULTS, rng.randint(1, 5))),
+            faults=(
+                *self.faults[:3],
+                *_QUICK_RESTARTS,
+                *rng.sample(DISK_FAULTS, rng.randint(1, 5)),
+            ),
             procedures=self.procedures[: rng.choice([0, 1, 4])],
             fault_pause_s=rng.choice([3, 8]),
             repins=rng.random() < 0.3,

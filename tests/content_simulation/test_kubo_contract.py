@@ -526,9 +526,10 @@ async def test_altered_block_needs_a_drop_and_a_failed_read(
     assert ["verify complete, all blocks validated."] == await kubo.verify_repository()
     with pytest.raises(IPFSError, match="not found locally"):
         await kubo.daemon.get_block(raw)
-    await kubo.daemon.put_blocks([good])
+    await kubo.daemon.put_blocks([(raw, good[1])])
 
     assert good[1] == await kubo.daemon.get_block(cid)
+    assert [] == await kubo.ask("repo/gc")
 
 
 async def test_drop_deletes_a_block_that_cannot_be_opened(kubo: API, file: File) -> None:
