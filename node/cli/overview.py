@@ -96,7 +96,7 @@ def _print_sentences(sentences: list[str], mark: str, style: str, width: int) ->
 
 def _check_cells(checks: ChecksView) -> tuple[str, ...]:
     age_s, interval_s = checks["oldest_check_age_s"], checks["scrub_interval_s"]
-    oldest = "first round" if age_s is None else f"{_duration(age_s)} ago"
+    oldest = "first round" if age_s is None else f"{_duration(max(age_s, 1))} ago"
     return (
         str(checks["damaged"]),
         str(checks["healed"]),

@@ -90,8 +90,8 @@ def _certain_copies(
 def _verdict(
     counts: CopyCounts | None, body: OverviewBody, applied_index: int
 ) -> tuple[Verdict, str]:
-    if counts and counts.none:
-        return "missing", f"{_pins_have(counts.none)} no copy"
+    if loss := next(_losses(counts, body), ""):
+        return "missing", loss
     if weakness := next(_weaknesses(counts, body), ""):
         return "degraded", weakness
     if counts is None:
@@ -104,6 +104,14 @@ def _verdict(
             "new pins are being stored" if counts.new else "the latest changes are not counted yet",
         )
     return "safe", "every pin has all its copies" if counts.complete else "there are no pins"
+
+
+def _losses(counts: CopyCounts | None, body: OverviewBody) -> Iterator[str]:
+    if counts and counts.none:
+        yield f"{_pins_have(counts.none)} no copy"
+    # Holders that have not verified the pin yet still report it as stored.
+    if lost := len(pins_without_source(body)):
+        yield f"at least {_pins_have(lost)} no whole copy"
 
 
 def _weaknesses(counts: CopyCounts | None, body: OverviewBody) -> Iterator[str]:

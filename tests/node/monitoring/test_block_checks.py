@@ -127,6 +127,7 @@ async def test_status_names_a_few_pins_with_a_lost_block_as_plain_text(capsys, m
     assert f"! no member has a block of {CIDS[0]} (a\\x1b[2Jb{'c' * 54}...)\n" in shown
     assert CIDS[:5] == [cid for cid in CIDS if cid in shown]
     assert ("more pins may lack a block" in shown, 0) == (True, body["copies"]["certain_copies"])
+    assert "copies  missing: at least 5 pins have no whole copy\n" in shown
 
 
 @pytest.mark.parametrize(

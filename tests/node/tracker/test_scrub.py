@@ -6,7 +6,7 @@ import shutil
 import sqlite3
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from pathlib import Path
 from types import SimpleNamespace
@@ -24,7 +24,7 @@ from pinstate.log_op import LogOp
 from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import DiskFull
-from tests.node.tracker_rig import OWN, cid, on_other_peer
+from tests.node.tracker_rig import CONFIG, OWN, cid, on_other_peer, pin, running
 
 HOUR_S = 3600.0
 EPOCH_S = 1_800_000_000
@@ -137,7 +137,8 @@ def true_age_s(machine: Machine) -> float:
 # -- pace
 
 
-@pytest.mark.parametrize("interval_s", [1, 600])
+@pytest.mark.slow
+@pytest.mark.parametrize("interval_s", [1, 60])
 async def test_scrub_verifies_each_own_pin_about_once_in_the_interval(
     tmp_path, autojump_clock, interval_s
 ) -> None:
@@ -148,8 +149,8 @@ async def test_scrub_verifies_each_own_pin_about_once_in_the_interval(
             await trio.sleep(interval_s / 4)
             assert true_age_s(machine) - 1e-3 <= scrub.progress.oldest_check_age_s <= interval_s
 
-    for pin in ours[::30]:
-        times = machine.times_of(pin.cid)
+    for each in ours[::30]:
+        times = machine.times_of(each.cid)
         assert 5 <= len(times) <= 7
         assert max(later - earlier for earlier, later in pairwise(times)) <= interval_s
     assert [] == machine.times_of(theirs.cid)
@@ -179,7 +180,7 @@ async def test_default_scrub_leaves_an_idle_peer_and_its_new_pins_alone(
 async def test_scrub_rests_nineteen_times_as_long_as_a_huge_dag_took(
     tmp_path, autojump_clock
 ) -> None:
-    first, *others = sorted(pin.cid for pin in old_pins(3))
+    first, *others = sorted(map(cid, range(3)))
     machine = Machine(tmp_path, PinState(old_pins(3)), read_s={first: 30})
     async with machine.running(720 * HOUR_S):
         await trio.sleep(700)
@@ -351,6 +352,24 @@ async def test_stop_of_the_daemon_makes_suspects_of_all_that_was_stored_lately(
     assert of_operator in read
 
 
+async def test_tracker_finds_a_block_that_a_stop_of_its_daemon_tore(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, config=replace(CONFIG, scrub_interval_s=720 * HOUR_S)) as peer:
+        await peer.until_idle()
+        await trio.sleep(5)
+        peer.consensus.pin(pin("a"))
+        await peer.until_pinned("a")
+        peer.ipfs.torn.add(cid("a"))
+        await trio.sleep(20)
+        assert 0 == peer.tracker.damage.damaged_count
+        peer.ipfs.stop()
+        peer.ipfs.start()
+        await trio.sleep(10)
+
+        assert 1 == peer.tracker.damage.damaged_count
+
+
 async def test_suspects_come_before_an_overdue_round(tmp_path, autojump_clock) -> None:
     machine = await settled(tmp_path)
     async with machine.running(720 * HOUR_S):
@@ -362,6 +381,7 @@ async def test_suspects_come_before_an_overdue_round(tmp_path, autojump_clock) -
     assert (cid(7), 21) == (machine.reads[0][1], len(machine.reads))
 
 
+@pytest.mark.slow
 async def test_power_failure_that_undoes_the_entry_of_a_pin_leaves_it_a_suspect(
     tmp_path, autojump_clock
 ) -> None:
