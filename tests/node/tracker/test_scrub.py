@@ -403,16 +403,16 @@ async def test_power_failure_that_undoes_the_entry_of_a_pin_leaves_it_a_suspect(
 
 async def test_result_from_before_a_stop_does_not_clear_a_suspect(tmp_path, autojump_clock) -> None:
     machine = await settled(tmp_path)
-    machine.read_s[cid(1)] = 1
-    async with machine.running(720 * HOUR_S) as scrub:
-        await machine.store(cid(1))
+    last = max(map(cid, range(20)))  # The walk gets there only after the test.
+    machine.read_s[last] = 150  # The scrub stops waiting for it after 90 s.
+    async with machine.running(1000) as scrub:
+        await machine.store(last)
         scrub.note_stop()
-        await trio.sleep(0.5)
+        await trio.sleep(149)
         scrub.note_stop()
-        stopped_at = trio.current_time()
-        await trio.sleep(100)
+        await trio.sleep(200)
 
-    assert [cid(1)] == machine.read_since(stopped_at)
+    assert 2 == len(machine.times_of(last))
 
 
 async def test_only_a_pin_that_is_fetched_again_syncs_the_record(tmp_path, autojump_clock) -> None:
