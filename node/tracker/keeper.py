@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -39,12 +39,18 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 PATIENCE_S: Final = 2.0
-"""A request stops waiting when the IPFS daemon has made no progress for this time."""
+"""A request stops waiting when the IPFS daemon has not told for this time whether it has the content."""
+PIN_PATIENCE_S: Final = 6.0
+"""The same for a daemon that has told that it has the content, and then makes no progress."""
 MAX_WAITING_PINS: Final = 16_384
 """Pins that wait for the IPFS daemon, for example while it is down. Further ones are not kept."""
 _QUESTION_S: Final = 60.0
 """After this time, a question that the IPFS daemon has not answered is asked again."""
-_BATCH_PINS: Final = 256
+_ASKED_TOGETHER: Final = 256
+_PINNED_TOGETHER: Final = 16
+"""Such a call reports no progress, so it must end within ``PIN_PATIENCE_S`` also on a slow disk."""
+_SMALL_BLOCKS: Final = 16
+"""Larger content is pinned alone, so that it delays no other pins."""
 _CONCURRENT_PINS: Final = 16
 _RAW: Final = 0x55
 """The codec of blocks that have no links."""
@@ -53,13 +59,14 @@ _RAW: Final = 0x55
 class _Calls:
     """The running calls of one kind to the IPFS daemon."""
 
-    def __init__(self) -> None:
+    def __init__(self, patience_s: float) -> None:
+        self._patience_s = patience_s
         self._count = 0
         self._progress_at = 0.0
 
     @property
     def patience_ends_at(self) -> float:
-        return (self._progress_at if self._count else trio.current_time()) + PATIENCE_S
+        return (self._progress_at if self._count else trio.current_time()) + self._patience_s
 
     @contextmanager
     def running(self) -> Iterator[Callable[[int], None]]:
@@ -104,8 +111,9 @@ class Keeper:
         self._jobs: dict[bytes, _Job] = {}
         self._backlog = Backlog()
         """The jobs without a running attempt."""
-        self._questions, self._pins = _Calls(), _Calls()
+        self._questions, self._pins = _Calls(PATIENCE_S), _Calls(PIN_PATIENCE_S)
         self._places = trio.Semaphore(_CONCURRENT_PINS)
+        self._batch_turn = trio.Lock()
         self._has_dropped = False
 
     async def keep(self, pin: Pin, deadline: float) -> None:
@@ -148,10 +156,10 @@ class Keeper:
     async def run(self) -> None:
         """Keep content until cancelled."""
         async with trio.open_nursery() as nursery:
-            await self._backlog.run(partial(self._ask, nursery), _BATCH_PINS)
+            await self._backlog.run(partial(self._ask, nursery), _ASKED_TOGETHER)
 
     async def _ask(self, nursery: trio.Nursery, cids: list[bytes]) -> None:
-        """Ask which root blocks the IPFS daemon has, and start a task for each of them."""
+        """Ask which root blocks the IPFS daemon has, and start to pin these."""
         jobs = [self._jobs[cid] for cid in cids]
         for job in jobs:
             self._backlog.discard(job.pin.cid)
@@ -163,34 +171,78 @@ class Keeper:
             for job in jobs:
                 self._end(job, is_done=False)
             return
+        present = [job for job in jobs if job.pin.cid not in absent]
         for job in jobs:
             if job.pin.cid in absent:
                 self._end(job, is_done=True)
             else:
                 job.waits_for = self._pins
-                nursery.start_soon(self._pin, job)
+        for start in range(0, len(present), _PINNED_TOGETHER):
+            nursery.start_soon(self._pin_list, present[start : start + _PINNED_TOGETHER])
 
-    async def _pin(self, job: _Job) -> None:
+    async def _pin_list(self, jobs: list[_Job]) -> None:
+        """Pin the small content of ``jobs`` in one call, and then finish each job alone."""
+        if not self._custody.histories.has_entered.is_set():
+            with self._pins.running():
+                await self._custody.histories.has_entered.wait()
+        pins = [self._pin_of(job) for job in jobs]
+        whole: set[bytes] = set()
+        if len(batch := [pin for pin in pins if pin and self._custody.may_batch(pin)]) > 1:
+            async with self._batch_turn:
+                with suppress(IPFSError, RaftError), trio.move_on_after(limits.IPFS_ANSWER_S):
+                    await self._pin_together(batch, whole)
+        async with trio.open_nursery() as nursery:
+            for job, pin in zip(jobs, pins, strict=True):
+                if pin is None:
+                    self._end(job, is_done=True)
+                else:
+                    nursery.start_soon(partial(self._pin, job, pin, is_whole=pin.cid in whole))
+
+    def _pin_of(self, job: _Job) -> Pin | None:
+        """Return the pin that ``job`` has to keep, if it still has one."""
+        pin: Pin | None = job.pin  # This peer may not have applied it yet.
+        if job.this_attempt is None:  # Before a retry, the pin may have changed.
+            with suppress(RaftError):
+                pin = pinset_of(self._consensus).get(job.pin.cid)
+        return pin if pin and self._is_for_others(pin) else None
+
+    async def _pin_together(self, pins: list[Pin], whole: set[bytes]) -> None:
+        """Pin those of ``pins`` that are small and whole, and add their CIDs to ``whole``."""
+
+        async def check(pin: Pin) -> None:
+            def limit(blocks: int) -> None:
+                if blocks > _SMALL_BLOCKS:
+                    checking.cancel()
+
+            with suppress(IPFSError), self._pins.running(), trio.CancelScope() as checking:
+                if not is_one_block(pin):
+                    await self._ipfs.check_complete(pin.cid, limit)
+                whole.add(pin.cid)
+
+        async with trio.open_nursery() as nursery:
+            for pin in pins:
+                nursery.start_soon(check, pin)
+        with self._pins.running():
+            await self._custody.pin_present([pin for pin in pins if pin.cid in whole], whole.add)
+
+    async def _pin(self, job: _Job, pin: Pin, *, is_whole: bool) -> None:
         async with self._places:
             try:
                 with self._pins.running() as progress:
-                    await self._pin_if_whole(job, progress)
+                    if not (is_whole or is_one_block(pin)):
+                        await self._check_whole(pin, progress)
+                    # After a batch, this only has the pin released in time.
+                    await self._custody.pin_for_holders(pin, progress)
             except (IPFSUnavailable, RaftError):
                 return self._end(job, is_done=False)
             except IPFSError as error:
-                logger.info("%s is not kept for its holders: %s", job.pin.cid_text, error)
+                logger.info("%s is not kept for its holders: %s", pin.cid_text, error)
             return self._end(job, is_done=True)
 
-    async def _pin_if_whole(self, job: _Job, progress: Callable[[int], None]) -> None:
-        await self._custody.histories.has_entered.wait()
-        # This peer may not have applied a new pin yet. Before a retry, the pin may have changed.
-        is_retry = job.this_attempt is None
-        pin = pinset_of(self._consensus).get(job.pin.cid) if is_retry else job.pin
-        if pin is None or not self._is_for_others(pin):
-            return
-        if not is_one_block(pin) and await self._ipfs.pin_mode(pin.cid) is not PinMode.RECURSIVE:
-            await self._ipfs.check_complete(pin.cid, progress)  # A pin would fetch missing blocks.
-        await self._custody.pin_for_holders(pin, progress)
+    async def _check_whole(self, pin: Pin, progress: Callable[[int], None]) -> None:
+        """Raise ``IPFSError`` if a block is missing. Even an offline pin would fetch it."""
+        if await self._ipfs.pin_mode(pin.cid) is not PinMode.RECURSIVE:
+            await self._ipfs.check_complete(pin.cid, progress)
 
     def _end(self, job: _Job, *, is_done: bool) -> None:
         job.waits_for = self._questions

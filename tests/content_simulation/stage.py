@@ -10,6 +10,7 @@ from inspect import signature
 from pathlib import Path
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -20,7 +21,7 @@ from tests.content_simulation import seams
 from tests.content_simulation.asgi import Reply
 from tests.content_simulation.blocks import split
 from tests.content_simulation.cluster import Cluster
-from tests.content_simulation.journal import Journal
+from tests.content_simulation.journal import BLOCKS, Journal
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.profiles import Profile
 
@@ -42,6 +43,7 @@ class File:
 
     def __init__(self, name: str) -> None:
         self.cid, self.blocks = split("".join(f"{name:.>7}{n}" for n in range(3)).encode())
+        BLOCKS[self.cid] = self.blocks  # For the checks, until the scenario ends.
         self.text = cid_text(self.cid)
         self.leaves = {cid: block for cid, block in self.blocks.items() if cid != self.cid}
 
@@ -79,6 +81,7 @@ def scenario(**profile: Any) -> Callable[[Callable[..., Awaitable[None]]], Calla
             chosen = replace(Profile.draw(rng), **_QUIET | profile)
             with (
                 tempfile.TemporaryDirectory() as folder,
+                patch.dict(BLOCKS),
                 seams.replaced(rng, journal, has_tiny_limits=False),
             ):
                 cluster = Cluster(rng, journal, chosen, Path(folder))

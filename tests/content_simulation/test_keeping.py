@@ -8,7 +8,6 @@ import pytest
 import trio
 
 from node.tracker import keeper
-from pinstate.cid import cid_text
 from pinstate.pin import Pin
 from pinstate.pin_json import pin_to_json
 from tests.content_simulation.cluster import Cluster
@@ -120,11 +119,30 @@ async def test_lists_are_asked_about_in_batches_and_own_pins_not_at_all(cluster:
     await asked.request(f"POST /pins/{File('all').text}?replication=-1")
     assert [] == questions
 
-    lines = [json.dumps({"cid": cid_text(File(str(number)).cid)}) for number in range(40)]
+    singles, pin_alone = [], ipfs.pin
+
+    async def counting_pins(cid: bytes, **options) -> None:
+        singles.extend([cid] * options.get("is_offline", False))
+        await pin_alone(cid, **options)
+
+    ipfs.pin = counting_pins
+
+    files = [File(str(number)) for number in range(40)]
+    whole, partial = files[:20], files[20]
+    for file in whole:
+        asked.kubo.add_blocks(file.blocks)
+    asked.kubo.add_blocks({partial.cid: partial.blocks[partial.cid]})
+    lines = [json.dumps({"cid": file.text}) for file in files]
     await asked.request(f"POST /pins?{options_for(holder)}", "\n".join(lines).encode())
 
     assert 40 == sum(questions)
     assert len(questions) <= 8
+    assert {file.cid for file in whole} == asked.kubo.pins.keys()
+    assert len(singles) <= 5
+
+    await asked.request("DELETE /pins", "\n".join(lines).encode())
+    await trio.sleep(10)
+    assert {} == asked.kubo.pins
 
 
 @scenario()
