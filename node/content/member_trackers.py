@@ -11,8 +11,6 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.copies import FAILED as FAILED  # noqa: PLC0414
-from node.content.copies import FETCHING as FETCHING  # noqa: PLC0414
 from node.content.settling import Settled, decode_settled, settled
 from node.content.verify_service import verify
 from node.rpc.client import RemoteError, RpcClient

@@ -25,7 +25,7 @@ from starlette.routing import Route
 
 from node.config.settings import APIConfig
 from node.content.cluster_pins import ClusterPins, wait_for_change
-from node.content.member_trackers import FAILED, FETCHING
+from node.content.copies import FAILED, FETCHING
 from node.content.outcomes import outcome_of
 from node.content.pin_survey import GlobalPinInfo
 from node.content.replacing import predecessor_of, successor_of
