@@ -196,7 +196,7 @@ class Keeper:
                 if pin is None:
                     self._end(job, is_done=True)
                 else:
-                    nursery.start_soon(partial(self._pin, job, pin, is_whole=pin.cid in whole))
+                    nursery.start_soon(partial(self._pin, job, pin, is_checked=pin.cid in whole))
 
     def _pin_of(self, job: _Job) -> Pin | None:
         """Return the pin that ``job`` has to keep, if it still has one."""
@@ -225,24 +225,25 @@ class Keeper:
         with self._pins.running():
             await self._custody.pin_present([pin for pin in pins if pin.cid in whole], whole.add)
 
-    async def _pin(self, job: _Job, pin: Pin, *, is_whole: bool) -> None:
+    async def _pin(self, job: _Job, pin: Pin, *, is_checked: bool) -> None:
         async with self._places:
             try:
                 with self._pins.running() as progress:
-                    if not (is_whole or is_one_block(pin)):
-                        await self._check_whole(pin, progress)
-                    # After a batch, this only has the pin released in time.
-                    await self._custody.pin_for_holders(pin, progress)
+                    await self._pin_if_whole(pin, progress, is_checked=is_checked)
             except (IPFSUnavailable, RaftError):
                 return self._end(job, is_done=False)
             except IPFSError as error:
                 logger.info("%s is not kept for its holders: %s", pin.cid_text, error)
             return self._end(job, is_done=True)
 
-    async def _check_whole(self, pin: Pin, progress: Callable[[int], None]) -> None:
-        """Raise ``IPFSError`` if a block is missing. Even an offline pin would fetch it."""
-        if await self._ipfs.pin_mode(pin.cid) is not PinMode.RECURSIVE:
-            await self._ipfs.check_complete(pin.cid, progress)
+    async def _pin_if_whole(
+        self, pin: Pin, progress: Callable[[int], None], *, is_checked: bool
+    ) -> None:
+        needs_check = not (is_checked or is_one_block(pin))
+        if needs_check and await self._ipfs.pin_mode(pin.cid) is not PinMode.RECURSIVE:
+            await self._ipfs.check_complete(pin.cid, progress)  # A pin would fetch missing blocks.
+        # If a batch has made the pin, this only starts its release.
+        await self._custody.pin_for_holders(pin, progress)
 
     def _end(self, job: _Job, *, is_done: bool) -> None:
         job.waits_for = self._questions
