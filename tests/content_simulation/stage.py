@@ -16,7 +16,7 @@ import pytest
 import trio
 import trio.testing
 
-from pinstate.cid import cid_text
+from pinstate.cid import cid_text, raw_sha256_cid
 from tests.content_simulation import seams
 from tests.content_simulation.asgi import Reply
 from tests.content_simulation.blocks import split
@@ -49,6 +49,13 @@ class File:
 
     def is_on(self, machine: Machine) -> bool:
         return all(map(machine.kubo.has_intact, self.blocks))
+
+
+def lone_block(data: bytes) -> bytes:
+    """Return the CID of content that is one raw block."""
+    cid = raw_sha256_cid(data)
+    BLOCKS[cid] = {cid: data}
+    return cid
 
 
 def options_for(*holders: Machine) -> str:

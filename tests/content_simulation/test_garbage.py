@@ -14,7 +14,7 @@ from node.rpc.wire import EMPTY_STRUCT
 from pinstate.cid import cid_text, raw_sha256_cid
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
-from tests.content_simulation.stage import File, pin, scenario
+from tests.content_simulation.stage import File, lone_block, pin, scenario
 
 RUBBISH = raw_sha256_cid(b"rubbish")
 
@@ -88,6 +88,7 @@ async def test_unpinned_blocks_of_a_pin_without_a_copy_stay(cluster: Cluster, ha
     assert 400 == (await holder.request("POST /ipfs/gc?force=yes")).status
     assert file.leaves.keys() <= source.kubo.blocks.keys()
 
+    source.kubo.on_removal = lambda *_: None  # That check forbids what the user now asks for.
     assert {source: None, holder: None} == await collect(holder, "force=true")
     assert {} == source.kubo.blocks
 
@@ -112,7 +113,7 @@ async def test_collection_waits_for_a_pin_that_is_being_fetched(cluster: Cluster
 @scenario()
 async def test_pin_of_one_block_stops_only_members_that_may_have_it(cluster: Cluster, monkeypatch):
     source, holder = cluster.machines
-    block, direct = raw_sha256_cid(b"block"), File("direct")
+    block, direct = lone_block(b"block"), File("direct")
     await pin(holder, block, holder)
     await pin(holder, direct.cid, holder, options="mode=direct")
 
@@ -194,7 +195,7 @@ async def test_member_that_cannot_refuse_is_not_asked_while_a_pin_has_no_copy(
     serves_only_the_method_of_go(monkeypatch, go)
     go.crash()
     await trio.sleep(30)
-    file, block = File("on go"), raw_sha256_cid(b"block")
+    file, block = File("on go"), lone_block(b"block")
     go.kubo.add_blocks(file.blocks)
     await pin(python, file.cid, go)
 
