@@ -22,8 +22,10 @@ _OFF: Final = "Without a scrub"
 _MEAN: Final = Metric("a single write", "mean ms", (Goal("<=", 1.1, _OFF),))
 _P99: Final = Metric("a single write", "p99 ms")
 _VERIFIED: Final = Metric("pins that each peer verified meanwhile", "count")
-_MAX_PINS: Final = 30_000
-"""The first round of a scrub takes minutes with these."""
+_MAX_PINS: Final = 50_000
+"""With these, the first round of a scrub outlasts the writes."""
+_WARM_UP_PINS: Final = 256
+"""A scrub begins with small batches."""
 _LOADS: Final = 8
 """The writes last as long as this many loads of other parts, because a scrub rests for seconds."""
 _MIN_WRITING_S: Final = 10.0
@@ -54,6 +56,8 @@ def _run_round(series: str, plan: Plan, results: Results) -> None:
             daemon.environment["CLUSTER_RAFTNODE_SCRUBINTERVAL"] = "0s"
         cluster.pins = pinset.pins
         cluster.start()
+        for daemon, address in zip(cluster.daemons, ipfs, strict=True) if series == OURS else ():
+            cluster.wait_until(daemon, lambda _, a=address: count_exports(a) >= _WARM_UP_PINS)
         wait_until_idle(cluster)
         steps = Steps(cluster, results, series)
         steps.run(_MEAN, write, with_writes=False)
