@@ -28,16 +28,20 @@ _WARM_UP_PINS: Final = 256
 """A scrub begins with small batches."""
 _LOADS: Final = 8
 """The writes last as long as this many loads of other parts, because a scrub rests for seconds."""
-_MIN_WRITING_S: Final = 10.0
+_MAX_PERIODS: Final = 15
+"""On a slow machine a scrub rests for longer, so the writes are repeated until each has worked."""
 
 
 def _run_round(series: str, plan: Plan, results: Results) -> None:
     def write() -> float:
         before, writes = list(map(count_exports, ipfs)), steps.writes
-        end = perf_counter() + max(_MIN_WRITING_S, _LOADS * plan.seconds)
-        while perf_counter() < end:
-            writes.send(port_of(cluster.known_leader.url))
-        verified = [count_exports(each) - old for each, old in zip(ipfs, before, strict=True)]
+        for _ in range(_MAX_PERIODS):
+            end = perf_counter() + _LOADS * plan.seconds
+            while perf_counter() < end:
+                writes.send(port_of(cluster.known_leader.url))
+            verified = [count_exports(each) - old for each, old in zip(ipfs, before, strict=True)]
+            if series == _OFF or all(verified):
+                break
         if writes.failed or (any(verified) if series == _OFF else not all(verified)):
             raise InvalidRun(
                 f"{writes.failed} writes failed, and the peers verified {verified} pins"
