@@ -52,6 +52,13 @@ class DiskFaults:
             for holder, cid in zip(holders, cids, strict=False) if len(holders) > 1 else ():
                 self._damage(holder, cid)
 
+    async def damage_all_copies(self, machine: Machine, _: float) -> None:
+        """Damage one block of a pin on every machine, so that only an upload can bring it back."""
+        if cids := self._pinned_blocks(machine):
+            cid = self._rng.choice(cids)
+            for each in self._cluster.machines:
+                self._damage(each, cid)
+
     async def cut_power(self, machine: Machine, lasts_s: float) -> None:
         """End a member and its Kubo soon after a pin, and empty the latest blocks."""
         kubo, began_at = machine.kubo, trio.current_time()

@@ -250,13 +250,12 @@ FAULTS = (
         "known damage is reported",
         world=_healing(
             "upload",
-            "verify",
-            faults=("damage_block", "damage_block", "crash_briefly"),
+            faults=("damage_all_copies", "damage_all_copies", "crash_briefly"),
             size=2,
-            files=12,
-            request_pause_s=1,
+            files=40,
+            scrub_interval_s=10,
             fault_pause_s=3,
-            faults_s=50,
+            faults_s=60,
             recovery_s=1200,
         ),
         with_=(

@@ -35,7 +35,14 @@ FAULTS = (
 )
 """The methods of ``Nemesis``."""
 _QUICK_RESTARTS = ("crash_briefly", "restart_kubo")
-DISK_FAULTS = ("damage_block", "damage_garbage", "damage_two_copies", "cut_power", "hide_block")
+DISK_FAULTS = (
+    "damage_block",
+    "damage_garbage",
+    "damage_two_copies",
+    "damage_all_copies",
+    "cut_power",
+    "hide_block",
+)
 """The methods of ``DiskFaults``. Only a scrub finds all their damage."""
 HEALING_REQUESTS = ("pin_own_content", "collect_garbage", "verify", "recover", "update")
 """More methods of ``Users``."""

@@ -9,7 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.content_simulation.profiles import FAULTS, PROCEDURES, REQUESTS
+from tests.content_simulation.profiles import (
+    DISK_FAULTS,
+    FAULTS,
+    HEALING_REQUESTS,
+    PROCEDURES,
+    REQUESTS,
+)
 from tests.content_simulation.seeds import run_seed
 
 _SHORT = {"size": 3, "faults_s": 25, "requests": REQUESTS, "request_pause_s": 1}
@@ -43,6 +49,17 @@ def test_short_run_with_car_uploads_keeps_all_content() -> None:
     assert journal.violation is None, "\n".join(journal.lines)
     assert journal.events["upload succeeds"]
     assert journal.events["partial upload succeeds"]
+
+
+@pytest.mark.slow
+def test_short_run_with_damaged_blocks_heals_and_repairs() -> None:
+    fixed = _SHORT | {"requests": ("upload", "upload", "upload", "move", *HEALING_REQUESTS)}
+    healing = {"scrub_interval_s": 10, "repair_after_s": 10, "last_outage": "member"}
+    calm = {"has_go_holder": False, "loses_member": False, "procedures": (), "kubo_s": 0.002}
+    journal = run_seed(0, **fixed, **healing, **calm, faults=DISK_FAULTS, fault_pause_s=2)
+
+    assert journal.violation is None, "\n".join(journal.lines)
+    assert journal.events["has a damaged block"]
 
 
 @pytest.mark.slow
