@@ -215,7 +215,7 @@ class Duties:
             plan
             for plan in await self._reconciler.plan(pins, goal, known)
             # A Go member unpins what is allocated to others, and it may have the only copy.
-            if known.unhealable(plan.old) or (is_overdue and plan.copies and plan.lacks_copies)
+            if plan.copies and (known.unhealable(plan.old) or (is_overdue and plan.lacks_copies))
         ]
         retried = FAILED if is_overdue else None  # A retry could interrupt a slow fetch.
         return _results_of(plans, await self._reconciler.apply(plans, known, retried=retried))

@@ -167,6 +167,15 @@ async def test_without_the_setting_only_an_unhealable_copy_is_replaced(
         assert holders == cluster.holders()
 
 
+async def test_unhealable_copy_is_not_replaced_without_a_confirmed_copy(autojump_clock) -> None:
+    async with repairing() as cluster:
+        await cluster.pin("b", 1)
+        cluster.trackers["b"].fail(f"{UNHEALABLE}: a block")
+        await trio.sleep(AFTER_S + LATE_S)
+
+        assert cluster.holders() == "b"
+
+
 async def test_working_holder_that_failed_to_pin_is_asked_again(autojump_clock) -> None:
     async with repairing() as cluster:
         await cluster.pin("ab", 2)
