@@ -11,6 +11,11 @@ _fault = partial(fault_of, package="node", within_seeds=20)
 
 _LOST = ("the last copy stays", "make before break", "an upload has its copies")
 _UNREADABLE = ("the last readable copy stays", "an upload has its copies")
+_NO_VERIFICATION = (
+    "content.holders:Holders.verified",
+    "nursery.start_soon(verify, peer)",
+    "whole = reported",
+)
 _UNDONE = ("no write is undone", "nothing expires early")
 
 
@@ -84,6 +89,7 @@ FAULTS = (
         "True",
         *_LOST,
         world=_world("upload", "move", faults=("partition_kubos",)),
+        with_=(_fault("no verification", *_NO_VERIFICATION),),
     ),
     _fault(
         "a Go holder is dropped in the first commit",
@@ -235,9 +241,7 @@ FAULTS = (
     ),
     _fault(
         "a move needs no verification",
-        "content.holders:Holders.verified",
-        "nursery.start_soon(verify, peer)",
-        "whole = reported",
+        *_NO_VERIFICATION,
         *_UNREADABLE,
         world=_healing("upload", "move", "move", faults=("damage_garbage",), request_pause_s=1),
     ),
