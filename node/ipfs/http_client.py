@@ -337,11 +337,10 @@ class Exchange:
     def on_header(self, name: bytes, value: bytes) -> None:
         if name.lower() == b"x-stream-error":  # a trailer
             self._stream_error = value.decode("utf-8", "replace")
-        elif name.lower() == b"connection":
-            self._keeps_alive = value.lower() != b"close"
 
     def on_headers_complete(self) -> None:
         self._status = self._parser.get_status_code()
+        self._keeps_alive = self._parser.should_keep_alive()
 
     def on_body(self, body: bytes) -> None:
         if (room_bytes := self._keep_bytes - len(self._body)) > 0:

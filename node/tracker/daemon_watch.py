@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -19,6 +19,9 @@ from raft_over_libp2p.errors import ProposalRefused, StorageError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
+
+_MAX_RESTARTS_IN_A_ROW: Final = 10
+"""If more checks in a row find their connection closed, the cause is a proxy with a short idle timeout."""
 
 
 class DaemonWatch:
@@ -42,7 +45,7 @@ class DaemonWatch:
         self._comparisons = comparisons
         self._statuses = statuses
         self._workers = workers
-        self._restarts = 0
+        self._restarts = self._restarts_in_a_row = 0
 
     async def run(self) -> None:
         """Check the daemon regularly, until cancelled."""
@@ -72,7 +75,12 @@ class DaemonWatch:
         with short_question():
             identity = await self._ipfs.identity()
         known_id = self._statuses.identity.id
-        if known_id and (identity.id, self._ipfs.restarts) != (known_id, self._restarts):
+        self._restarts_in_a_row += 1
+        if self._ipfs.restarts == self._restarts:
+            self._restarts_in_a_row = 0
+        if known_id and (
+            identity.id != known_id or 0 < self._restarts_in_a_row <= _MAX_RESTARTS_IN_A_ROW
+        ):
             self._note_stop()
         elif not known_id and identity.id:
             self._comparisons.doubt()

@@ -39,6 +39,21 @@ async def test_cancelled_pin_is_no_restart(tmp_path, autojump_clock):
         assert stops == []
 
 
+async def test_proxy_that_closes_idle_connections_causes_no_endless_comparisons(
+    tmp_path, autojump_clock
+):
+    async with running(tmp_path) as peer:
+        await peer.until_idle()
+        await trio.sleep(0.25)
+        for second in range(60):
+            if second == 30:
+                peer.ipfs.commands.clear()
+            peer.ipfs.stop()
+            peer.ipfs.start()
+            await trio.sleep(1)
+        assert set(peer.ipfs.commands) == {"id"}
+
+
 async def test_own_pins_in_a_restored_repository_are_found(tmp_path, autojump_clock):
     async with running(tmp_path, pin("removed"), pin("moved"), pin("taken")) as peer:
         await peer.until_pinned("removed", "moved", "taken")
