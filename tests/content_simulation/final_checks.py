@@ -137,7 +137,8 @@ async def _check_status(cluster: Cluster, asked: Machine) -> None:
     for text, pin in pins.items():
         has_lost_holder = not members.issuperset(pin.allocations or ())
         holders = [machine for machine in cluster.machines if is_allocated(machine, pin)]
-        is_failed = has_lost_holder or _copies(cluster, pin) < max(1, len(holders))
+        lacks_holders = 0 < len(pin.allocations or ()) < pin.replication_factor_min
+        is_failed = has_lost_holder or lacks_holders or _copies(cluster, pin) < max(1, len(holders))
         may_be_absent = any(is_retrying(machine, pin) for machine in cluster.machines)
         if (text in failed) != is_failed and not (is_failed and may_be_absent):
             violated(
@@ -148,9 +149,9 @@ async def _check_status(cluster: Cluster, asked: Machine) -> None:
                 expected = {"pinned"} if has_copy(machine, pin) else _ERRORS
                 if is_retrying(machine, pin):
                     expected |= {"pinning"}
-                if statuses.get(str(machine.peer)) not in (
-                    expected if is_allocated(machine, pin) else {"remote"}
-                ):
+                if not is_allocated(machine, pin):
+                    expected = {"cluster_error" if lacks_holders and machine is asked else "remote"}
+                if statuses.get(str(machine.peer)) not in expected:
                     violated(
                         "status is true",
                         f"{asked} is wrong about {describe(pin)} on {machine}: {statuses}",
