@@ -70,6 +70,14 @@ class Nemesis:
             if not machine.is_gone:
                 self._bring_back(machine)
 
+    def make_last_faults(self) -> None:
+        """Lose a machine unless one is gone, and damage blocks. Call this when the clients have ended.
+
+        Moves and drains verify copies, too. Only the scrub and the automatic repair cure these faults.
+        """
+        for kind in ("machine lost", *DAMAGES * 2):
+            self._destroy(kind)
+
     def watch(self) -> None:
         """Learn the blocks of new uploads, and start each peer again that has ended by itself."""
         repositories = [machine.kubo.folder for machine in self._machines.living()]

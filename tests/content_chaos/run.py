@@ -54,7 +54,9 @@ def run(plan: Plan, journal: Journal) -> Verdict:
                 workload.is_over.set()
         for client in running:
             client.result()
-        _settle(plan, machines, workload, nemesis, journal)
+        if _settle(plan, machines, workload, nemesis, journal):
+            nemesis.make_last_faults()
+            _settle(plan, machines, workload, nemesis, journal)
         verdict = _judge(machines, workload, nemesis)
         verdict.faults = sum(journal.counts[kind] for kind in FAULTS)
         verdict.errors += nemesis.crashes
@@ -63,7 +65,8 @@ def run(plan: Plan, journal: Journal) -> Verdict:
 
 def _settle(
     plan: Plan, machines: Machines, workload: Workload, nemesis: Nemesis, journal: Journal
-) -> None:
+) -> bool:
+    """Wait until all pins have their copies and no move is open. Return False if the time runs out."""
     began = time.monotonic()
     journal.write("faults end")
     unsettled = workload.acknowledged
@@ -85,6 +88,7 @@ def _settle(
             status = machines.serving()[0].ask(f"GET /pins/{cid_text(upload.root)}", timeout_s=30)
             journal.write("unsettled", json.dumps(status))
     journal.write("wait ends", f"after {time.monotonic() - began:.0f} s")
+    return not unsettled
 
 
 def _judge(machines: Machines, workload: Workload, nemesis: Nemesis) -> Verdict:
