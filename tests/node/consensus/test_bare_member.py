@@ -161,6 +161,7 @@ async def test_bare_member_serves_every_method_and_only_open_ones_to_strangers(p
         methods.WAIT_FOR_SYNC,
     }
     only_with_founders = {methods.FOUNDER_REPORT, methods.TAKE_PLACE, methods.REACHES}
+    unserved = only_with_founders | {methods.PIN_TRACKER_VERIFY}  # It has no copy to verify.
     expected = dict.fromkeys(names - open_ones, ErrorType.AUTHORISATION)
     refusals = {}
     async with pair.open(is_trusted=False, first=[]):
@@ -170,7 +171,7 @@ async def test_bare_member_serves_every_method_and_only_open_ones_to_strangers(p
             except RemoteError as error:
                 refusals[name] = error.error_type
 
-    assert expected | dict.fromkeys(only_with_founders, ErrorType.SERVER) == refusals
+    assert expected | dict.fromkeys(unserved, ErrorType.SERVER) == refusals
 
 
 @pytest.mark.slow
