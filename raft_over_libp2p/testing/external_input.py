@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import random
 import sys
 from collections.abc import Iterator
@@ -46,12 +47,15 @@ def no_external_input() -> Iterator[None]:
         if name in _ADVICE:
             found.append(f"apply called {name} at {_place(frame)}; {_ADVICE[name]}")
 
-    previous = sys.getprofile()
+    previous, was_collecting = sys.getprofile(), gc.isenabled()
+    gc.disable()  # A collection runs code of other libraries, such as a timer of Hypothesis.
     sys.setprofile(watch)
     try:
         yield
     finally:
         sys.setprofile(previous)
+        if was_collecting:
+            gc.enable()
     if found:
         raise ContractBroken(found[0])
 

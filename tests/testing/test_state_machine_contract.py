@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import gc
 import logging
 import random
 import time
@@ -76,6 +77,18 @@ def test_contract_check_finds_external_input_that_has_no_effect_in_the_test(
             read()
 
     found(Reading, f"apply called {name} at .*test_state_machine_contract.py")
+
+
+def test_contract_check_ignores_a_clock_that_a_garbage_collection_reads() -> None:
+    class Allocating(Counters):
+        def apply(self, op: Add, now_s: float) -> int:
+            return len([[] for _ in range(2 * gc.get_threshold()[0])])
+
+    gc.callbacks.append(timer := lambda _phase, _info: time.perf_counter())
+    try:
+        check_state_machine(Allocating, OPS, in_other_processes=False)
+    finally:
+        gc.callbacks.remove(timer)
 
 
 def test_contract_check_allows_logging_and_seeded_generators() -> None:
