@@ -257,12 +257,12 @@ class PinRecord:
         is_same = (cluster_id == history.cluster_id if has_ids else is_same_log) and index <= (
             history.opened_index if is_start else self._applied_index()
         )
-        statement = "UPDATE history SET log_id = ?, cluster_id = ?"
+        statement = "UPDATE history SET log_id = ?, cluster_id = ?, applied_index = ?"
         if not is_same:
             statement += (
                 ", number = number + 1, is_searched = 0, earlier_pins = (SELECT pins FROM totals)"
             )
-        await self.write(statement, (history.log_id, history.cluster_id))
+        await self.write(statement, (history.log_id, history.cluster_id, self._applied_index()))
         self._history = history
         return not is_same
 
@@ -369,21 +369,22 @@ class PinRecord:
             async with self._is_writing:
                 if transaction is self._next:
                     self._next = _Transaction()
+                    # ``enter`` needs the index of the last run to notice an old copy of the log.
+                    index = None if self._history is None else self._applied_index()
                     if self._is_inline:
-                        self._commit(transaction, self._applied_index())
+                        self._commit(transaction, index)
                     else:
-                        await trio.to_thread.run_sync(
-                            self._commit, transaction, self._applied_index()
-                        )
+                        await trio.to_thread.run_sync(self._commit, transaction, index)
         if transaction.error is not None:
             raise storage_error(f"cannot write {self._path}", transaction.error)
 
-    def _commit(self, transaction: _Transaction, applied_index: int) -> None:
+    def _commit(self, transaction: _Transaction, applied_index: int | None) -> None:
         try:
             with self._syncing() if transaction.is_durable else nullcontext(), self._writer:
                 for statement, parameters in transaction.writes:
                     self._writer.execute(statement, parameters)
-                self._writer.execute("UPDATE history SET applied_index = ?", (applied_index,))
+                if applied_index is not None:
+                    self._writer.execute("UPDATE history SET applied_index = ?", (applied_index,))
         except sqlite3.Error as error:
             transaction.error = error
 
