@@ -43,7 +43,7 @@ def test_short_run_with_a_store_keeps_all_content() -> None:
 
 @pytest.mark.slow
 def test_short_run_with_car_uploads_keeps_all_content() -> None:
-    fixed = _SHORT | {"requests": ("upload_car", "upload_car", "remove"), "faults_s": 10}
+    fixed = _SHORT | {"requests": ("upload_car", "upload_car", "remove"), "faults_s": 25}
     journal = run_seed(0, **fixed, faults=("partition_kubos", "stop_kubo"), procedures=())
 
     assert journal.violation is None, "\n".join(journal.lines)
