@@ -322,8 +322,10 @@ class IPFSTracker:
             rest = Verification(Finding.PENDING)
         except StorageError as error:
             rest = Verification(Finding.NOT_CHECKED, str(error))
-        if self._changes is None:
-            rest = Verification(Finding.NOT_CHECKED, "the pin tracker does not run")
+        if self._statuses.outage or not self.custody.histories.has_entered.is_set():
+            # The verifications make no progress, so callers must not wait for them.
+            reason = self._statuses.outage or "this peer is not in sync with a leader yet"
+            rest = Verification(Finding.NOT_CHECKED, reason)
         return {cid: known or rest for cid, known in found.items()}
 
     async def _poll(

@@ -170,3 +170,18 @@ async def test_has_made_is_true_only_until_the_pin_is_written_again(
         assert not peer.tracker.has_made(cid("a"))
         await trio.sleep(1)
         assert not peer.tracker.has_made(cid("a"))
+
+
+async def test_nobody_waits_for_a_daemon_that_hangs(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_pinned("a")
+        peer.ipfs.is_hanging = True
+        await trio.sleep(15)
+        assert Finding.NOT_CHECKED == await finding(peer, "a", wait_s=1)
+
+
+async def test_nobody_waits_for_a_peer_that_was_never_in_sync(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        peer.consensus.is_ready = trio.Event()
+        await trio.sleep(1)
+        assert Finding.NOT_CHECKED == await finding(peer, "a", wait_s=1)
