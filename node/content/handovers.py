@@ -68,6 +68,10 @@ class Handovers:
                     for op in change.ops or ():
                         if op.type == LogOpType.PIN and not self._notice(op.subject, now):
                             self._unwatched_since = now
+                        old = op.subject.pin_update
+                        if op.type == LogOpType.UNPIN and old and old in self._backlog:
+                            # Its mark must go before a user adds the successor again as a new pin.
+                            self._backlog.add(old)
 
     def _notice(self, pin: Pin, began: float) -> bool:
         """Watch ``pin`` if it is being handed over. Return False if too many are watched already."""

@@ -462,6 +462,22 @@ async def test_replaced_pin_is_ordinary_again_if_its_successor_is_removed(autoju
     assert [(old, None)] == [(pin.cid, pin.metadata) for pin in member.consensus.pins.list()]
 
 
+async def test_removed_successor_that_is_pinned_again_replaces_nothing(autojump_clock) -> None:
+    old, new = CIDS[:2]
+    member = Member(lacking={(OTHER, new)})
+
+    async with _duties(member, _held_by(OTHER_ID, old)):
+        await member.pins().replace(old, Pin.of(new), timeout_s=5)
+        await trio.sleep(100)
+        await member.pins().unpin(new, timeout_s=5)
+        await trio.sleep(3)
+        member.lacking.clear()
+        await member.consensus.log_pin(_held_by(OTHER_ID, new))
+        await trio.sleep(100)
+
+    assert [new] == member.consensus.unpinned
+
+
 @pytest.mark.parametrize("finding", [Finding.DAMAGED, Finding.NOT_CHECKED])
 async def test_nothing_is_handed_over_to_a_copy_that_is_not_whole(autojump_clock, finding) -> None:
     moved, old, new = CIDS[:3]
