@@ -100,7 +100,7 @@ class Duties:
                 if shortages := self._shortages:
                     repair = partial(self._repair_due, shortages)
                     nursery.start_soon(
-                        self._repeat, repair, lambda: shortages.has_due(self._able())
+                        self._repeat, repair, lambda: shortages.has_due(self._able(shortages))
                     )
                 nursery.start_soon(self._handovers.run)
             nursery.start_soon(self._pins.clocks.run)
@@ -193,7 +193,7 @@ class Duties:
     ) -> bool:
         """Repair the pins that this peer's counts have queued."""
         results: Counter[str] = Counter()
-        async with aclosing(shortages.due(self._able)) as batches:
+        async with aclosing(shortages.due(partial(self._able, shortages))) as batches:
             async for overdue, unhealable in batches:
                 results.update(await self._repair(overdue, shortages, is_overdue=True))
                 results.update(await self._repair(unhealable, shortages, is_overdue=False))
@@ -209,7 +209,8 @@ class Duties:
         known.inquiry.failed.update(shortages.silent)
         members = frozenset(peer.multihash for peer in self._consensus.peers())
         # A holder that is not overdue may only be restarting.
-        goal = Goal(spared=members - shortages.overdue if is_overdue else members)
+        spared = members - shortages.overdue if is_overdue else members
+        goal = Goal(spared=spared, excluded=shortages.overdue - self._able(shortages) - spared)
         pins = [pin for cid in cids if (pin := self._pins.find(cid))]
         plans = [
             plan
@@ -220,8 +221,15 @@ class Duties:
         retried = FAILED if is_overdue else None  # A retry could interrupt a slow fetch.
         return _results_of(plans, await self._reconciler.apply(plans, known, retried=retried))
 
-    def _able(self) -> frozenset[bytes]:
-        return self._pins.moves.candidates().able
+    def _able(self, shortages: Shortages) -> frozenset[bytes]:
+        """Return the members that take new pins. An overdue one needs metrics from its time of absence."""
+        candidates = self._pins.moves.candidates()
+        return candidates.able.difference(
+            peer
+            for peer in shortages.overdue & candidates.able
+            for name in candidates.metrics
+            if self._monitor.received_at(PeerID(peer), name) < shortages.absent_since[peer]
+        )
 
     def _is_responsible(self, pin: Pin, live: frozenset[bytes], overdue_s: float) -> bool:
         """Tell whether this peer must care for a ``pin`` that has needed it for ``overdue_s``."""

@@ -66,8 +66,9 @@ class Alert:
 @dataclass(frozen=True, slots=True)
 class _Kept:
     metric: Metric
+    received_at: float
     deadline: float
-    """When the metric expires, on trio's clock."""
+    """When the metric expires. Both times are on trio's clock."""
 
 
 class MetricStore:
@@ -107,6 +108,11 @@ class MetricStore:
         now = trio.current_time()
         found = ((peer, self._metrics.get(peer, {}).get(name)) for peer in self._members())
         return {peer: kept.metric for peer, kept in found if kept and kept.deadline > now}
+
+    def received_at(self, peer: PeerID, name: str) -> float:
+        """Return when the newest metric ``name`` of ``peer`` arrived, on trio's clock."""
+        kept = self._metrics.get(peer, {}).get(name)
+        return kept.received_at if kept else -math.inf
 
     def silent_peers(self) -> set[PeerID]:
         """Return the members whose last ping expired, or from which none came for ``FIRST_PING_S``."""
@@ -151,7 +157,8 @@ class MetricStore:
     def _keep(self, metric: Metric, lifetime_s: float) -> None:
         metrics = self._metrics.setdefault(metric.peer, {})
         if metric.name in metrics or len(metrics) < limits.MAX_METRICS_PER_PEER:
-            metrics[metric.name] = _Kept(metric, trio.current_time() + lifetime_s)
+            now = trio.current_time()
+            metrics[metric.name] = _Kept(metric, now, now + lifetime_s)
         if metric.name == PING:
             self._silent.discard(metric.peer)
             self._awaited.pop(metric.peer, None)

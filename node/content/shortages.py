@@ -80,12 +80,13 @@ class Shortages:
         """The members that did not answer in the latest count."""
         self.overdue: frozenset[bytes] = frozenset()
         """The members that have been silent, removed or without an IPFS daemon for ``repair_after``."""
+        self.absent_since: dict[bytes, float] = {}
+        """When a count first missed each of the members that are absent now."""
         self._consensus = consensus
         self._folder = folder
         self._retry_s = max(repair_after_s, limits.DUTIES_RETRY_S)
         self._answering: frozenset[bytes] = frozenset()
         self._counted_at = self._valid_until = self._search_at = -math.inf
-        self._absent_since: dict[bytes, float] = {}
         self._timers: ScratchTables | None = None
         self._old_timers: ScratchTables | None = None
         self._queue: ScratchTables | None = None
@@ -99,7 +100,7 @@ class Shortages:
         """Begin to take the result of a count that ``started`` at this time."""
         self._old_timers, self._timers = self._timers, None
         if started > self._valid_until:
-            self._old_timers, self._absent_since, self.overdue = None, {}, frozenset()
+            self._old_timers, self.absent_since, self.overdue = None, {}, frozenset()
             self._drop_queue()
         self._counted_at = started
 
@@ -137,9 +138,9 @@ class Shortages:
         self.silent = frozenset(PeerID.parse(peer).multihash for peer in counts.unknown_members)
         self._answering = frozenset(PeerID.parse(peer).multihash for peer in counts.holders)
         absent = self.silent.union(gone, [_NO_HOLDER] if counts.too_few else [])
-        self._absent_since = {peer: self._absent_since.get(peer, now) for peer in absent}
+        self.absent_since = {peer: self.absent_since.get(peer, now) for peer in absent}
         self.overdue = frozenset(
-            peer for peer in absent if self._counted_at - self._absent_since[peer] >= self.after_s
+            peer for peer in absent if self._counted_at - self.absent_since[peer] >= self.after_s
         )
         if self._searched & self._answering:  # A member has returned with its copies.
             self._drop_queue()

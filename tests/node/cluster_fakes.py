@@ -131,6 +131,11 @@ class MetricStore:
 
     space: dict[PeerID, int] = field(default_factory=lambda: {OWN: 3, OTHER: 2, THIRD: 1})
     silent: set[PeerID] = field(default_factory=set)
+    stopped_at: dict[PeerID, float] = field(default_factory=dict)
+    """When members sent their last metrics, which have not expired yet."""
+
+    def received_at(self, peer: PeerID, _name: str) -> float:
+        return self.stopped_at.get(peer, trio.current_time())
 
     def latest(self, name: str) -> dict[PeerID, Metric]:
         return {

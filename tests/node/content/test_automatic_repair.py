@@ -128,6 +128,20 @@ async def test_pin_of_an_absent_holder_is_repaired_whatever_the_first_member_doe
         assert "ac" == cluster.holders()
 
 
+@pytest.mark.parametrize(("has_stopped", "holders"), [(True, "ac"), (False, "ab")])
+async def test_only_metrics_that_still_arrive_protect_a_silent_holder(
+    autojump_clock, has_stopped: bool, holders: str
+) -> None:
+    async with repairing((1, 1, 1)) as cluster:
+        await cluster.pin("ab", 2)
+        cluster.trackers["b"].held = TrackerStatus.CLUSTER_ERROR
+        if has_stopped:
+            cluster.monitor.stopped_at[cluster.peers["b"]] = trio.current_time()
+        await trio.sleep(1 + LATE_S)
+
+        assert holders == cluster.holders()
+
+
 async def test_two_short_outages_move_nothing(autojump_clock) -> None:
     async with repairing() as cluster:
         await cluster.pin("ab", 2)

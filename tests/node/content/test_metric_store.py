@@ -271,3 +271,13 @@ async def test_step_of_the_own_clock_does_not_change_when_a_metric_expires(
     assert {B} == world.monitor.latest("freespace").keys()
     await trio.sleep(2)
     assert {} == world.monitor.latest("freespace")
+
+
+async def test_arrival_of_a_metric_is_on_trios_clock(autojump_clock, world: World) -> None:
+    await trio.sleep(3)
+    await world.receive(B, "freespace")
+    arrived_at = trio.current_time()
+    await trio.sleep(3)
+
+    assert arrived_at == world.monitor.received_at(B, "freespace")
+    assert world.monitor.received_at(B, "ping") < 0
