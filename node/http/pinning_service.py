@@ -24,7 +24,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from node.config.settings import APIConfig
-from node.content.cluster_pins import ClusterPins, wait_for_change
+from node.content.cluster_pins import ClusterPins, NotPinned, wait_for_change
 from node.content.copies import FAILED, FETCHING
 from node.content.outcomes import outcome_of
 from node.content.pin_survey import GlobalPinInfo
@@ -83,12 +83,18 @@ class _Handlers:
     async def _replace(self, request: Request) -> Response:
         old = cid_of(request.path_params["request_id"])
         pin = await self._read_pin(request)
+        self._check_not_replaced(old, but_by=pin.cid)  # A client may repeat its request.
         before = self._pins.find(pin.cid)
         if pin.cid == old:
             pin = await self._pins.pin(pin, timeout_s=self._timeout_s)
         else:
             pin = await self._pins.replace(old, pin, timeout_s=self._timeout_s)
         return await self._accepted(pin, before)
+
+    def _check_not_replaced(self, cid: bytes, *, but_by: bytes | None = None) -> None:
+        """Treat a replaced pin as deleted. It must stay in the pinset until its successor is stored."""
+        if (stored := self._pins.find(cid)) and successor_of(stored) not in {None, but_by}:
+            raise NotPinned
 
     async def _read_pin(self, request: Request) -> Pin:
         now_ns = time.time_ns()
@@ -128,6 +134,7 @@ class _Handlers:
 
     async def _remove(self, request: Request) -> Response:
         cid = cid_of(request.path_params["request_id"])
+        self._check_not_replaced(cid)
         if (pin := self._pins.find(cid)) is None or pin.pin_update:
             await self._remove_replaced_by(cid)
         await self._pins.unpin(cid, timeout_s=self._timeout_s)

@@ -236,6 +236,18 @@ async def test_replaced_pin_is_hidden_while_it_stays_in_the_pinset(tmp_path: Pat
     assert (404, 2) == (old.status_code, len(pins.consensus.pins))
 
 
+async def test_replaced_pin_cannot_be_removed_or_replaced_again(tmp_path: Path) -> None:
+    pins = FakeClusterPins(FakeConsensus(PinState([Pin.of(parse_cid(CID_V0))])))
+
+    async with _client(tmp_path, pins) as client:
+        path = f"/pins/{CID_V0}"
+        answers = [await client.post(path, json={"cid": cid}) for cid in (CID_V1, CID_V1, CID_V0)]
+        answers.append(await client.delete(path))
+
+    assert [202, 202, 404, 404] == [answer.status_code for answer in answers]
+    assert 2 == len(pins.consensus.pins)
+
+
 async def test_pin_replaced_by_itself_is_kept(tmp_path: Path) -> None:
     pins = FakeClusterPins(FakeConsensus(PinState([Pin.of(parse_cid(CID_V0))])))
 
