@@ -16,6 +16,7 @@ from starlette.types import ASGIApp
 
 from node.consensus.interface import pinset_of
 from node.content.cluster_pins import NotPinned, wait_for_change
+from node.content.replacing import successor_of
 from node.http.backend import Backend
 from node.http.body import read_body
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
@@ -97,7 +98,8 @@ class PinCommands:
         models = [p for p in map(state.get, (old, new)) if p and type_of(p) == "recursive"]
         if not models or models[0].cid != old:
             raise APIError(500, "'from' cid was not recursively pinned already")  # the text of Kubo
-        is_new_pinned = models[-1].cid == new
+        # A pin that an earlier update has replaced would still be removed.
+        is_new_pinned = models[-1].cid == new and not successor_of(models[-1])
         if new != old and (is_unpinned or not is_new_pinned):
             pin = options.replace(cid=new, expire_at=options.expire_at or _last_expiry(models))
             change = self._pins.replace if is_unpinned else self._pins.update

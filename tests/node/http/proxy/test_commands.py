@@ -153,6 +153,15 @@ async def test_update_keeps_the_options_and_the_old_pin_until_the_new_one_is_sto
     assert (old.name, old.expire_at, old.cid) == (new.name, new.expire_at, new.pin_update)
 
 
+async def test_update_back_to_a_replaced_pin_keeps_it(rig: Rig, autojump_clock: MockClock) -> None:
+    with_pins(rig)
+
+    await rig.ask(f"pin/update?arg={A}&arg={C}")
+    await rig.ask(f"pin/update?arg={C}&arg={A}&unpin=false")
+
+    assert [None, None] == [successor_of(pinset(rig)[cid]) for cid in (A, C)]
+
+
 @pytest.mark.parametrize("query", ["", "unpin=false"])
 @pytest.mark.parametrize("expire_at", [None, 5 * 10**18])
 async def test_update_to_a_pinned_cid_does_not_shorten_its_life(
