@@ -29,7 +29,7 @@ class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
     new: _Count = 0
     """Recent pins whose holders are still fetching them, and pins that changed during the count."""
     certain_copies: _Count | None = None
-    """The fewest confirmed copies of any pin that is not new. None without such pins, and from release 0.3."""
+    """The fewest confirmed copies of any pin that is not new. None without such pins, or from 0.3."""
     unknown_members: dict[str, str] = msgspec.field(default_factory=dict)
     """Why members did not tell, by their IDs."""
     holders: tuple[str, ...] = ()
