@@ -20,7 +20,6 @@ import pytest
 import trio
 
 from node import ClusterPeer
-from pinstate import cid_text, raw_sha256_cid
 from tests.compatibility.releases import RELEASES, extract_fixture, extract_release
 from tests.compatibility.write_data import cid_of, serve_ipfs
 from tests.examples.test_documents import blocks, run, started
@@ -157,11 +156,7 @@ def test_released_fastapi_application_counts(tmp_path: Path, release: str) -> No
 
 
 class _OneBlockIPFS(FakeIPFS):
-    """Turns each upload into the one block that ``FakeIPFS`` returns for ``block/get``."""
-
-    async def _add(self, query: Query, body: bytes) -> AsyncGenerator[Answer]:
-        async for answer in super()._add(query, body):
-            yield answer | {"Hash": cid_text(raw_sha256_cid(b"{}\n"))}
+    """Its uploads are single blocks without links."""
 
     async def _refs(self, _query: Query, _body: bytes) -> AsyncGenerator[Answer]:
         for link in ():

@@ -152,6 +152,9 @@ class FakeIPFS:
             await trio.sleep(0.5)
         yield self._read(cid)
 
+    async def _block_stat(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
+        yield {"Key": query["arg"][0], "Size": len(self._read(parse_cid(query["arg"][0])))}
+
     async def _dag_export(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
         cid = parse_cid(query["arg"][0])
         yield encode_header(cid)
