@@ -138,7 +138,7 @@ class VerifyRound:
     async def _begin_each(
         self, state: PinState, named: dict[bytes, None] | None
     ) -> AsyncGenerator[PinResult]:
-        cids = (pin.cid for pin in state.unordered()) if named is None else list(named)
+        cids = (cid for page in state.pages() for cid, _ in page) if named is None else list(named)
         for cid in cids:
             pin = self._pins.find(cid)
             if pin is None:

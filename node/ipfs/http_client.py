@@ -36,6 +36,8 @@ Query: TypeAlias = Mapping[str, object]
 
 _READ_BYTES: Final = 64 * 1024
 _LONG_READ_BYTES: Final = 1024 * 1024
+_GATHER_S: Final = 0.005
+"""For small answers to pile up. A wake-up for each would take more time than its check."""
 _OK: Final = 200
 _JSON_OBJECTS: Final = msgspec.json.Decoder(dict[str, Any])
 
@@ -280,6 +282,7 @@ class Exchange:
                 self._parse()
                 if self._is_complete or max_bytes < 0:
                     return bodies
+                await trio.sleep(_GATHER_S)
                 await self._receive(_LONG_READ_BYTES)
         finally:
             self._bodies, self._body = None, bytearray()  # This object is freed late.

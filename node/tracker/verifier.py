@@ -109,7 +109,7 @@ class Verifier:
             and result.began_at >= since
             and not (result.verification.finding is Finding.WHOLE and self._is_doubted(result))
             and now < result.expires_at
-            and result.is_recursive == self.is_recursive(cid)
+            and self._fits(cid, result)
         ):
             if result.verification.finding is Finding.NOT_CHECKED:
                 result.expires_at = min(result.expires_at, now + _FAILURE_KEPT_S)
@@ -120,6 +120,11 @@ class Verifier:
         elif len(self._jobs) < _MAX_JOBS:
             self._add(cid, heals=heals)
         return None
+
+    def _fits(self, cid: bytes, result: Result) -> bool:
+        """Tell whether ``result`` holds for the present mode of the pin. A whole DAG does for both."""
+        is_whole_dag = result.is_recursive and result.verification.finding is Finding.WHOLE
+        return is_whole_dag or result.is_recursive == self.is_recursive(cid)
 
     def _is_doubted(self, result: Result) -> bool:
         return result.ended_at + _SHARED_S < self._new_damage_at
