@@ -258,6 +258,7 @@ def _statuses(rest: Caller) -> None:
     assert rest("POST /raft/verify", json={"cids": [A]})[-1]["is_complete"]
     rest("POST /raft/verify", json={"cids": ["no-cid"]}, status=400)
     rest("POST /ipfs/gc")
+    rest("POST /ipfs/gc", params={"force": "true"})
 
 
 def _pinning_service(pinning: Caller) -> None:
