@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import hash_of
-from node.ipfs.integrity import Flaw
+from node.ipfs.integrity import ALTERED_ADVICE, Flaw
 from node.ipfs.repo_info import encode_block
 from pinstate.cid import cid_text
 
@@ -50,9 +50,7 @@ class MissingBlocks(IPFSError):
 class AlteredBlock(IPFSError):
     """This peer's IPFS daemon has wrong data for a block of the content."""
 
-    def __init__(
-        self, cid: bytes, advice: str = "upload to another member, or unpin it first"
-    ) -> None:
+    def __init__(self, cid: bytes, advice: str = ALTERED_ADVICE) -> None:
         self.cid = cid
         super().__init__(
             f"this peer's IPFS daemon had a damaged copy of block {cid_text(cid)}; {advice}"

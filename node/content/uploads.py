@@ -135,22 +135,23 @@ class Uploads:
         """Return the number of blocks. If this peer has a damaged pin of them, heal that first."""
         content = delivery.content
         is_only_copy = is_local or len(self._consensus.peers()) == 1
+        verifies = is_only_copy or self._pins.find(content.cid) is not None
         try:
-            return await content.read(verifies=is_only_copy)
+            return await content.read(verifies=verifies)
         except (MissingBlocks, AlteredBlock):
             if not await delivery.verify([self._consensus.peer_id]):
                 raise
-        return await content.read(verifies=is_only_copy)
+        return await content.read(verifies=verifies)
 
     async def _after_failure(self, delivery: Delivery, error: Exception) -> Exception:
         """Remove or report altered blocks of this peer's IPFS daemon. Return the error for the client."""
         content = delivery.content
         if content.altered is None:
             return error
-        if isinstance(error, OutcomeUnknown) or self._pins.find(content.cid):
+        if isinstance(error, OutcomeUnknown):
             await delivery.verify([self._consensus.peer_id])  # The status must tell of the damage.
             return error
-        with trio.move_on_after(_RELEASE_S):
+        with trio.move_on_after(0 if self._pins.find(content.cid) else _RELEASE_S):
             while self._custody and self._custody.is_recorded(content.cid):  # noqa: ASYNC110 - nothing tells when
                 await trio.sleep(_RELEASE_S / 50)
         if await content.remove_altered():

@@ -392,11 +392,32 @@ async def test_uploader_heals_its_own_damaged_pin_first(
     cluster: Cluster, autojump_clock: object
 ) -> None:
     cluster.own, cluster.altered = Holder(had_pin=True, finding=Finding.DAMAGED), {b"1"}
-    with pytest.raises(IPFSError, match="upload to another member"):
+    with pytest.raises(IPFSError, match="run `raft-node pin verify`"):
         await store(cluster, is_local=True)
 
     cluster.own.finding = Finding.HEALED
     assert OWN in await store(cluster, is_local=True)
+
+
+async def test_repeated_large_upload_heals_the_uploader_before_it_sends(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.consensus.pins = PinState([pin_of(-1)])
+    cluster.block_count, cluster.altered = LARGE, {b"%d" % (LARGE - 1)}
+    cluster.own = Holder(had_pin=True, finding=Finding.HEALED)
+
+    assert OWN in await store(cluster)
+
+
+async def test_repeated_upload_removes_an_altered_block_of_an_uploader_that_is_no_holder(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.consensus.pins, cluster.altered = PinState([pin_of(1, OTHER)]), {b"1"}
+
+    with pytest.raises(IPFSError, match="it is removed now"):
+        await store(cluster, 1, OTHER)
+
+    assert [OTHER] == await store(cluster, 1, OTHER)
 
 
 # -- everywhere
