@@ -28,7 +28,7 @@ from node.content.shards import needed_parts
 from node.errors import IPFSError
 from node.rpc.verify import MAX_VERIFY_PINS
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.verification import DAMAGED, Finding, Verification
+from node.tracker.verification import DAMAGED, NO_PIN, Finding, Verification
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
@@ -284,8 +284,15 @@ class VerifyRound:
         elif is_late or peer in self._slow or info.error or not info.status & _COMING:
             if is_late:
                 self._slow.add(peer)
-            is_damaged = info.error.startswith(DAMAGED)
-            result.end(peer, Condition.DAMAGED if is_damaged else Condition.MISSING, _lack(info))
+            result.end(peer, _condition_of(info, verification), _lack(info))
+
+
+def _condition_of(info: PinInfo, verification: Verification) -> Condition:
+    """Judge a copy that is not reported as stored. A denylist or a read error may hide a whole one."""
+    if info.error.startswith(DAMAGED):
+        return Condition.DAMAGED
+    has_failed = verification.finding is Finding.NOT_CHECKED and verification.reason != NO_PIN
+    return Condition.NOT_CHECKED if has_failed else Condition.MISSING
 
 
 def _lack(info: PinInfo) -> str:

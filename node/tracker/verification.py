@@ -16,6 +16,8 @@ UNHEALABLE: Final = f"{DAMAGED}, and cannot be healed in place"
 """Begins that error if the pin needs another holder."""
 NO_SOURCE: Final = f"{DAMAGED}, and no member has the block"
 """Begins that error if the holder has asked all members for a block in vain."""
+NO_PIN: Final = "the IPFS daemon has no pin of it"
+"""The reason of NOT_CHECKED if there is no copy to read. Other members compare it."""
 
 
 class Finding(StrEnum):

@@ -25,7 +25,7 @@ from node.ipfs.integrity import Fault
 from node.tracker.damage import Damage
 from node.tracker.share import Share
 from node.tracker.turns import Ends, Turns
-from node.tracker.verification import DAMAGED, Finding, Verification
+from node.tracker.verification import DAMAGED, NO_PIN, Finding, Verification
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import StorageError
 
@@ -43,7 +43,6 @@ _FAILURE_KEPT_S: Final = 1.0
 _SHARED_S: Final = 10.0
 """New damage voids the results that are older than this. Callers have yet to collect the others."""
 _WHOLE: Final = Verification(Finding.WHOLE)
-_NO_PIN: Final = "the IPFS daemon has no pin of it"
 
 
 @dataclass(slots=True)
@@ -286,7 +285,7 @@ class Verifier:
         # A damaged block can keep the daemon from pinning. Such a copy is checked without its pin.
         is_pinned = job.is_pinned or await self._is_pinned(cid, result)
         if not (is_pinned or damage.error_of(cid)):
-            raise IPFSError(_NO_PIN)
+            raise IPFSError(NO_PIN)
         try:
             fault = await self._ipfs.find_fault(cid, is_recursive=result.is_recursive)
         except IPFSError as error:
@@ -296,14 +295,14 @@ class Verifier:
             result.has_healed = bool(damage.error_of(cid))
             await damage.clear(cid)
             if not is_pinned:
-                raise IPFSError(_NO_PIN)
+                raise IPFSError(NO_PIN)
             result.verification = Verification(
                 Finding.HEALED if result.has_healed else Finding.WHOLE
             )
             return
         if not damage.error_of(cid):
             if not await self._is_pinned(cid, result):  # Its blocks were collected meanwhile.
-                raise IPFSError(_NO_PIN)
+                raise IPFSError(NO_PIN)
             self._new_damage_at, result.has_marked = trio.current_time(), True
             await damage.mark(cid, f"{DAMAGED}: {fault}")
         result.fault = fault

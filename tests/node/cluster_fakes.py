@@ -23,7 +23,7 @@ from node.rpc.verify import decode_verify_request, encode_verify
 from node.rpc.wire import ErrorType, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
-from node.tracker.verification import Finding, Verification
+from node.tracker.verification import NO_PIN, Finding, Verification
 from pinstate.cid import raw_sha256_cid
 from pinstate.log_op import LogOp
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
@@ -373,7 +373,8 @@ class Member:
             found = self.findings.get((peer, cid), Finding.WHOLE)
             return Finding.DAMAGED if found is Finding.HEALED and not heals else found
 
-        return {cid: Verification(finding(cid)) for cid in cids}
+        reasons = {Finding.NOT_CHECKED: NO_PIN}
+        return {cid: Verification(finding(cid), reasons.get(finding(cid), "")) for cid in cids}
 
     def store_sharded_file(self, cid: bytes) -> list[Pin]:
         """Store a sharded file on this member. The others are down.

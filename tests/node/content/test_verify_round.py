@@ -17,7 +17,7 @@ from node.errors import IPFSError
 from node.http.rest.app import build_app
 from node.rpc.client import CallOutcomeUnknown
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.tracker.verification import Finding
+from node.tracker.verification import Finding, Verification
 from pinstate.cid import cid_text, raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -156,6 +156,22 @@ async def test_status_tells_why_a_copy_was_not_verified(
     assert counts == found
     assert result.copies[0].reason
     assert error in result.copies[0].reason
+
+
+@pytest.mark.parametrize("heals", [True, False])
+@pytest.mark.parametrize("status", [TrackerStatus.PIN_ERROR, TrackerStatus.PIN_QUEUED])
+async def test_copy_that_its_holder_cannot_read_is_not_missing(
+    autojump_clock, status: TrackerStatus, *, heals: bool
+) -> None:
+    member, error = member_with(pin_on(OWN)), "it is blocked and cannot be provided"
+    report_own(member, status, error)
+
+    async def fail(cids: list[bytes], **_: object) -> dict[bytes, Verification]:
+        return dict.fromkeys(cids, Verification(Finding.NOT_CHECKED, error))
+
+    member.tracker.verify = fail
+
+    assert {"not_checked": 1} == (await verify(member, heals=heals))[0]
 
 
 async def test_member_without_ipfs_has_no_copy_of_a_pin_for_all_members(autojump_clock) -> None:
