@@ -309,7 +309,7 @@ class IPFSTracker:
     ) -> Mapping[bytes, Verification]:
         """See ``Verifies.verify``."""
         if not self._ipfs.can_verify:
-            return dict.fromkeys(cids, Verification(Finding.UNSUPPORTED))
+            return dict.fromkeys(cids, Verification(Finding.UNSUPPORTED, "its store cannot verify"))
         since = trio.current_time() - max_age_s
         found: dict[bytes, Verification | None] = dict.fromkeys(cids)
         self._catch_up()

@@ -332,7 +332,7 @@ async def test_unrelated_attribute_named_verify_is_no_verification(
         peer.consensus.pin(pin("a"))
         await settle(peer)
         await verified(peer, "a")
-        assert Finding.UNSUPPORTED == (await verified(peer, "a")).finding
+        assert (Finding.UNSUPPORTED, "its store cannot verify") == await verified(peer, "a")
         assert TrackerStatus.PINNED == await peer.status("a")
 
 
