@@ -275,6 +275,9 @@ class IPFSTracker:
         """Retry a failed operation, and verify and heal a stored copy. A large one goes on afterwards."""
         until = trio.current_time() + _RECOVER_S
         info = await self.status(cid)
+        if info.status == TrackerStatus.UNEXPECTEDLY_UNPINNED and self._ipfs.can_verify:
+            with suppress(StorageError):
+                await self.damage.suspect(cid)  # A pin checks no hash of the blocks that are left.
         if not (info.status == TrackerStatus.PINNED or info.error.startswith(DAMAGED)):
             is_due = self._workers.restart(cid) or info.status & _RECOVERABLE
             return self._retry(cid) if is_due else info

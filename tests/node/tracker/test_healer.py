@@ -304,6 +304,16 @@ async def test_copy_that_was_given_up_damaged_is_verified_when_it_is_pinned_agai
         assert BLOCKS == kubo.blocks
 
 
+async def test_recover_verifies_a_lost_pin_when_it_is_made_again(tmp_path, autojump_clock) -> None:
+    kubo = Kubo(0)
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
+        kubo.damage(LEAVES[0], "empty")
+        del kubo.pins[ROOT]
+        await peer.tracker.recover(ROOT)
+        await peer.until(TrackerStatus.PINNED)
+        assert BLOCKS == kubo.blocks
+
+
 @pytest.mark.parametrize("is_killed", [False, True])
 async def test_updated_pin_is_reported_only_after_it_is_verified(
     tmp_path, autojump_clock, is_killed
