@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from node.errors import IPFSError
 from node.ipfs.folders import Folders
 from node.ipfs.multipart import NO_FILE, BadUpload, boundary_of, checked_body
-from node.ipfs.refusals import blaming_the_client
+from node.ipfs.refusals import blaming_the_client, explaining_damage
 from node.rpc.iteration import closing
 from pinstate.cid import parse_cid
 
@@ -73,7 +73,7 @@ async def import_files(
     roots, is_complete = 0, False
     folders, parents = Folders(ipfs), set[int]()
     async with aclosing(checked), closing(answers):
-        with blaming_the_client():
+        with blaming_the_client(), explaining_damage():
             async for answer in answers:
                 item = _read(answer, options)
                 if isinstance(item, Imported):

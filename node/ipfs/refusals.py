@@ -1,4 +1,4 @@
-"""Recognises the Kubo errors that an upload's client caused. Kubo reports every error with status 500."""
+"""Recognises the causes of Kubo's errors in an upload. Kubo reports every error with status 500."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.integrity import ALTERED_ADVICE
 from node.ipfs.multipart import BadUpload
 
 _BAD_INPUT: Final = re.compile(
@@ -34,6 +35,8 @@ _DAEMON_FAULT: Final = re.compile(
 
 Kubo reports a failed write with the same prefix as a bad CAR block.
 """
+_UNDECODABLE: Final = re.compile("proto(buf)?:|invalid (Hash field|child node)|unexpected EOF")
+"""Matches the start of the errors of ``add`` when it reads back a block that it has skipped."""
 
 
 @contextmanager
@@ -46,4 +49,19 @@ def blaming_the_client() -> Iterator[None]:
     except IPFSError as error:
         if _BAD_INPUT.match(str(error)) and not _DAEMON_FAULT.search(str(error)):
             raise BadUpload(str(error)) from error
+        raise
+
+
+@contextmanager
+def explaining_damage() -> Iterator[None]:
+    """Add advice to an error of ``add`` that an altered block causes. Kubo does not name that block."""
+    try:
+        yield
+    except IPFSUnavailable:
+        raise
+    except IPFSError as error:
+        if _UNDECODABLE.match(str(error)):
+            raise IPFSError(
+                f"this peer's IPFS daemon may have a damaged copy of a block ({error}); {ALTERED_ADVICE}"
+            ) from error
         raise
