@@ -25,7 +25,10 @@ from node.ipfs.car import MAX_BLOCK_BYTES, MAX_HEADER_BYTES
 from node.ipfs.commands import checked
 from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
 
-ALTERED_ADVICE: Final = "run `raft-node pin verify`, and repeat the upload; if that fails, too, remove the block (docs/healing.md)"
+ALTERED_ADVICE: Final = (
+    "run `raft-node pin verify`, and repeat the upload; "
+    "if that fails, too, remove the block (docs/healing.md)"
+)
 """For an upload that meets an altered block. Kubo overwrites no block."""
 _HASH_NAMES: Final[Mapping[int, str]] = {
     0x11: "sha1", 0x12: "sha256", 0x13: "sha512",
