@@ -161,7 +161,7 @@ class Custody:
                 progress=progress,
                 is_offline=is_offline,
             )
-            self._note_made(pin.cid)
+            self._note_made(pin.cid, held)
 
     async def pin_again(self, cid: bytes) -> None:
         """Have a store fetch content once more, if it still has it. An IPFS daemon must not pin twice."""
@@ -169,8 +169,10 @@ class Custody:
             if await self._ipfs.held(cid):
                 await self._ipfs.pin(cid, max_depth=DEPTH_OF_MODE[PinMode.RECURSIVE])
 
-    def _note_made(self, cid: bytes) -> None:
+    def _note_made(self, cid: bytes, before: HeldPin | None = None) -> None:
         self.made[cid] = None
+        if before:  # The root of a direct pin may be altered.
+            del self.made[cid]
         if len(self.made) > _MAX_MADE_PINS:
             self.made.popitem(last=False)
         self.on_change(cid)
@@ -320,7 +322,7 @@ class Custody:
             name = await self._claim(cid, PinMode.RECURSIVE, held)
             depth = DEPTH_OF_MODE[PinMode.RECURSIVE]
             await self._ipfs.pin(cid, max_depth=depth, name=name, is_offline=True)
-            self._note_made(cid)
+            self._note_made(cid, held)
 
     def is_uploading(self, cid: bytes) -> bool:
         """Tell whether an upload is inside :meth:`keep`."""

@@ -172,6 +172,16 @@ async def test_has_made_is_true_only_until_the_pin_is_written_again(
         assert not peer.tracker.has_made(cid("a"))
 
 
+async def test_root_that_had_a_direct_pin_is_not_new(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path) as peer:
+        await peer.until_idle()
+        peer.ipfs.pinned[cid("a")] = PinMode.DIRECT
+        peer.consensus.pin(pin("a"))
+        await trio.sleep(1)
+        assert PinMode.RECURSIVE == peer.ipfs.pinned[cid("a")]
+        assert not peer.tracker.has_made(cid("a"))
+
+
 async def test_nobody_waits_for_a_daemon_that_hangs(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_pinned("a")
