@@ -223,7 +223,8 @@ class StoreConnector(IPFSDaemon):
                         for page in _pages(await self._store.list()):
                             await send.send(page)
             except IPFSError as error:
-                await send.send(error)
+                # The receiver may clear the frames of the traceback, which would close this task.
+                await send.send(error.with_traceback(None))
             else:
                 await send.send([])
 

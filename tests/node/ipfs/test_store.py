@@ -266,6 +266,24 @@ async def test_list_of_paths_is_an_error_and_not_an_empty_store() -> None:
             await anext(connector.pin_pages(PinMode.RECURSIVE))
 
 
+async def test_peer_survives_a_store_whose_list_fails(tmp_path: Path, autojump_clock) -> None:
+    class Flaky(SlowStore):
+        failures = 5
+
+        async def list(self) -> set[str]:
+            self.failures -= 1
+            if self.failures >= 0:
+                raise OSError("too many open files")
+            return await super().list()
+
+    async with running(tmp_path, store := Flaky()) as peer:
+        peer.consensus.pin(pin("a"))
+        await trio.sleep(600)
+
+        assert store.failures < 0
+        assert TrackerStatus.PINNED == await peer.status("a")
+
+
 def test_store_whose_calls_would_never_be_awaited_is_refused() -> None:
     class Mixed(SetStore):
         async def pin(self, cid: str) -> None:
