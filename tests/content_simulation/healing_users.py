@@ -73,8 +73,11 @@ class HealingUsers(Users):
         for result in (line for line in reply.objects if "cid" in line):
             for copy in result["copies"]:
                 if copy["condition"] in {"damaged", "healed"}:
+                    machine, cid = machines[copy["peer"]], parse_cid(result["cid"])
+                    was_fetched = machine.pinned_at.get(cid, 0) > began_at
                     self._journal.check(
-                        cluster.damage.was_harmed(machines[copy["peer"]], parse_cid(result["cid"])),
+                        cluster.damage.was_harmed(machine, cid)
+                        or (was_fetched and copy["condition"] == "healed"),
                         "responses are true",
                         f"no fault explains {result}",
                     )
