@@ -170,9 +170,10 @@ class Custody:
                 await self._ipfs.pin(cid, max_depth=DEPTH_OF_MODE[PinMode.RECURSIVE])
 
     def _note_made(self, cid: bytes, before: HeldPin | None = None) -> None:
-        self.made[cid] = None
         if before:  # The root of a direct pin may be altered.
-            del self.made[cid]
+            self.made.pop(cid, None)
+        else:
+            self.made[cid] = None
         if len(self.made) > _MAX_MADE_PINS:
             self.made.popitem(last=False)
         self.on_change(cid)
