@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from node.content.intake import Intake
 
 INTAKE_S: Final = 60.0
-"""For the last metrics of a drained member to expire. They last 30 s by default."""
+"""For a drained member to withdraw its metrics, or else for them to expire. They last 30 s by default."""
 SETTLE_S: Final = 0.5
 """For the holders to store the newest pins before they are asked. A busy cluster always has new ones."""
 MAX_PASSES: Final = 3

@@ -13,7 +13,7 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.config.settings import MetricsConfig
-from node.content.metric_store import PING, Metric, MetricStore
+from node.content.metric_store import PING, WITHDRAWN, Metric, MetricStore
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon, RepoStat
 from node.rpc.peer_description import IPFSDescription
@@ -134,14 +134,13 @@ class Informer:
         is_partitionable: bool = False,
     ) -> None:
         now = self._clock()
-        if self._was_closed and name != PING:  # A metric cannot be withdrawn, only replaced.
-            lifetime_s = limits.MIN_METRICS_INTERVAL_S
+        is_withdrawn = self._was_closed and name != PING
         self._monitor.publish(
             Metric(
                 name=name,
                 peer=self._peer_id,
                 value=value,
-                expires=now + int(lifetime_s * NANOSECONDS_PER_S),
+                expires=WITHDRAWN if is_withdrawn else now + int(lifetime_s * NANOSECONDS_PER_S),
                 weight=weight,
                 is_partitionable=is_partitionable,
                 received=now,

@@ -31,6 +31,8 @@ TOPIC: Final = "monitor.metrics"
 """The topic of IPFS Cluster's metrics."""
 PING: Final = "ping"
 """The metric that every running peer publishes."""
+WITHDRAWN: Final = 1
+"""The expiry of a metric that withdraws the earlier one. It has passed on every clock, also in Go."""
 
 _FIELDS: Final = (b"n", b"p", b"v", b"e", b"d", b"w", b"o", b"t")
 _TRUE: Final = b"\xc3"
@@ -145,6 +147,8 @@ class MetricStore:
 
     def _lifetime_s(self, metric: Metric) -> float:
         """Return how long a received metric counts."""
+        if metric.expires == WITHDRAWN:
+            return 0
         config = self._config
         own_s = {
             PING: 2 * config.ping_interval_s,

@@ -11,7 +11,7 @@ import trio
 
 from keys.identity import Identity
 from node.content.informer import Informer
-from node.content.metric_store import Metric
+from node.content.metric_store import WITHDRAWN, Metric
 from node.errors import IPFSUnavailable
 from node.ipfs.daemon import RepoStat
 from node.rpc.peer_description import IPFSDescription
@@ -223,7 +223,7 @@ async def test_many_subscriptions_do_not_cause_many_publications(
     assert 9 <= len(world.names()) / len(ALL) <= 11
 
 
-async def test_drained_member_lets_all_metrics_but_its_ping_expire(
+async def test_drained_member_withdraws_all_metrics_but_its_ping(
     autojump_clock, world: World
 ) -> None:
     await world.run(2.5)
@@ -232,7 +232,7 @@ async def test_drained_member_lets_all_metrics_but_its_ping_expire(
     for seconds in (2, 60):
         await trio.sleep(seconds)
         latest = {metric.name: metric.expires for metric in world.published}
-        assert ["ping"] == [name for name, expires in latest.items() if expires > wall_clock()]
+        assert ["ping"] == [name for name, expires in latest.items() if expires != WITHDRAWN]
 
 
 @pytest.mark.parametrize(

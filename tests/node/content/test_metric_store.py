@@ -12,7 +12,7 @@ from libp2p.pubsub.pb.rpc_pb2 import RPC
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node import limits
-from node.content.metric_store import Metric, MetricStore, decode_metric, encode_metric
+from node.content.metric_store import WITHDRAWN, Metric, MetricStore, decode_metric, encode_metric
 from pinstate.pin import NANOSECONDS_PER_S
 from tests.node.fake_floodsub import START, FakeFloodsub, metrics_config, wall_clock
 from tests.pinstate.cluster_vectors import FIXTURES
@@ -141,6 +141,16 @@ async def test_newest_metric_of_each_member_counts_until_it_expires(
     assert {A: "1", B: "3"} == {p: m.value for p, m in world.monitor.latest("ping").items()}
     await trio.sleep(25)
     assert {B} == world.monitor.latest("ping").keys()
+
+
+async def test_withdrawn_metric_ends_at_once(autojump_clock, world: World) -> None:
+    await world.receive(B, "freespace")
+
+    withdrawal = Metric(name="freespace", peer=B, value="5", expires=WITHDRAWN)
+    world.floodsub.deliver(B, encode_metric(withdrawal))
+    await trio.testing.wait_all_tasks_blocked()
+
+    assert {} == world.monitor.latest("freespace")
 
 
 async def test_own_metric_is_sent_to_the_members_and_kept(autojump_clock, world: World) -> None:
