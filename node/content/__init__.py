@@ -24,6 +24,6 @@ Surveys and counts
 Changing holders
     ``planner`` is pure, and chooses the holders for a goal. ``reconciler`` carries out the plans for a
     batch, with ``known_copies`` and the two commits of ``moves``. The other files supply its pins:
-    ``repair`` and ``drain`` on request (with ``progress`` and ``intake``), ``handovers`` for unfinished
-    moves, and ``duties`` for lost holders and for the ``shortages`` that the counts find.
+    ``repair`` and ``drain`` on request (with ``progress``, ``intake`` and ``drain_checks``), ``handovers``
+    for unfinished moves, and ``duties`` for lost holders and for the ``shortages`` that the counts find.
 """

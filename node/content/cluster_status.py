@@ -54,6 +54,7 @@ class ClusterStatus:
         scratch: Path | None = None,
     ) -> None:
         """Large surveys keep a temporary file in the folder ``scratch``."""
+        self.scratch = scratch
         self._consensus = consensus
         self._directory = directory
         self._client = client

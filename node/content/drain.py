@@ -18,6 +18,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.content.copies import is_holder, needed_to_be_safe
+from node.content.drain_checks import DrainChecks, Stored
 from node.content.holders import Inquiry
 from node.content.known_copies import KnownCopies
 from node.content.pin_survey import CALL_FAILED, reason_of
@@ -62,6 +63,7 @@ class Drain:
         self._intake = intake
         self._reconciler = Reconciler(pins.moves, pins.holders, pins.trackers)
         self._rounds: defaultdict[PeerID, Rounds] = defaultdict(Rounds)
+        self._checks: dict[PeerID, DrainChecks] = {}
 
     async def run_round(
         self, peer: PeerID, *, retries: bool = False, timeout_s: float
@@ -75,7 +77,9 @@ class Drain:
         self._check_member(peer)
         progress = Progress(total=0, warning=await self._stop_intake(peer))
         checked, rounds = PinState(), self._rounds[peer]
-        began = rounds.begin(is_first=retries)
+        began, checks = rounds.begin(is_first=retries), self._checks.get(peer)
+        if checks is None or checks.began != began:
+            checks = self._checks[peer] = DrainChecks(self._pins, began)
         async with aclosing(KnownCopies(self._consensus, self._pins.holders)) as known:
             await known.survey(self._pins.surveyor, size)
             for _ in range(MAX_PASSES):
@@ -86,12 +90,22 @@ class Drain:
                 progress.total, progress.checked = len(state), 0
                 for batch in progress.batches(state.unordered()):
                     written = [pin for pin in batch if pin != checked.get(pin.cid)]
-                    await self._move(written, peer, progress, known, began, retries=retries)
+                    stored = checks.unverified(
+                        await self._move(written, peer, progress, known, began, retries=retries)
+                    )
+                    async with aclosing(checks.wait(stored)) as seconds:
+                        async for _ in seconds:
+                            rounds.note(progress)
+                            yield progress
+                    for pin in await checks.collect(stored):
+                        progress.add(pin, NOT_VERIFIED)
                     rounds.note(progress)
                     yield progress
                 checked = state
         await progress.complete(self._pins)
         rounds.note(progress)
+        if not progress.waiting:
+            self._checks.pop(peer, None)
         yield progress
 
     async def count(self, peer: PeerID, *, timeout_s: float) -> AsyncGenerator[Progress]:
@@ -116,6 +130,7 @@ class Drain:
         """Let ``peer`` take new pins again."""
         self._check_member(peer)
         self._rounds.pop(peer, None)
+        self._checks.pop(peer, None)
         try:
             await self._intake.set_draining(peer, is_draining=False)
         except CallOutcomeUnknown as error:
@@ -152,22 +167,25 @@ class Drain:
         began: float,
         *,
         retries: bool,
-    ) -> None:
-        """Add holders to ``pins``, drop ``peer`` where that is safe, and count the rest."""
+    ) -> list[Stored]:
+        """Add holders to ``pins``, drop ``peer`` where that is safe, and count the unfinished moves.
+
+        Returns the pins that need no move.
+        """
         leaving = frozenset([peer.multihash])
         pins = [found for pin in pins if (found := self._pins.find(pin.cid))]
         plans = await self._reconciler.plan(pins, Goal(excluded=leaving), known)
         able = self._pins.moves.candidates().able - leaving
-        moving, elsewhere, stored = [], [], {}
+        moving, stored = [], []
         for plan in plans:
             pin = plan.old
             progress.without_copy += not plan.copies
             # Two drained members must not rely on each other.
             copies = plan.copies & able if pin.is_everywhere else plan.copies
-            is_stored = len(known.inquiry.distinct(copies)) >= needed_to_be_safe(pin, len(able))
+            needed = needed_to_be_safe(pin, len(able))
+            is_stored = len(known.inquiry.distinct(copies)) >= needed
             if is_stored and peer.multihash not in (pin.allocations or ()):
-                elsewhere.append(pin)
-                stored[pin.cid] = copies
+                stored.append(Stored(pin, copies, needed))
             else:
                 moving.append(plan)
         applied = await self._reconciler.apply(
@@ -177,11 +195,7 @@ class Drain:
         for plan in moving:
             if plan.old.cid not in applied.finished:
                 _count_unfinished(plan, peer, known.inquiry, progress)
-        since = dict.fromkeys(stored, began)
-        verified = await self._pins.holders.verified(elsewhere, since, staying=stored)
-        for pin in elsewhere:
-            if len(verified[pin.cid]) < needed_to_be_safe(pin, len(able)):
-                progress.add(pin, NOT_VERIFIED)
+        return stored
 
 
 def _count_unfinished(plan: Plan, peer: PeerID, inquiry: Inquiry, progress: Progress) -> None:

@@ -128,4 +128,4 @@ class Rounds:
         """Take the latest ``progress``. A complete round without waiting pins ends the series."""
         is_over = progress.is_complete and not progress.waiting
         self._ends_at = -math.inf if is_over else trio.current_time() + ROUND_GAP_S
-        self._is_verifying = NOT_VERIFIED in progress.reasons
+        self._is_verifying = NOT_VERIFIED in progress.reasons or not progress.is_complete

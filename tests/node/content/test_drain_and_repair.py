@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import AsyncIterator
+from contextlib import aclosing
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -173,6 +174,37 @@ async def test_rounds_of_a_drain_share_one_long_verification(
 
     read = [(peer, cid) for peer, cid, _ in member.verifications]
     assert (1, 0, len(read)) == (unfinished[0], unfinished[-1], len(set(read)))
+
+
+async def test_drain_ends_although_the_holders_remember_few_verifications(
+    autojump_clock: object, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.content.progress.BATCH_PINS", 1)
+    pins = [pin_on(OWN, cid=raw_sha256_cid(b"%d" % number)) for number in range(3)]
+    member = member_with(*pins, pin_on(THIRD), lacking=(OTHER,))
+    member.verify_s = {pin.cid: 5 for pin in pins}
+    member.lacking.add((OWN, CID))
+    drains, read = drain_of(member), []
+
+    for _ in range(2):
+        async for progress in drains.run_round(THIRD, timeout_s=5):  # noqa: B007 - the last one is judged
+            read += member.verifications[:-1]
+            del member.verifications[:-1]
+        member.lacking.clear()
+
+    assert (True, 4) == (progress.is_done, len(read + member.verifications))
+
+
+async def test_repeated_command_continues_an_interrupted_round(autojump_clock: object) -> None:
+    member = member_with(pin_on(OWN))
+    drains = drain_of(member)
+    async with aclosing(drains.run_round(THIRD, retries=True, timeout_s=5)) as steps:
+        await anext(steps)
+    await trio.sleep(60)
+
+    progress = await last_of(drains.run_round(THIRD, retries=True, timeout_s=5))
+
+    assert (True, 1) == (progress.is_done, len(member.verifications))
 
 
 async def test_new_drain_does_not_rely_on_the_verifications_of_an_earlier_one(
