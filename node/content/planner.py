@@ -83,9 +83,10 @@ class Plan:
 
     @property
     def lacks_copies(self) -> bool:
-        """Whether the pin has fewer copies than its minimum, or than the holders that are to stay."""
-        staying = min(len(self.old.allocations or ()), self.old.replication_factor_max)
-        return self.is_fetching or len(self.copies) < max(staying, needed_copies(self.old))
+        """Whether the pin has fewer copies than its minimum, or a holder that is to stay has none."""
+        staying = (self.old.allocations or ())[: max(1, self.old.replication_factor_max)]
+        is_short = len(self.copies) < needed_copies(self.old)
+        return is_short or self.is_fetching or not self.copies.issuperset(staying)
 
     def can_spare(self, members: Collection[bytes]) -> bool:
         """Tell whether the pin is allocated to some of ``members``, but other holders have all its copies."""

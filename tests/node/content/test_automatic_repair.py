@@ -114,6 +114,15 @@ async def repairing(settings: Sequence[float | None] = (AFTER_S,) * 3) -> AsyncI
         nursery.cancel_scope.cancel()
 
 
+async def test_move_to_an_absent_member_is_undone(autojump_clock) -> None:
+    async with repairing() as cluster:
+        cluster.stop_ipfs("b")
+        await cluster.pin("abc", 2)
+        await trio.sleep(AFTER_S + LATE_S)
+
+        assert cluster.holders().startswith("ac")
+
+
 @pytest.mark.parametrize("first", [AFTER_S, 0, None], ids=["on", "off", "follower"])
 async def test_pin_of_an_absent_holder_is_repaired_whatever_the_first_member_does(
     autojump_clock, first: float | None
