@@ -1,7 +1,8 @@
 """Run five real peers with Kubo under faults, and check that every file ends with all its copies.
 
-The exit code is 0 if there were files and faults, no file is lost or short of copies, and no peer crashed.
-Otherwise the journal, the logs and the disks are kept. A seed reproduces the dice, but not the timing.
+The exit code is 0 if there were files and faults, no file is lost or short of copies, no peer crashed,
+and all moves and the drains without faults ended well. Otherwise the journal, the logs and the disks are
+kept. A seed reproduces the dice, but not the timing.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from tests.interop_cluster.cluster import ADDRESS
 
 _SHOWN_PROBLEMS: Final = 10
 _WORK: Final = (
-    *("upload", "second upload", "new factor", "new holders", "drain"),
+    *("upload", "second upload", "new factor", "new holders", "drain", "drain under faults"),
     *("cluster's collection", "Kubo's collection"),
 )
 

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final
 
 from pinstate.cid import cid_text
-from tests.content_chaos.disks import DAMAGES, Links, damage, learn_links
+from tests.content_chaos.disks import DAMAGES, damage, learn_links
 from tests.content_chaos.journal import Journal
 from tests.content_chaos.last_copies import Placement, Store, below, is_expendable
 from tests.content_chaos.machines import Failed, Machine, Machines
@@ -41,7 +41,7 @@ _MAX_POSTPONED: Final = 2
 
 class Nemesis:
     def __init__(self, machines: Machines, workload: Workload, journal: Journal, seed: int) -> None:
-        self.links: Links = {}
+        self.links = workload.links
         self.crashes: list[str] = []
         """Describes each peer that ended by itself."""
         self._machines = machines
@@ -63,8 +63,11 @@ class Nemesis:
             for machine, returns_at in list(self._returns_at.items()):
                 if now >= returns_at:
                     self._bring_back(machine)
-            if now >= next_at:
-                self._take_turn()
+            if now >= next_at and self._workload.turn.acquire(blocking=False):
+                try:
+                    self._take_turn()
+                finally:
+                    self._workload.turn.release()
                 next_at = time.monotonic() + self._dice.uniform(1, 4)
         for machine in list(self._returns_at):
             if not machine.is_gone:

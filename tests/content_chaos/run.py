@@ -54,12 +54,14 @@ def run(plan: Plan, journal: Journal) -> Verdict:
                 workload.is_over.set()
         for client in running:
             client.result()
-        if _settle(plan, machines, workload, nemesis, journal):
+        if has_settled := _settle(plan, machines, workload, nemesis, journal):
             nemesis.make_last_faults()
-            _settle(plan, machines, workload, nemesis, journal)
+            has_settled = _settle(plan, machines, workload, nemesis, journal)
         verdict = _judge(machines, workload, nemesis)
         verdict.faults = sum(journal.counts[kind] for kind in FAULTS)
-        verdict.errors += nemesis.crashes
+        verdict.errors += nemesis.crashes + workload.errors
+        if not has_settled:
+            verdict.errors.append("pins still lack copies or are being moved; see the journal")
         return verdict
 
 

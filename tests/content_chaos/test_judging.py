@@ -13,7 +13,7 @@ from pinstate.cid import raw_sha256_cid
 from tests.content_chaos.disks import DAMAGES, block_file, damage, learn_links, read_good
 from tests.content_chaos.last_copies import EVERYWHERE, Placement, Store, is_expendable
 from tests.content_chaos.uploads import Upload, content, make_upload
-from tests.content_chaos.verdict import Verdict, is_settled, judge
+from tests.content_chaos.verdict import Verdict, is_settled, judge, without_whole_copy
 
 ROOT, NODE, LEFT, RIGHT = (raw_sha256_cid(bytes([number])) for number in range(4))
 LINKS = {ROOT: (NODE, RIGHT), NODE: (LEFT,)}
@@ -101,6 +101,14 @@ def test_file_needs_the_acknowledged_factor_unless_another_was_requested() -> No
 def test_file_is_lost_without_its_pin_or_without_a_block() -> None:
     assert (1, 0) == judged(None, store(), store())
     assert (1, 0) == judged(Placement(2, frozenset("ab")), store(LEFT), store(LEFT), EMPTY)
+
+
+def test_drain_must_leave_all_blocks_on_one_other_disk() -> None:
+    upload = make_upload(random.Random(1))
+    upload.root = ROOT
+
+    assert [] == without_whole_copy([upload], [store(LEFT), store()], LINKS)
+    assert [upload] == without_whole_copy([upload], [store(LEFT), store(RIGHT)], LINKS)
 
 
 def test_run_is_good_only_if_it_tested_something_and_found_nothing() -> None:

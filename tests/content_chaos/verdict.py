@@ -63,6 +63,17 @@ def is_settled(
     return not shortage(upload, placement, stores, lambda h: all(map(stores[h].is_good, blocks)))
 
 
+def without_whole_copy(
+    uploads: Sequence[Upload], stores: Sequence[Store], links: Links
+) -> list[Upload]:
+    """Return the ``uploads`` of which none of ``stores`` has all blocks."""
+    return [
+        upload
+        for upload in uploads
+        if not any(all(map(store.is_good, below(upload.root, links))) for store in stores)
+    ]
+
+
 def judge(
     uploads: Sequence[Upload],
     pinset: Mapping[bytes, Placement],

@@ -6,20 +6,26 @@ import random
 import time
 from collections.abc import Callable
 from functools import partial
+from itertools import count
 from threading import Event, Lock
 from typing import Final
 
 from pinstate.cid import cid_text, parse_cid
+from tests.content_chaos.disks import Links
 from tests.content_chaos.journal import Journal
 from tests.content_chaos.last_copies import EVERYWHERE
 from tests.content_chaos.machines import Failed, Machine, Machines
 from tests.content_chaos.uploads import FACTORS, Upload, make_upload
+from tests.content_chaos.verdict import without_whole_copy
 
 _UPLOADERS: Final = 2
 _MAX_UPLOADS: Final = 600
 _MAX_CONTENT_BYTES: Final = 150_000_000
 """Both limits are spread over the run, and include the uploads that fail."""
 _LONG_CALL_S: Final = 40.0
+_WHOLE_DRAIN_EVERY: Final = 5
+_WHOLE_DRAIN_S: Final = 240.0
+"""For the machines to return, for their copies to be restored, and for the drain itself."""
 
 
 class Workload:
@@ -27,7 +33,12 @@ class Workload:
 
     def __init__(self, machines: Machines, journal: Journal, seed: int, seconds: float) -> None:
         self.acknowledged: list[Upload] = []
+        self.links: Links = {}
+        self.errors: list[str] = []
+        """Describes each drain that did not end without faults, or that ended too early."""
         self.is_over = Event()
+        self.turn = Lock()
+        """Is held during a fault, and during a drain that is to reach its end."""
         self.collecting = Lock()
         """Is held during a garbage collection."""
         self.uploading_since: dict[int, float] = {}
@@ -115,23 +126,53 @@ class Workload:
                 upload.unknown_factors.add(factor)
 
     def _drain_members(self, dice: random.Random) -> None:
-        """Drain one member at a time. Some drains are cancelled before they have finished."""
+        """Drain one member at a time. Under faults, nearly all drains are cancelled before their end.
+
+        A drain needs a moment in which all pins have their copies. So the faults pause for some drains.
+        """
+        numbers = count(-1)
         while not self.is_over.wait(dice.uniform(10, 30)):
             if self.cancel_drains():
-                machine = dice.choice(self._machines.all)
-                self._drained.add(machine)
-                self._journal.write("drain begins", str(machine))
-                self._try("drain", str(machine), partial(self._drain, machine, dice))
+                if next(numbers) % _WHOLE_DRAIN_EVERY:
+                    machine, patience_s = dice.choice(self._machines.all), dice.choice((0, 10, 30))
+                    drain = partial(self._drain, machine, dice, patience_s)
+                    self._try("drain under faults", str(machine), drain)
+                else:
+                    with self.turn:
+                        self._drain_to_the_end(dice.choice(self._machines.serving()), dice)
                 self.is_over.wait(dice.uniform(0, 5))
                 self.cancel_drains()
 
-    def _drain(self, machine: Machine, dice: random.Random) -> None:
-        deadline = time.monotonic() + dice.choice((0, 10, 30))
-        asked = dice.choice(self._machines.serving())
-        request = f"POST /raft/drain/{machine.peer_id}?retry=false"
-        while not (last := asked.ask(request, timeout_s=_LONG_CALL_S)[-1]).get("is_done"):
+    def _drain_to_the_end(self, machine: Machine, dice: random.Random) -> None:
+        """Drain ``machine`` while the other clients go on, and check on the disks that it may be removed."""
+        uploads = list(self.acknowledged)
+        if self._try("drain", str(machine), partial(self._drain, machine, dice, _WHOLE_DRAIN_S)):
+            with self.collecting:
+                others = [each.store() for each in self._machines.living() if each is not machine]
+                self.errors += [
+                    f"{machine} is drained, but no other disk has all of {cid_text(upload.root)}"
+                    for upload in without_whole_copy(uploads, others, self.links)
+                ]
+        elif not self.is_over.is_set():
+            self.errors.append(f"the drain of {machine} did not end in {_WHOLE_DRAIN_S:.0f} s")
+
+    def _drain(self, machine: Machine, dice: random.Random, patience_s: float) -> None:
+        """Run rounds on one member, as the command does. A round that fails is repeated."""
+        self._drained.add(machine)
+        self._journal.write("drain begins", str(machine))
+        deadline, asked = time.monotonic() + patience_s, dice.choice(self._machines.serving())
+        request, query = f"POST /raft/drain/{machine.peer_id}", {"retry": "true"}
+        while True:
+            try:
+                last = asked.ask(request, params=query, timeout_s=_LONG_CALL_S)[-1]
+            except Failed as error:
+                last = {"error": str(error)}
+            if last.get("is_done"):
+                return
+            self._journal.write("drain waits", str(last)[:2000])
             if time.monotonic() > deadline or self.is_over.wait(2):
-                raise Failed(f"interrupted at {last}"[:600])
+                raise Failed("interrupted")
+            query = {"retry": "false"}
 
     def _collect_garbage(self, dice: random.Random) -> None:
         while not self.is_over.wait(dice.uniform(3, 12)):
