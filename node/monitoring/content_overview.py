@@ -50,9 +50,10 @@ def copies_view(
         pin = "older pin" if counts.new or counts.index < applied_index else "pin"
         certainty = f"{certain} {'copy' if certain == 1 else 'copies'} of every {pin}"
         certainty += " is certain" if certain == 1 else " are certain"
+        certainty = certainty if certain else "a pin may have no copy"
         if verdict == "unknown":
-            reason = f"{certainty if certain else 'a pin may have no copy'}; {reason}"
-        elif verdict == "degraded" and certain:
+            reason = f"{certainty}; {reason}"
+        elif verdict == "degraded":
             reason = f"{reason}; {certainty}"
     return CopiesView(
         verdict=verdict,

@@ -79,7 +79,7 @@ async def test_verdict_tells_the_copies_that_are_still_certain(
     ("counts", "damage_age_s", "reason"),
     [
         (None, 0, "1 copy is damaged"),
-        (_counts(certain_copies=1), 0, "1 copy is damaged"),
+        (_counts(certain_copies=1), 0, "1 copy is damaged; a pin may have no copy"),
         (
             _counts(certain_copies=2, age_s=9),
             8,
