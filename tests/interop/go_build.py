@@ -39,6 +39,9 @@ _CLUSTER_COMMANDS: Final = "github.com/ipfs-cluster/ipfs-cluster/cmd"
 _IPFS: Final = "github.com/ipfs/kubo/cmd/ipfs"
 _PROMTOOL: Final = "github.com/prometheus/prometheus/cmd/promtool"
 
+_NO_DEBUG_INFO: Final = ("-gcflags=all=-dwarf=false", "-ldflags=-s -w")
+"""Builds are faster without it. Stack traces keep their names and lines."""
+
 _BUILD_TIMEOUT_S: Final = 1800
 """With empty caches, two cores build a test peer in about 100 s and the daemon in some minutes. The
 rest is for slow networks and busy machines."""
@@ -98,7 +101,7 @@ def build_go_program(
     if go is None:
         raise GoBuildError("go is not installed (https://go.dev/dl, 1.26 or later)")
     folder = _MODULES / module
-    flags = ["-buildvcs=false", "-trimpath", f"-modfile={module_file}", *flags]
+    flags = ["-buildvcs=false", "-trimpath", *_NO_DEBUG_INFO, f"-modfile={module_file}", *flags]
     name = module if package == "." else package.rpartition("/")[2]
     binary = _CACHE / _content_hash(go, folder, module_file, [*flags, package]) / name
     _CACHE.mkdir(parents=True, exist_ok=True)
