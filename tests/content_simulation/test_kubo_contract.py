@@ -513,6 +513,7 @@ async def test_altered_block_needs_a_drop_and_a_failed_read(
     found = (
         f"block {cid_text(raw)} was corrupt (block in storage has different hash than requested)"
     )
+    await kubo.ask("repo/gc")  # Other tests leave garbage on a real daemon.
     kubo.damage(cid, "altered")
 
     await kubo.daemon.put_blocks([good])
