@@ -68,8 +68,9 @@ def test_non_voter_works_beside_a_go_member_and_under_a_go_leader(
             service["consensus"]["raft"] |= {"heartbeat_timeout": "1s", "election_timeout": "1s"}
         go.start()
         go.wait_for(_STARTED)
+        # A transfer is refused until the leader has heard from its target. This write needs that, too.
+        _write(holder, go, "after the restart")
         with holder.http() as http:
-            holder.wait_until(lambda status: status["leader"])
             http.post("/raft/leader/transfer", params={"to": go.peer_id}).raise_for_status()
             holder.wait_until(lambda status: status["leader"] == go.peer_id)
             refused = http.post(f"/raft/voters/{holder.peer_id}")
@@ -79,4 +80,4 @@ def test_non_voter_works_beside_a_go_member_and_under_a_go_leader(
 
         assert 409 == refused.status_code
         assert f"the leader {go.peer_id} is a Go peer" in refused.text
-        assert "nonvoter" == holder.wait_until(lambda status: status["pins"] == 2)["standing"]
+        assert "nonvoter" == holder.wait_until(lambda status: status["pins"] == 3)["standing"]
