@@ -192,7 +192,11 @@ async def test_client_on_the_page_of_0_3_uploads_two_copies(
     async with (
         open_peer(tmp_path / "first", ipfs=one, api=ANY_PORT) as first,
         open_peer(tmp_path / "second", ipfs=other, join=first.addresses, secret=first.secret),
+        httpx.AsyncClient(base_url=first.api_url) as http,
     ):
+        # As in Go, a member gets pins over HTTP only after its first metrics have arrived.
+        while len((await http.get("/monitor/metrics/freespace")).json()) < 2:  # noqa: ASYNC110 - nothing tells when
+            await trio.sleep(0.1)
         await _check_output(page, program, first.api_url)
 
 
