@@ -44,7 +44,10 @@ if TYPE_CHECKING:
     from node.content.intake import Intake
 
 INTAKE_S: Final = 60.0
-"""For a drained member to withdraw its metrics, or else for them to expire. They last 30 s by default."""
+"""How long a drain waits until the drained member's metrics are withdrawn or expired (30 s by default).
+
+Members allocate new pins to every peer whose metrics are valid.
+"""
 SETTLE_S: Final = 0.5
 """For the holders to store the newest pins before they are asked. A busy cluster always has new ones."""
 MAX_PASSES: Final = 3
@@ -168,9 +171,9 @@ class Drain:
         *,
         retries: bool,
     ) -> list[Stored]:
-        """Add holders to ``pins``, drop ``peer`` where that is safe, and count the unfinished moves.
+        """Move ``pins`` from the drained ``peer`` to other members, and add unfinished moves to ``progress``.
 
-        Returns the pins that need no move.
+        Returns the pins that other members store already. Their copies still need a verification.
         """
         leaving = frozenset([peer.multihash])
         pins = [found for pin in pins if (found := self._pins.find(pin.cid))]

@@ -43,7 +43,7 @@ class Stored(NamedTuple):
 
 
 class DrainChecks:
-    """The verifications of one series of rounds."""
+    """Remembers which copies were verified during one drain, across its passes over the pinset."""
 
     def __init__(self, cluster: ClusterStatus, began: float) -> None:
         """Only verifications since ``began`` count."""

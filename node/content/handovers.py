@@ -70,7 +70,8 @@ class Handovers:
                             self._unwatched_since = now
                         old = op.subject.pin_update
                         if op.type == LogOpType.UNPIN and old and old in self._backlog:
-                            # Its mark must go before a user adds the successor again as a new pin.
+                            # The successor is gone, so unmark the replaced pin now. Otherwise it would
+                            # be removed when a user pins the successor again.
                             self._backlog.add(old)
 
     def _notice(self, pin: Pin, began: float) -> bool:

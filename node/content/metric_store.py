@@ -32,7 +32,10 @@ TOPIC: Final = "monitor.metrics"
 PING: Final = "ping"
 """The metric that every running peer publishes."""
 WITHDRAWN: Final = 1
-"""The expiry of a metric that withdraws the earlier one. It has passed on every clock, also in Go."""
+"""A peer withdraws a metric by publishing it again with this expiry, 1 ns after the Unix epoch.
+
+Go peers also treat such a metric as expired, whatever their clocks say.
+"""
 
 _FIELDS: Final = (b"n", b"p", b"v", b"e", b"d", b"w", b"o", b"t")
 _TRUE: Final = b"\xc3"

@@ -37,7 +37,7 @@ Query: TypeAlias = Mapping[str, object]
 _READ_BYTES: Final = 64 * 1024
 _LONG_READ_BYTES: Final = 1024 * 1024
 _GATHER_S: Final = 0.005
-"""For small answers to pile up. A wake-up for each would take more time than its check."""
+"""The pause between reads of pipelined responses. Reading several at once saves processor time."""
 _OK: Final = 200
 _JSON_OBJECTS: Final = msgspec.json.Decoder(dict[str, Any])
 

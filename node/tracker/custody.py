@@ -170,7 +170,7 @@ class Custody:
                 await self._ipfs.pin(cid, max_depth=DEPTH_OF_MODE[PinMode.RECURSIVE])
 
     def _note_made(self, cid: bytes, before: HeldPin | None = None) -> None:
-        if before:  # The root of a direct pin may be altered.
+        if before:  # Kubo does not check the root when it makes a direct pin recursive.
             self.made.pop(cid, None)
         else:
             self.made[cid] = None

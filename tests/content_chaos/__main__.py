@@ -1,8 +1,8 @@
 """Run five real peers with Kubo under faults, and check that every file ends with all its copies.
 
-The exit code is 0 if there were files and faults, no file is lost or short of copies, no peer crashed,
-and all moves and the drains without faults ended well. Otherwise the journal, the logs and the disks are
-kept. A seed reproduces the dice, but not the timing.
+The run fails if a file is lost or short of copies, a peer crashes, or a move never ends. It also fails if
+a drain goes wrong while the faults pause, or if it had no upload or no fault. After a failure, the journal,
+the logs and the disks are kept. A seed reproduces the random choices, but not the timing.
 """
 
 from __future__ import annotations

@@ -66,7 +66,7 @@ def is_settled(
 def without_whole_copy(
     uploads: Sequence[Upload], stores: Sequence[Store], links: Links
 ) -> list[Upload]:
-    """Return the ``uploads`` of which none of ``stores`` has all blocks."""
+    """Return the uploads that have no complete copy on any single one of ``stores``."""
     return [
         upload
         for upload in uploads

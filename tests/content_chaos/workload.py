@@ -35,7 +35,7 @@ class Workload:
         self.acknowledged: list[Upload] = []
         self.links: Links = {}
         self.errors: list[str] = []
-        """Describes each drain that did not end without faults, or that ended too early."""
+        """Describes each drain that hung, or reported success too early, while the faults paused."""
         self.is_over = Event()
         self.turn = Lock()
         """Is held during a fault, and during a drain that is to reach its end."""
