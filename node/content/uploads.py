@@ -151,9 +151,10 @@ class Uploads:
         if isinstance(error, OutcomeUnknown):
             await delivery.verify([self._consensus.peer_id])  # The status must tell of the damage.
             return error
-        with trio.move_on_after(0 if self._pins.find(content.cid) else _RELEASE_S):
-            while self._custody and self._custody.is_recorded(content.cid):  # noqa: ASYNC110 - nothing tells when
-                await trio.sleep(_RELEASE_S / 50)
+        if self._custody and not self._pins.find(content.cid):
+            with trio.move_on_after(_RELEASE_S):  # Kubo removes no block of the temporary pin.
+                while self._custody.is_recorded(content.cid):  # noqa: ASYNC110 - nothing tells when
+                    await trio.sleep(_RELEASE_S / 50)
         if await content.remove_altered():
             return AlteredBlock(content.altered, "it is removed now, so repeat the upload")
         return error
