@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing, contextmanager
 from datetime import date
@@ -12,14 +12,12 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from node import limits
+from node.api.calls import Calls, reading
 from node.api.errors import (
     ClusterError,
     InvalidRequest,
     NotDone,
     NotFound,
-    OutcomeUnknown,
-    Unavailable,
     WaitFailed,
     is_go_leader_refusal,
 )
@@ -30,7 +28,6 @@ from node.api.pin_query import (
     checked_path,
     checked_peer_id,
     checked_query,
-    checked_seconds,
 )
 from node.api.results import PeerInfo, PinStatus, SearchPage
 from node.api.search_query import DEFAULT_HITS, search_query
@@ -49,7 +46,7 @@ _LINEARIZABLE: Final = {"consistency": "linearizable"}
 logger = logging.getLogger(__name__)
 
 
-class Cluster(ABC):
+class Cluster(Calls):
     """The pins and members of a cluster. CIDs and peer IDs are ``str``.
 
     A call raises :class:`NotDone` if it changed nothing, :class:`OutcomeUnknown` if the change may
@@ -59,9 +56,6 @@ class Cluster(ABC):
     ``timeout_s`` covers a whole call, including its wait. It is 60 s by default, and 600 s for
     ``add`` and with ``wait=True``. A call may take two seconds longer to learn its outcome.
     """
-
-    _timeout_s: float = limits.CLUSTER_CALL_S
-    """The default of ``timeout_s``. A subclass may set another."""
 
     async def pin(
         self,
@@ -161,7 +155,7 @@ class Cluster(ABC):
         path = checked_path(cid)
         deadline = self._deadline(timeout_s, is_long=wait)
         waiter = self._waiter(deadline)
-        with _reading():
+        with reading():
             parts = await waiter.sharded_parts([path]) if wait else set()
         pin = await self._unpin(path, min(self._call_s(timeout_s), self._left_s(deadline)))
         if wait:
@@ -184,7 +178,7 @@ class Cluster(ABC):
             Unavailable: no leader answers.
 
         """
-        with _reading():
+        with reading():
             return await self._find(checked_cid(cid), self._call_s(timeout_s), is_local=local)
 
     async def pins(
@@ -200,7 +194,7 @@ class Cluster(ABC):
         """
         timeout_s = self._call_s(timeout_s)
         for query in ({},) if local else (_LINEARIZABLE, {}):
-            with _reading(), _ignoring_go_leader():
+            with reading(), _ignoring_go_leader():
                 async with aclosing(self._pins(query, timeout_s)) as pins:
                     async for pin in pins:
                         yield pin
@@ -256,7 +250,7 @@ class Cluster(ABC):
             before=before,
             cursor=cursor,
         )
-        with _reading():
+        with reading():
             return await self._read(self._search, query, self._call_s(timeout_s), is_local=local)
 
     async def status(self, cid: str, *, timeout_s: float | None = None) -> PinStatus:
@@ -267,7 +261,7 @@ class Cluster(ABC):
 
         """
         cid, deadline = checked_cid(cid), self._now() + self._call_s(timeout_s)
-        with _reading():
+        with reading():
             status = await self._status(cid, self._call_s(timeout_s))
             states = {peer.status for peer in status.peers.values()} - {"cluster_error"}
             if states != {"unpinned"}:
@@ -278,7 +272,7 @@ class Cluster(ABC):
 
     async def peers(self, *, timeout_s: float | None = None) -> list[PeerInfo]:
         """Return all members. A member that does not answer has an ``error``."""
-        with _reading():
+        with reading():
             return await self._peers(self._call_s(timeout_s))
 
     async def add_peer(self, address: PeerLike, *, timeout_s: float | None = None) -> PeerInfo:
@@ -356,23 +350,6 @@ class Cluster(ABC):
         return self._watch()
 
     # -- what the methods above share
-
-    def _call_s(self, timeout_s: float | None) -> float:
-        """Return the time for one request. A wait or an upload may take longer."""
-        given_s = self._timeout_s if timeout_s is None else checked_seconds("timeout_s", timeout_s)
-        return min(given_s, limits.MAX_OPERATION_TIMEOUT_S)
-
-    def _deadline(self, timeout_s: float | None, *, is_long: bool) -> float:
-        if timeout_s is None:
-            timeout_s = max(self._timeout_s, limits.CLUSTER_WAIT_S if is_long else 0)
-        return self._now() + checked_seconds("timeout_s", timeout_s)
-
-    def _left_s(self, deadline: float) -> float:
-        return max(deadline - self._now(), FIRST_POLL_S)
-
-    def _poll_s(self, deadline: float) -> float:
-        """Return the time for a poll. The last poll of a wait gets enough to tell the reason."""
-        return self._call_s(max(deadline - self._now(), limits.CLIENT_POLL_S))
 
     async def _find(self, cid: str, timeout_s: float, *, is_local: bool) -> Pin | None:
         try:
@@ -515,18 +492,6 @@ class Cluster(ABC):
     def _watch(self) -> AsyncGenerator[Event, None]:
         """``GET /raft/watch``."""
 
-    @abstractmethod
-    def _now(self) -> float:
-        """Return the seconds of a monotonic clock."""
-
-    @abstractmethod
-    async def _sleep(self, seconds: float) -> None:
-        """Wait for this time on the clock of ``_now``."""
-
-    @abstractmethod
-    async def _run_blocking(self, call: Callable[[], _T]) -> _T:
-        """Return the result of ``call``, which reads files. A read of a pipe may block for ever."""
-
 
 def _has_options(pin: Pin, query: Mapping[str, str]) -> bool:
     """Tell whether ``pin`` has the name, the replication factors and the metadata that ``query`` gives."""
@@ -547,15 +512,6 @@ def _after_commit(pin: Pin, done: str) -> Iterator[None]:
         yield
     except ClusterError as error:
         raise WaitFailed(f"the pin is {done}, but the wait failed: {error}", pin) from error
-
-
-@contextmanager
-def _reading() -> Iterator[None]:
-    """Report a read that got no answer as Unavailable. A read has no outcome that could be unknown."""
-    try:
-        yield
-    except OutcomeUnknown as error:
-        raise Unavailable(str(error), status=error.status) from error
 
 
 @contextmanager

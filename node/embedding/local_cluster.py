@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
-from contextlib import aclosing, closing, contextmanager
+from collections.abc import AsyncGenerator, Callable, Mapping
+from contextlib import aclosing, closing
 from typing import Final, TypeVar
 
 import trio
@@ -12,7 +12,7 @@ from starlette.datastructures import QueryParams
 
 from keys.peer_id import PeerID
 from node.api.cluster import Cluster
-from node.api.errors import ClusterError, NotFound, OutcomeUnknown, Unavailable, error_of
+from node.api.errors import NotFound, Unavailable
 from node.api.events import Event
 from node.api.results import (
     PeerInfo,
@@ -25,8 +25,8 @@ from node.api.upload import Upload
 from node.consensus.interface import pinset_of
 from node.content.cluster_pins import NotPinned
 from node.content.pin_status import pin_status_of, pin_statuses
+from node.embedding.local_errors import as_cluster_error, limited
 from node.http.backend import Backend
-from node.http.errors import EXPECTED_ERRORS, Failure
 from node.http.pin_options import pin_options, wanted_types
 from node.http.rest.peers import PeerHandlers
 from node.http.rest.pin_status import wanted_statuses
@@ -44,8 +44,6 @@ T = TypeVar("T")
 METRICS_S: Final = 20.0
 """For the metrics of new members to arrive. Go peers publish theirs every 15 s."""
 _METRICS_POLL_S: Final = 0.1
-_OUTCOME_S: Final = 2.0
-"""After its timeout, a call has this long to report its own outcome."""
 
 
 class LocalCluster(Cluster):
@@ -65,21 +63,21 @@ class LocalCluster(Cluster):
 
     async def _pin(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
         deadline = self._now() + timeout_s
-        with _limited(timeout_s):
+        with limited(timeout_s):
             pin = self._options(query).replace(cid=await self._paths.resolve(path.lstrip("/")))
             await self._wait_for_metrics(pin, timeout_s / 2)
-        with _limited(self._left_s(deadline), is_change=True):
+        with limited(self._left_s(deadline), is_change=True):
             return await self._backend.pins.pin(pin, timeout_s=self._left_s(deadline))
 
     async def _unpin(self, path: str, timeout_s: float) -> Pin:
         deadline = self._now() + timeout_s
-        with _limited(timeout_s):
+        with limited(timeout_s):
             cid = await self._paths.resolve(path.lstrip("/"))
-        with _limited(self._left_s(deadline), is_change=True):
+        with limited(self._left_s(deadline), is_change=True):
             return await self._backend.pins.unpin(cid, timeout_s=self._left_s(deadline))
 
     async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
-        with _limited(timeout_s, is_change=True):
+        with limited(timeout_s, is_change=True):
             await self._wait_for_metrics(self._options(query), timeout_s / 2)
             request = upload_request(QueryParams(query), self._backend.config)
             results = self._uploads.store(request, body.content_type, body)
@@ -124,7 +122,7 @@ class LocalCluster(Cluster):
     async def _pins(self, query: Mapping[str, str], timeout_s: float) -> AsyncGenerator[Pin, None]:
         types = wanted_types(query.get("filter", "all"))
         state = await self._pinset(query, timeout_s)
-        with _as_cluster_error():
+        with as_cluster_error():
             for page in state.pages():
                 await trio.lowlevel.checkpoint()
                 for cid, value in page:
@@ -132,26 +130,26 @@ class LocalCluster(Cluster):
                         yield pin
 
     async def _search(self, query: Mapping[str, str], timeout_s: float) -> SearchPage:
-        with _limited(timeout_s):
+        with limited(timeout_s):
             await self._pinset(query, timeout_s)
             return search_page_from_json(await self._searches.find(QueryParams(query)))
 
     async def _pinset(self, query: Mapping[str, str], timeout_s: float) -> PinState:
-        with _limited(timeout_s):
+        with limited(timeout_s):
             if "consistency" in query:
                 return await self._backend.pins.latest_state(timeout_s=timeout_s)
             return pinset_of(self._backend.consensus)
 
     async def _status(self, cid: str, timeout_s: float) -> PinStatus:
-        with _limited(timeout_s):
+        with limited(timeout_s):
             return pin_status_of(await self._backend.pins.status(parse_cid(cid)))
 
     async def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:
-        with _limited(timeout_s):
+        with limited(timeout_s):
             infos = self._backend.pins.status_all(wanted_statuses(wanted))
         async with aclosing(pin_statuses(infos)) as pages:
             while True:
-                with _limited(timeout_s):
+                with limited(timeout_s):
                     page = await anext(pages, None)
                 if page is None:
                     return
@@ -159,7 +157,7 @@ class LocalCluster(Cluster):
                     yield status
 
     async def _watch(self) -> AsyncGenerator[Event, None]:
-        with _as_cluster_error():
+        with as_cluster_error():
             watch = self._backend.watches.open()
         with closing(watch):
             async for event in watch:
@@ -169,27 +167,27 @@ class LocalCluster(Cluster):
     # -- members
 
     async def _peers(self, timeout_s: float) -> list[PeerInfo]:
-        with _limited(timeout_s):
+        with limited(timeout_s):
             return [result_from_json(peer, PeerInfo) for peer in await self._members.describe()]
 
     async def _add_peer(self, address: str, timeout_s: float) -> PeerInfo:
-        with _limited(timeout_s, is_change=True):
+        with limited(timeout_s, is_change=True):
             is_id = not address.startswith("/")
             added = await self._members.add(address, is_id=is_id, timeout_s=timeout_s)
             return result_from_json(added, PeerInfo)
 
     async def _remove_peer(self, peer_id: str, timeout_s: float) -> None:
-        with _limited(timeout_s, is_change=True):
+        with limited(timeout_s, is_change=True):
             await self._members.remove(PeerID.parse(peer_id), timeout_s=timeout_s)
 
     async def _set_vote(self, peer_id: str, timeout_s: float, *, is_voter: bool) -> None:
         consensus = self._backend.consensus
         change = consensus.promote_peer if is_voter else consensus.demote_peer
-        with _limited(timeout_s, is_change=True):
+        with limited(timeout_s, is_change=True):
             await change(PeerID.parse(peer_id), timeout_s=timeout_s)
 
     async def _transfer_leadership(self, peer_id: str | None, timeout_s: float) -> str:
-        with _limited(timeout_s, is_change=True):
+        with limited(timeout_s, is_change=True):
             target = None if peer_id is None else PeerID.parse(peer_id)
             return str(await self._backend.leadership.transfer(target, timeout_s=timeout_s))
 
@@ -203,26 +201,3 @@ class LocalCluster(Cluster):
 
     async def _run_blocking(self, call: Callable[[], T]) -> T:
         return await trio.to_thread.run_sync(call, abandon_on_cancel=True)
-
-
-@contextmanager
-def _limited(timeout_s: float, *, is_change: bool = False) -> Iterator[None]:
-    """End the block in time, and raise the errors that an HTTP client would get."""
-    try:
-        with trio.fail_after(timeout_s + _OUTCOME_S), _as_cluster_error():
-            yield
-    except trio.TooSlowError:
-        if is_change:
-            raise OutcomeUnknown(f"no result within {timeout_s:g} s; it may be done") from None
-        raise Unavailable(f"no answer within {timeout_s:g} s") from None
-
-
-@contextmanager
-def _as_cluster_error() -> Iterator[None]:
-    try:
-        yield
-    except ClusterError:
-        raise
-    except EXPECTED_ERRORS as error:
-        failure = Failure.of(error)
-        raise error_of(failure.status, failure.outcome, failure.message) from error
