@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from types import UnionType
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct, structs
 from rpds import HashTrieMap
@@ -140,6 +140,12 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
     def cid_text(self) -> str:
         """The CID as text."""
         return cid_text(self.cid)
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the pin for :func:`json.dumps`, in the form of IPFS Cluster's REST API."""
+        from pinstate.pin_json import pin_to_json
+
+        return pin_to_json(self)
 
     # -- deprecated forms
 

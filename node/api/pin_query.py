@@ -4,13 +4,32 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias, cast
 
 from node.api.errors import InvalidRequest
 
 if TYPE_CHECKING:
     from keys.peer_id import PeerLike
 
+
+class HasCID(Protocol):
+    """A result or an event about one CID, such as a ``Pin`` or a ``PinStatus``."""
+
+    @property
+    def cid(self) -> str | bytes: ...
+
+
+class HasPeerID(Protocol):
+    """A result about one member, such as a ``PeerInfo``."""
+
+    @property
+    def id(self) -> str: ...
+
+
+CIDLike: TypeAlias = str | bytes | HasCID
+"""The text or the bytes of a CID, or a result that has one."""
+MemberLike: TypeAlias = "PeerLike | bytes | HasPeerID"
+"""A peer ID in a form that ``PeerID.of`` takes, an item of ``Pin.allocations``, or a ``PeerInfo``."""
 PinFields: TypeAlias = dict[str, Any]
 """A pin in IPFS Cluster's JSON form; fields with their default value may be missing."""
 EXPIRE_IN: Final = "expire_in"
@@ -119,11 +138,27 @@ def checked_seconds(argument: str, value: object) -> float:
     return value
 
 
+def text_of_cid(value: object) -> str:
+    """Return the text of a ``CIDLike``. A ``str`` is not checked, because it may be a path."""
+    from pinstate.cid import check_cid_bytes, cid_bytes, cid_text
+
+    cid = getattr(value, "cid", value)
+    if isinstance(cid, str):
+        return checked_text("cid", cid)
+    if not isinstance(cid, bytes):
+        raise InvalidRequest(f"cid must be a str or a result with a CID, not {type(cid).__name__}")
+    try:
+        check_cid_bytes(cid := cid_bytes(cid))
+    except ValueError as error:
+        raise InvalidRequest(str(error)) from error
+    return cid_text(cid)
+
+
 def checked_cid(value: object) -> str:
     """Return the CID in ``value``, which may begin with ``/ipfs/``."""
     from pinstate.cid import cid_text, parse_cid
 
-    text = checked_text("cid", value)
+    text = text_of_cid(value)
     try:
         return cid_text(parse_cid(text.removeprefix("/ipfs/")))
     except ValueError as error:
@@ -132,7 +167,7 @@ def checked_cid(value: object) -> str:
 
 def checked_path(value: object) -> str:
     """Return a CID, or an IPFS path that the peer must resolve."""
-    text = checked_text("cid", value).rstrip("/")
+    text = text_of_cid(value).rstrip("/")
     match text.split("/"):
         case [cid] | ["", "ipfs", cid]:
             return checked_cid(cid)
@@ -142,11 +177,13 @@ def checked_path(value: object) -> str:
 
 
 def checked_peer_id(value: object) -> str:
-    """Return the usual text of a peer ID, which may be given in any form that ``PeerID.of`` takes."""
+    """Return the usual text of a peer ID, which may be any ``MemberLike``."""
     from keys.peer_id import PeerID
 
     try:
-        return str(PeerID.of(cast("PeerLike", value)))
+        if isinstance(value, bytes):
+            return str(PeerID.from_bytes(value))
+        return str(PeerID.of(cast("PeerLike", getattr(value, "id", value))))
     except (TypeError, ValueError) as error:
         raise InvalidRequest(f"{value!r:.80} is not a peer ID: {error}") from error
 

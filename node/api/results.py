@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Any, TypeVar
 
 import msgspec
-from msgspec import Struct, field
+from msgspec import Struct, field, structs
 
 from node.api.search_query import PageInJSON
 from node.escaping import escape_controls
@@ -16,7 +16,26 @@ from pinstate.pin import Pin
 _ResultT = TypeVar("_ResultT", bound=Struct)
 
 
-class PeerStatus(Struct, frozen=True, kw_only=True):
+class Result(Struct, frozen=True):
+    """The base class of results."""
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the fields for :func:`json.dumps`, under the names that the HTTP API gives them."""
+        fields = zip(self.__struct_encode_fields__, structs.astuple(self), strict=True)
+        return {name: _json_of(value) for name, value in fields}
+
+
+def _json_of(value: object) -> object:
+    if isinstance(value, Result | Pin):
+        return value.to_json()
+    if isinstance(value, Mapping):
+        return {key: _json_of(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_json_of(item) for item in value]
+    return msgspec.to_builtins(value, enc_hook=str)  # Errors and paths become their texts.
+
+
+class PeerStatus(Result, frozen=True, kw_only=True):
     """What one member does about a CID."""
 
     status: str
@@ -30,13 +49,15 @@ class PeerStatus(Struct, frozen=True, kw_only=True):
     """The peer ID of the member's IPFS daemon, if it is known."""
 
 
-class PinStatus(Struct, frozen=True, kw_only=True):
+class PinStatus(Result, frozen=True, kw_only=True):
     """The status of one CID on each member. ``print`` shows it in one line."""
 
     cid: str
     name: str = ""
     peers: Mapping[str, PeerStatus] = field(default_factory=dict, name="peer_map")
     """By the member's peer ID."""
+    size_bytes: int | None = field(default=None, name="size")
+    """The size of the content, or None if no holder knows it."""
 
     @property
     def holders(self) -> dict[str, PeerStatus]:
@@ -57,7 +78,7 @@ class PinStatus(Struct, frozen=True, kw_only=True):
         return escape_controls(f"{self.cid}: {', '.join(texts) or 'no holder'}")
 
 
-class IPFSInfo(Struct, frozen=True, kw_only=True):
+class IPFSInfo(Result, frozen=True, kw_only=True):
     """The IPFS daemon of a member."""
 
     id: str = ""
@@ -65,7 +86,7 @@ class IPFSInfo(Struct, frozen=True, kw_only=True):
     error: str = ""
 
 
-class PeerInfo(Struct, frozen=True, kw_only=True):
+class PeerInfo(Result, frozen=True, kw_only=True):
     """The ID, name and addresses that a cluster member reports."""
 
     id: str
@@ -78,7 +99,7 @@ class PeerInfo(Struct, frozen=True, kw_only=True):
     """Why the member could not be asked."""
 
 
-class SearchHit(Struct, frozen=True, kw_only=True):
+class SearchHit(Result, frozen=True, kw_only=True):
     """A pin that a search found."""
 
     pin: Pin
@@ -87,8 +108,13 @@ class SearchHit(Struct, frozen=True, kw_only=True):
     holders: Mapping[str, str]
     """The names of the peers that are to hold the content, by peer ID. ``status`` tells whether they do."""
 
+    @property
+    def cid(self) -> str:
+        """The CID of the pin."""
+        return self.pin.cid_text
 
-class SearchPage(Struct, frozen=True, kw_only=True):
+
+class SearchPage(Result, frozen=True, kw_only=True):
     """One page of the results of a search."""
 
     hits: tuple[SearchHit, ...]
