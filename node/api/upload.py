@@ -1,4 +1,4 @@
-"""Writes files and folders as the multipart body of ``POST /add``."""
+"""Writes files, folders and streams as the multipart body of ``POST /add``."""
 
 from __future__ import annotations
 
@@ -8,17 +8,25 @@ import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, NamedTuple, Self, TypeAlias
+from threading import get_ident
+from typing import Final, NamedTuple, Protocol, Self, TypeAlias, TypeVar
 from urllib.parse import quote_plus
 
 from node import limits
 from node.api.errors import InvalidRequest, NotDone
+from node.api.upload_stream import AsyncStream, BlockingStream, stream_of
 
 _FILE: Final = "application/octet-stream"
+_NAME: Final = "content"
+"""The name of a file that has none. It does not affect the CID."""
 
+_T = TypeVar("_T")
 _Piece: TypeAlias = tuple[bytes, int]
 """Some bytes of the body, and how many of them are content."""
-_RunBlocking: TypeAlias = Callable[[Callable[[], _Piece | None]], Awaitable[_Piece | None]]
+
+
+class _RunBlocking(Protocol):
+    def __call__(self, call: Callable[[], _T], /) -> Awaitable[_T]: ...
 
 
 class Part(NamedTuple):
@@ -26,15 +34,27 @@ class Part(NamedTuple):
 
     name: str
     kind: str
-    content: bytes | Path
+    content: bytes | Path | BlockingStream | AsyncStream
     expected_bytes: int = 0
     """The size before the upload. A file may grow, and pipes and virtual files have no true size."""
     is_pipe: bool = False
 
 
+async def parts_of(content: object, run_blocking: _RunBlocking, *, has_hidden: bool) -> list[Part]:
+    """Return the parts for the ``content`` of ``Cluster.add``. Raises InvalidRequest."""
+    if isinstance(content, os.PathLike):
+        path = Path(os.fsdecode(content))
+        return await run_blocking(lambda: parts_of_path(path, has_hidden=has_hidden))
+    if isinstance(content, bytes | bytearray | memoryview):
+        return [part_of_bytes(bytes(content))]
+    # Without an event loop, a blocking call stays in the caller's thread.
+    has_event_loop = await run_blocking(get_ident) != get_ident()
+    return [Part(_NAME, _FILE, stream_of(content, has_event_loop=has_event_loop))]
+
+
 def part_of_bytes(content: bytes) -> Part:
-    """Return a file with this content. Its name does not affect its CID."""
-    return Part("content", _FILE, content, len(content))
+    """Return a file with this content."""
+    return Part(_NAME, _FILE, content, len(content))
 
 
 def parts_of_path(path: Path, *, has_hidden: bool) -> list[Part]:
@@ -80,8 +100,8 @@ def _walk(path: Path, name: str, *, has_hidden: bool) -> Iterator[Part]:
 class Upload:
     """A multipart body. Each iteration, blocking or async, yields it from its start.
 
-    An iteration raises NotDone if a file cannot be read. The body then lacks its end, so that the peer
-    pins nothing.
+    An iteration raises NotDone if a file or stream cannot be read. The body then lacks its end, so that
+    the peer pins nothing.
     """
 
     def __init__(
@@ -96,20 +116,32 @@ class Upload:
         self._advance = advance
         self._boundary = secrets.token_hex(16)
         self.content_type = f"multipart/form-data; boundary={self._boundary}"
-        self.can_restart = True
-        """False once a pipe was opened, whose content cannot be read again."""
+        self._has_opened_pipe = False
+        contents = (part.content for part in self._parts)
+        self._streams = [each for each in contents if not isinstance(each, bytes | Path)]
+
+    @property
+    def can_restart(self) -> bool:
+        """False once the upload has begun to read content that cannot be read again."""
+        return not self._has_opened_pipe and all(stream.can_restart for stream in self._streams)
 
     def __iter__(self) -> Iterator[bytes]:
+        self._check_restart()
         for piece, content_bytes in self._pieces():
             self._advance(content_bytes)
-            yield piece
+            if piece:
+                yield piece
 
     def __aiter__(self) -> AsyncIterator[bytes]:
-        return _AsyncPieces(self._pieces(), self._run_blocking, self._advance)
+        self._check_restart()
+        streams = [stream for stream in self._streams if isinstance(stream, AsyncStream)]
+        return _AsyncPieces(self._pieces(), streams, self._run_blocking, self._advance)
+
+    def _check_restart(self) -> None:
+        if not self.can_restart:
+            raise NotDone("an upload from a pipe or stream cannot be repeated; nothing is pinned")
 
     def _pieces(self) -> Iterator[_Piece]:
-        if not self.can_restart:
-            raise NotDone("an upload from a pipe cannot be repeated; nothing is pinned")
         for part in self._parts:
             head = (
                 f'--{self._boundary}\r\nContent-Disposition: form-data; name="file"; '
@@ -117,8 +149,7 @@ class Upload:
                 f"Content-Type: {part.kind}\r\n\r\n"
             )
             yield head.encode(), 0
-            if part.is_pipe:
-                self.can_restart = False
+            self._has_opened_pipe |= part.is_pipe
             yield from ((chunk, len(chunk)) for chunk in _chunks(part))
             yield b"\r\n", 0
         yield f"--{self._boundary}--\r\n".encode(), 0
@@ -129,6 +160,7 @@ class _AsyncPieces:
     """An async iterator that, unlike an async generator, need not be closed if its reader stops."""
 
     pieces: Iterator[_Piece]
+    streams: list[AsyncStream]
     run_blocking: _RunBlocking
     advance: Callable[[int], None]
 
@@ -136,11 +168,15 @@ class _AsyncPieces:
         return self
 
     async def __anext__(self) -> bytes:
-        piece = await self.run_blocking(lambda: next(self.pieces, None))
-        if piece is None:
-            raise StopAsyncIteration
-        self.advance(piece[1])
-        return piece[0]
+        while True:
+            for stream in self.streams:
+                await stream.fill()
+            piece = await self.run_blocking(lambda: next(self.pieces, None))
+            if piece is None:
+                raise StopAsyncIteration
+            self.advance(piece[1])
+            if piece[0]:
+                return piece[0]
 
 
 def _chunks(part: Part) -> Iterator[bytes]:
@@ -148,6 +184,9 @@ def _chunks(part: Part) -> Iterator[bytes]:
     size, content = limits.CLIENT_UPLOAD_CHUNK_BYTES, part.content
     if isinstance(content, bytes):
         yield from (content[start : start + size] for start in range(0, len(content), size))
+        return
+    if not isinstance(content, Path):
+        yield from content.chunks()
         return
     try:
         with content.open("rb", buffering=0) as file:
