@@ -27,6 +27,7 @@ from node.cli.pin_options import (
 from node.cli.pin_status import recover_command, status_command
 from node.cli.repair import repair_command
 from node.cli.verify import verify_command
+from node.client.adoption import adopt_path
 from node.client.answers import Unreachable
 from node.client.daemons import pin_path
 from node.errors import ExitCode, NodeError
@@ -80,6 +81,11 @@ pin_command.add_command(leftovers_command)
     help="Pin all linked blocks, or only this one [recursive].",
 )
 @click.option("--origins", metavar="ADDR,ADDR", help="Multiaddrs of IPFS peers with the content.")
+@click.option(
+    "--adopt",
+    is_flag=True,
+    help="Hand the contacted peer's own copy over to the cluster, so that `pin rm` removes it.",
+)
 @list_options
 @_waiting
 @api_options
@@ -89,10 +95,15 @@ def pin_add(options: Options, *, items: tuple[str, ...], **flags: object) -> Non
     Returns when a majority of the voters has the pin on disk, and prints how many peers hold the content
     by then. With --wait, it returns when as many peers as --wait-limit hold the content.
 
+    A peer never removes a pin that you made with `ipfs add` or `ipfs pin add`, unless you adopt it at
+    that peer. --adopt needs the role admin.
+
     With -, read a list from standard input, as `raft-node pin import` does.
     """
     fields = fields_of(flags)
-    with options.client() as client:
+    if flags["adopt"] and "-" in items:
+        raise click.UsageError("--adopt reads no list; pass the CIDs as arguments, or use xargs")
+    with options.client(is_local=bool(flags["adopt"])) as client:
         if items == ("-",):
             _change_list(client, "POST", _stdin(flags), fields, flags, options)
         else:
@@ -180,18 +191,18 @@ def _change_each(
     """Change one pin after another, and then wait for the peers if ``flags`` say so."""
     waits_for_removal = method == "DELETE" and flags["wait"]
     parts = waiting.sharded_parts(client, items) if waits_for_removal else set()
+    route = adopt_path if flags.get("adopt") else pin_path
     pins = []
     for item in items:
         try:
-            pin = client.change(method, pin_path(item), query)
+            pin = client.change(method, route(item), query)
         except Unreachable:
             raise
         except ClusterError as error:
             text = f"{item}: {error}"
             if error.exit_code is ExitCode.OUTCOME_UNKNOWN:
-                text += (
-                    ". Check with `raft-node pin ls`, or run the command again, which is harmless"
-                )
+                check = "Run" if flags.get("adopt") else "Check with `raft-node pin ls`, or run"
+                text += f". {check} the command again, which is harmless"
             raise NodeError(text, error.exit_code) from error
         pins.append(pin)
         is_asked = method == "POST" and not (flags["wait"] or flags["no_status"])

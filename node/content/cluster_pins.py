@@ -27,6 +27,7 @@ from node.content.replacing import marked, unmarked
 from node.content.shards import parts_of
 from node.ipfs.repo_info import PeerGarbage
 from node.rpc.client import RpcClient
+from node.tracker.adoption import CannotAdopt
 from node.tracker.interface import PinTracker
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
     from node.content.metric_store import MetricStore
     from node.ipfs.daemon import IPFSDaemon
     from node.peers.directory import Directory
+    from node.tracker.custody import Custody
     from node.tracker.keeper import Keeper
 
 _FIND_EVERY_S: Final = 0.01
@@ -128,6 +130,41 @@ class ClusterPins(ClusterStatus):
         new = await self._commit(pin, self.moves.allocate, deadline)
         await self.keep(new, deadline)
         return new
+
+    async def adopt(self, pin: Pin, custody: Custody, *, timeout_s: float) -> Pin:
+        """Do as :meth:`pin`, and hand this peer's own copy over to the cluster (``node.tracker.adoption``).
+
+        This peer is preferred as a holder of a new pin that names none.
+
+        Raises:
+            CannotAllocate, PinConflict, IPFSError: nothing was committed.
+            OutcomeUnknown: the pin may be committed, while the copy is still the operator's.
+
+        """
+        self.check_may_write()
+        deadline = trio.current_time() + timeout_s
+        if pin.expire_at:
+            await self._check_clock(deadline)
+        await self._sync(deadline)
+        try:
+            async with custody.adopting(pin, deadline) as hand_over:
+                new = await self._commit(pin, self._allocate_here, deadline)
+                try:
+                    await self._sync(deadline)
+                    reason = "" if await hand_over() else "another request has removed the pin"
+                except RaftError as error:
+                    reason = str(error)
+        except CannotAdopt as error:
+            raise PinConflict(str(error)) from error
+        if reason:
+            raise OutcomeUnknown(f"the pin was added, but the copy may not be adopted: {reason}")
+        await self.keep(new, deadline)
+        return new
+
+    def _allocate_here(self, pin: Pin, stored: Pin | None) -> tuple[bytes, ...]:
+        if not (stored or pin.user_allocations or pin.is_everywhere):
+            pin = pin.replace(user_allocations=(self._consensus.peer_id.multihash,))
+        return self.moves.allocate(pin, stored)
 
     async def keep(self, pin: Pin, deadline: float) -> None:
         """Keep the content of a committed ``pin`` on this peer's IPFS daemon until the holders have it.

@@ -278,7 +278,8 @@ class StoreConnector(IPFSDaemon):
         if not self._config.node_multiaddr:
             raise IPFSUnavailable(
                 "this peer has a store of its own, and no IPFS daemon to take an upload; "
-                "upload to another member, or pass ipfs= beside store="
+                "put the content into the store and pin it with adopt=True, upload to another member, "
+                "or pass ipfs= beside store="
             )
 
     async def _answer(self, ask: Callable[[], Awaitable[T]]) -> T:

@@ -3,8 +3,8 @@
 Invariants:
 
 1. A pin is recorded before it is made, and forgotten after it is removed.
-2. A pin is the cluster's only if it is recorded, and still has the name and mode that it was given.
-   ``ipfs pin add`` replaces the name, so the pin is then the operator's.
+2. A pin is the cluster's only if it is recorded, and still has the name and mode that it was given or
+   adopted with. ``ipfs pin add`` replaces the name, so the pin is then the operator's.
 3. One task at a time works on a CID, and it never pins what is pinned already. Kubo removes the old pin
    before it makes the new one, so a cancelled call would lose it.
 4. A recursive pin never becomes a direct one.
@@ -17,8 +17,9 @@ Invariants:
 from __future__ import annotations
 
 from collections import Counter, OrderedDict
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
@@ -28,6 +29,7 @@ from node import limits
 from node.errors import IPFSError
 from node.ipfs.daemon import HeldPin, IPFSDaemon, NoProviderError
 from node.pinlist.owner_mark import NAME_PREFIX
+from node.tracker.adoption import find_copy, fits
 from node.tracker.damage import Damage
 from node.tracker.histories import Histories, UploadHolds, mode_of
 from node.tracker.record import Entry, PinRecord
@@ -40,6 +42,13 @@ if TYPE_CHECKING:
     from node.consensus import Consensus
 
 _UNPIN_DISABLED: Final = "unpin_disable is set on this peer"
+_FOREIGN_ON_DAEMON: Final = (
+    "this peer did not make that pin; `ipfs pin rm` removes it, and `raft-node pin add --adopt` at this "
+    "peer hands it over to the cluster"
+)
+_FOREIGN_IN_STORE: Final = (
+    "this peer did not make that pin; pin it at this peer with adopt=True, and then unpin it"
+)
 _MAX_MADE_PINS: Final = 16_384
 
 
@@ -219,14 +228,20 @@ class Custody:
     async def _claim(self, cid: bytes, mode: PinMode, held: HeldPin | None) -> str:
         """Record a pin that is about to be made, and return its name.
 
-        If it replaces a direct pin of the operator, it becomes the operator's.
+        If it replaces a direct pin of the operator, it becomes the operator's. An adopted pin keeps its
+        name, so that it stays the cluster's if the call fails.
         """
         entry = self._record.get(cid)
         if held is not None and not _is_ours(entry, held):
             await self._record.remove(cid)
             return held.name or ""
         is_named, is_upload = self._ipfs.tells_names, cid in self._holds.running
-        if not (held and entry and not entry.is_current and is_upload):  # A leftover stays one.
+        stays_leftover = held and entry and not entry.is_current and is_upload
+        if held and entry and entry.adopted_name is not None:
+            if not stays_leftover:
+                await self._record.adopt(cid, mode, entry.adopted_name, is_upload=is_upload)
+            return entry.adopted_name
+        if not stays_leftover:
             await self._record.add([cid], mode, is_named=is_named, is_upload=is_upload)
         return self.histories.pin_name if is_named else ""
 
@@ -270,13 +285,62 @@ class Custody:
             return ""
         entry = self._record.get(cid)
         if entry is None or not _is_ours(entry, held):
-            return "this peer did not make that pin; `ipfs pin rm` removes it"
+            return _FOREIGN_IN_STORE if self._ipfs.is_store else _FOREIGN_ON_DAEMON
         if self._ipfs.is_unpin_disabled:
             return _UNPIN_DISABLED
         return "" if entry.is_current else "it is a leftover; see `raft-node pin leftovers`"
 
     def _lock(self, cid: bytes) -> trio.Lock:
         return self._locks.setdefault(cid, trio.Lock())
+
+    async def _wait_until_entered(self) -> None:
+        with trio.move_on_after(limits.TRACKER_SYNC_S):
+            await self.histories.has_entered.wait()
+        if not self.histories.has_entered.is_set():
+            raise ProposalRefused("this peer is not in sync with a leader yet")
+
+    # -- adoptions
+
+    @asynccontextmanager
+    async def adopting(
+        self, pin: Pin, deadline: float
+    ) -> AsyncIterator[Callable[[], Awaitable[bool]]]:
+        """Find the copy of ``pin``, and keep the tracker away from it during the block.
+
+        Yields a function that makes the copy the cluster's. Call it after the pin is committed, and
+        after a sync. It returns False if the pin was removed meanwhile. ``node.tracker.adoption`` has
+        the rules.
+
+        Raises:
+            CannotAdopt: there is no such copy.
+            ProposalRefused: the copy could not be examined by ``deadline``.
+
+        """
+        lock = self._lock(pin.cid)
+        with ExitStack() as locked:
+            with trio.move_on_at(deadline) as waiting:
+                await self._wait_until_entered()
+                await lock.acquire()
+                locked.callback(lock.release)
+                held = await find_copy(self._ipfs, pin)
+            if waiting.cancelled_caught:
+                raise ProposalRefused(
+                    "the IPFS daemon or store is busy with this CID, or does not answer; repeat it"
+                )
+            yield partial(self._adopt, pin.cid, held)
+
+    async def _adopt(self, cid: bytes, held: HeldPin | None) -> bool:
+        if held is None:  # The tracker makes the first pin of these blocks.
+            return True
+        await self.histories.enter_history()
+        pin = self._pinset().get(cid)
+        if pin is None or not fits(held, pin):
+            return False
+        try:
+            await self._record.adopt(cid, held.mode, held.name, is_upload=self.is_uploading(cid))
+        finally:
+            self._review(cid)
+        return True
 
     # -- uploads
 
@@ -292,10 +356,7 @@ class Custody:
             ProposalRefused: this peer was never in sync.
 
         """
-        with trio.move_on_after(limits.TRACKER_SYNC_S):
-            await self.histories.has_entered.wait()
-        if not self.histories.has_entered.is_set():
-            raise ProposalRefused("this peer is not in sync with a leader yet")
+        await self._wait_until_entered()
         if cid not in self._holds.running and self.is_kept(cid):
             self._holds.in_doubt_until.setdefault(cid, self._holds.earlier_until)
         self._holds.running[cid] += 1
@@ -400,7 +461,10 @@ class Custody:
 def _is_ours(entry: Entry | None, held: HeldPin) -> bool:
     if entry is None:
         return False
-    if held.name or (held.name is not None and entry.is_named):
+    if entry.adopted_name is not None:
+        if held.name not in {entry.adopted_name, None}:
+            return False
+    elif held.name or (held.name is not None and entry.is_named):
         return held.name.startswith(NAME_PREFIX)
     return held.mode is PinMode.DIRECT or entry.mode != PinMode.DIRECT
 

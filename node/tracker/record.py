@@ -66,7 +66,15 @@ _SETUP: Final = """
     CREATE TRIGGER IF NOT EXISTS known_again AFTER INSERT ON pins BEGIN
         DELETE FROM forgotten WHERE cid = new.cid;
     END;
-    -- node.tracker.scrub_record describes the next four tables. Release 0.3 needs "pins" without new columns.
+    -- The names of adopted pins. Release 0.3 needs "pins" without new columns.
+    CREATE TABLE IF NOT EXISTS adopted (cid BLOB PRIMARY KEY, name TEXT) WITHOUT ROWID;
+    CREATE TRIGGER IF NOT EXISTS adopted_removed AFTER DELETE ON pins BEGIN
+        DELETE FROM adopted WHERE cid = old.cid;
+    END;
+    CREATE TRIGGER IF NOT EXISTS adopted_replaced AFTER UPDATE OF is_named ON pins BEGIN
+        DELETE FROM adopted WHERE cid = old.cid;
+    END;
+    -- node.tracker.scrub_record describes the next four tables.
     CREATE TABLE IF NOT EXISTS scrub (cursor BLOB, time_s REAL, wall_s REAL, is_closed INTEGER);
     CREATE TABLE IF NOT EXISTS scrub_ranges (last BLOB PRIMARY KEY, checked_at REAL) WITHOUT ROWID;
     CREATE TABLE IF NOT EXISTS scrub_stored (cid BLOB PRIMARY KEY, stored_at REAL) WITHOUT ROWID;
@@ -87,9 +95,16 @@ _NOTE_STORED: Final = {
     "stored_again": "UPDATE OF is_named ON pins",
     "stored_by_healing": "DELETE ON damaged",
 }
-"""The events that put a CID into ``scrub_stored``. Only :meth:`PinRecord.add` causes the first two."""
+"""The events that put a CID into ``scrub_stored``. Only ``_ADD`` causes the first two."""
 _SELECT: Final = (
-    "SELECT cid, history = number, mode, is_named, is_upload, joined_expired FROM pins, history"
+    "SELECT cid, history = number, mode, is_named, is_upload, joined_expired, "
+    "(SELECT name FROM adopted WHERE cid = pins.cid) FROM pins, history"
+)
+_ADD: Final = (
+    "INSERT INTO pins SELECT column1, number, ?, ?, ?, 0 FROM ({cids}), history WHERE true "
+    "ON CONFLICT (cid) DO UPDATE SET "
+    "history = excluded.history, mode = excluded.mode, is_named = excluded.is_named, "
+    "is_upload = excluded.is_upload, joined_expired = 0"
 )
 
 Write: TypeAlias = tuple[str, Sequence[object]]
@@ -98,7 +113,7 @@ after each of them."""
 
 
 class Entry(NamedTuple):
-    """A pin that this peer made, or was about to make."""
+    """A pin that this peer made or adopted, or was about to make."""
 
     cid: bytes
     is_current: bool
@@ -112,6 +127,8 @@ class Entry(NamedTuple):
     joined_expired: bool
     """Whether the pin had already expired when this peer found it in a new history, for example after
     a restore. The flag is cleared when a user extends the pin."""
+    adopted_name: str | None = None
+    """The operator's name for an adopted pin, which may be empty. None if the daemon tells no names."""
 
 
 @dataclass(slots=True)
@@ -293,14 +310,16 @@ class PinRecord:
             *cids,
         )
         await self.write_each(
-            "INSERT INTO pins SELECT column1, number, ?, ?, ?, 0 FROM ({cids}), history WHERE true "
-            "ON CONFLICT (cid) DO UPDATE SET "
-            "history = excluded.history, mode = excluded.mode, is_named = excluded.is_named, "
-            "is_upload = excluded.is_upload, joined_expired = 0",
-            (mode, is_named, is_upload),
-            cids,
-            is_durable=bool(is_fetched_again),
+            _ADD, (mode, is_named, is_upload), cids, is_durable=bool(is_fetched_again)
         )
+
+    async def adopt(self, cid: bytes, mode: PinMode, name: str | None, *, is_upload: bool) -> None:
+        """Record an operator's pin in the current history. No power failure undoes this."""
+        writes = [
+            for_each(_ADD, (mode, False, is_upload), [cid]),
+            ("INSERT OR REPLACE INTO adopted VALUES (?, ?)", (cid, name)),
+        ]
+        await self.write_all(writes, is_durable=True)
 
     async def add_found(self, cids: Sequence[bytes]) -> None:
         """Record pins that have this peer's name on the IPFS daemon. Their history is not known."""

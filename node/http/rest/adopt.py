@@ -1,0 +1,47 @@
+"""``POST /raft/adopt/<path>``: pin content, and hand this member's own copy of it over to the cluster.
+
+The path, the options and the response are those of ``POST /pins/<path>``. This is no option of that
+route, because Go peers and earlier releases ignore unknown options, and would report success.
+"""
+
+from __future__ import annotations
+
+import time
+
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from node.http.backend import Backend
+from node.http.errors import APIError
+from node.http.json_objects import json_response
+from node.http.pin_options import pin_options, timeout_of
+from node.http.rest.pins import PinHandlers
+from pinstate.pin import Pin
+from pinstate.pin_json import pin_to_json
+
+
+class AdoptHandlers:
+    """Handler of adoptions."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._paths = PinHandlers(backend)
+
+    def routes(self) -> list[Route]:
+        return [Route("/raft/adopt/{path:path}", self._adopt, methods=["POST"])]
+
+    async def _adopt(self, request: Request) -> Response:
+        config, query = self._backend.config, request.query_params
+        timeout_s = timeout_of(query, config.operation_timeout_s)
+        options = pin_options(query, defaults=config.replication, now_ns=time.time_ns())
+        pin = options.replace(cid=await self._paths.resolve(request.path_params["path"]))
+        return json_response(pin_to_json(await self.adopt(pin, timeout_s=timeout_s)))
+
+    async def adopt(self, pin: Pin, *, timeout_s: float) -> Pin:
+        """Do as ``ClusterPins.adopt``. Raises ``APIError``, too."""
+        if pin.pin_update:
+            raise APIError(400, "pin-update cannot be combined with adopting")
+        if (custody := self._backend.custody) is None:
+            raise APIError(501, "this peer has a tracker of its own, which cannot adopt a copy")
+        return await self._backend.pins.adopt(pin, custody, timeout_s=timeout_s)
