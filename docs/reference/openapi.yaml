@@ -546,6 +546,42 @@ paths:
         "400": {$ref: "#/components/responses/BadRequest"}
         "503": {$ref: "#/components/responses/Unavailable"}
         default: {$ref: "#/components/responses/Other"}
+  /raft/adopt/{cid}:
+    post:
+      operationId: adoptCopy
+      tags: [Content]
+      summary: Add a pin, and hand this peer's own copy over to the cluster
+      description: >-
+        Python only. An unpin then removes the [adopted copy](../content-safety.md#adopted-copies). This peer is preferred
+        as a holder of a new pin. `pin-update` is refused. After an unknown outcome, repeat the request.
+      parameters:
+        - {$ref: "#/components/parameters/cidOrPath"}
+        - {$ref: "#/components/parameters/timeout"}
+        - {$ref: "#/components/parameters/name"}
+        - {$ref: "#/components/parameters/replication"}
+        - {$ref: "#/components/parameters/replication-min"}
+        - {$ref: "#/components/parameters/replication-max"}
+        - {$ref: "#/components/parameters/mode"}
+        - {$ref: "#/components/parameters/user-allocations"}
+        - {$ref: "#/components/parameters/expire-at"}
+        - {$ref: "#/components/parameters/expire-in"}
+        - {$ref: "#/components/parameters/meta"}
+        - {$ref: "#/components/parameters/origins"}
+        - {$ref: "#/components/parameters/pin-update"}
+        - {$ref: "#/components/parameters/shard-size"}
+      responses:
+        "200":
+          description: The pin as it was committed.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Pin"}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "409":
+          $ref: "#/components/responses/Error"
+          description: This peer has no copy that fits the pin, or the CID is pinned in another way.
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "504": {$ref: "#/components/responses/Unknown"}
+        default: {$ref: "#/components/responses/Other"}
   /raft/leftovers:
     get:
       operationId: listLeftovers

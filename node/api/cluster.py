@@ -9,7 +9,6 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mappi
 from contextlib import aclosing, contextmanager
 from datetime import date
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from node.api.calls import Calls, reading
@@ -18,6 +17,7 @@ from node.api.errors import (
     InvalidRequest,
     NotDone,
     NotFound,
+    Unsupported,
     WaitFailed,
     is_go_leader_refusal,
 )
@@ -31,7 +31,8 @@ from node.api.pin_query import (
 )
 from node.api.results import PeerInfo, PinStatus, SearchPage
 from node.api.search_query import DEFAULT_HITS, search_query
-from node.api.upload import Upload, part_of_bytes, parts_of_path
+from node.api.upload import Upload, parts_of
+from node.api.upload_stream import Streamed
 from node.api.waiting import FIRST_POLL_S, LAG_S, PART_TYPES, Waiter
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import Pin, PinMode, PinType
@@ -68,6 +69,7 @@ class Cluster(Calls):
         expire_in_s: float | None = None,
         mode: PinMode = PinMode.RECURSIVE,
         origins: Sequence[str | PeerMultiaddr] = (),
+        adopt: bool = False,
         wait: bool = False,
         timeout_s: float | None = None,
     ) -> Pin:
@@ -85,10 +87,15 @@ class Cluster(Calls):
             expire_in_s: The cluster removes the pin after this time.
             mode: Whether to pin all linked blocks, or only the root.
             origins: Multiaddrs of IPFS peers that have the content.
+            adopt: Hand the copy that this member's Kubo or store already has over to the cluster, so
+                that an unpin removes it. A client asks only its first address, and needs the role
+                ``admin``.
             wait: Return only when the minimum number of holders store the content, or all for -1.
             timeout_s: For the whole call.
 
         Raises:
+            NotDone: with ``adopt``, also if the member has no such copy.
+            Unsupported: with ``adopt``, the daemon is a Go peer or of an earlier release.
             WaitFailed: the pin is committed, but too many holders failed or the time is over.
 
         """
@@ -96,15 +103,18 @@ class Cluster(Calls):
         if mode not in tuple(PinMode):
             raise InvalidRequest(f"mode must be a PinMode, not {mode!r:.40}")
         query["mode"] = PinMode(mode).name.lower()
+        if not isinstance(adopt, bool):
+            raise InvalidRequest(f"adopt must be a bool, not {type(adopt).__name__}")
         deadline = self._deadline(timeout_s, is_long=wait)
-        pin = await self._pin(checked_path(cid), query, self._call_s(timeout_s))
+        commit = self._adopt if adopt else self._pin
+        pin = await commit(checked_path(cid), query, self._call_s(timeout_s))
         if wait:
             await self._wait_until_pinned(pin, deadline)
         return pin
 
     async def add(
         self,
-        content: bytes | os.PathLike[str],
+        content: bytes | os.PathLike[str] | Streamed,
         *,
         name: str = "",
         replication: int | tuple[int, int] | None = None,
@@ -117,7 +127,11 @@ class Cluster(Calls):
         wait: bool = False,
         timeout_s: float | None = None,
     ) -> Pin:
-        """Upload bytes, or the file or folder at a ``Path``, and return the committed pin.
+        """Upload bytes, a stream, or the file or folder at a ``Path``, and return the committed pin.
+
+        A stream is a binary file object or an iterable of bytes. Async peers and clients also take an
+        async one. A file object is read from its position, and stays open. If a stream raises an error,
+        the call raises :class:`NotDone` from it.
 
         Files are streamed. A folder's files whose names begin with a dot are left out unless ``hidden``
         is set, as in ``ipfs add``. ``cid_version`` is 0 or 1. With ``car``, the content is a CAR file with
@@ -377,16 +391,7 @@ class Cluster(Calls):
             if self._now() > deadline:
                 raise NotDone("the upload took longer than timeout_s; nothing is pinned")
 
-        if isinstance(content, bytes | bytearray | memoryview):
-            parts = [part_of_bytes(bytes(content))]
-        elif isinstance(content, os.PathLike):
-            path = Path(os.fsdecode(content))
-            parts = await self._run_blocking(lambda: parts_of_path(path, has_hidden=has_hidden))
-        else:
-            raise InvalidRequest(
-                f"content must be bytes or a Path, not {type(content).__name__}: pass "
-                "text.encode() to add a text, or Path(name) to add a file or folder"
-            )
+        parts = await parts_of(content, self._run_blocking, has_hidden=has_hidden)
         return Upload(parts, self._run_blocking, check_time)
 
     async def _read_back(self, cid: str, query: Mapping[str, str], deadline: float) -> Pin:
@@ -435,6 +440,10 @@ class Cluster(Calls):
     @abstractmethod
     async def _pin(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
         """``POST /pins/<path>``. ``path`` is a CID, or an IPFS path with its leading slash."""
+
+    async def _adopt(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:  # noqa: ARG002
+        """``POST /raft/adopt/<path>``, always at the same member."""
+        raise Unsupported(f"{type(self).__name__} cannot adopt a copy")
 
     @abstractmethod
     async def _unpin(self, path: str, timeout_s: float) -> Pin:

@@ -73,6 +73,8 @@ class Call:
     """The most that a daemon may wait for the leader, which is sent as ``?timeout=``."""
     go_refusal: str = ""
     """The message with which a Go daemon refuses the call, because it lacks the feature."""
+    is_for_first: bool = False
+    """Whether the call concerns one member. It then goes only to the first address that was given."""
 
 
 class _NotInSync(Unavailable):
@@ -143,7 +145,7 @@ class Daemons:
     ) -> AsyncGenerator[_T, None]:
         """Yield what ``read`` finds in the first successful answer."""
         count = len(self.urls)
-        order = [(self._first + number) % count for number in range(count)]
+        order = [0] if call.is_for_first else [(self._first + n) % count for n in range(count)]
         left_s, deadline = call.timeout_s, self.transport.now() + call.timeout_s
         failures: dict[str, ClusterError] = {}
         while order:

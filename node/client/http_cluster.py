@@ -26,6 +26,7 @@ from node.api.results import (
 from node.api.search_query import SEARCH_PATH
 from node.api.upload import Upload
 from node.client.addresses import base_url, trust_only
+from node.client.adoption import adopt_path
 from node.client.answers import Answer
 from node.client.daemons import Call, Daemons, pin_path
 from node.client.event_stream import watch
@@ -72,6 +73,10 @@ class HTTPCluster(Cluster):
 
     async def _pin(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
         return await self._daemons.fetch(_call("POST", pin_path(path), query, timeout_s), _pin_of)
+
+    async def _adopt(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
+        call = replace(_call("POST", adopt_path(path), query, timeout_s), is_for_first=True)
+        return await self._daemons.fetch(call, _pin_of)
 
     async def _unpin(self, path: str, timeout_s: float) -> Pin:
         return await self._daemons.fetch(_call("DELETE", pin_path(path), {}, timeout_s), _pin_of)

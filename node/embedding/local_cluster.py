@@ -28,6 +28,7 @@ from node.content.pin_status import pin_status_of, pin_statuses
 from node.embedding.local_errors import as_cluster_error, limited
 from node.http.backend import Backend
 from node.http.pin_options import pin_options, wanted_types
+from node.http.rest.adopt import AdoptHandlers
 from node.http.rest.peers import PeerHandlers
 from node.http.rest.pin_status import wanted_statuses
 from node.http.rest.pins import PinHandlers
@@ -55,6 +56,7 @@ class LocalCluster(Cluster):
         self._uploads = Uploader(backend)
         self._members = PeerHandlers(backend)
         self._paths = PinHandlers(backend)
+        self._adoptions = AdoptHandlers(backend)
         self._searches = SearchHandlers(backend)
         self._metrics_due: dict[PeerID, float] = {}
         """The time by which the first metrics of each member must have arrived."""
@@ -68,6 +70,15 @@ class LocalCluster(Cluster):
             await self._wait_for_metrics(pin, timeout_s / 2)
         with limited(self._left_s(deadline), is_change=True):
             return await self._backend.pins.pin(pin, timeout_s=self._left_s(deadline))
+
+    async def _adopt(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
+        deadline = self._now() + timeout_s
+        with limited(timeout_s):
+            pin = self._options(query).replace(cid=await self._paths.resolve(path.lstrip("/")))
+            preferred = pin.user_allocations or (self._backend.consensus.peer_id.multihash,)
+            await self._wait_for_metrics(pin.replace(user_allocations=preferred), timeout_s / 2)
+        with limited(self._left_s(deadline), is_change=True):
+            return await self._adoptions.adopt(pin, timeout_s=self._left_s(deadline))
 
     async def _unpin(self, path: str, timeout_s: float) -> Pin:
         deadline = self._now() + timeout_s

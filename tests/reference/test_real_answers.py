@@ -283,6 +283,9 @@ def _leftovers(rest: Caller) -> None:
     rest("DELETE /raft/leftovers", json={"all": True})
     rest("DELETE /raft/leftovers", content=b"{}", status=400)
     rest("POST /raft/leftovers", json={"cids": [leftover["cid"], LOST]})
+    rest("POST /raft/adopt/{cid}", leftover["cid"])
+    rest("POST /raft/adopt/{cid}", leftover["cid"], params={"mode": "direct"}, status=409)
+    rest("POST /raft/adopt/{cid}", leftover["cid"], params={"pin-update": A}, status=400)
 
 
 def _monitoring(rest: Caller) -> None:

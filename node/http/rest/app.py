@@ -9,6 +9,7 @@ from node.http.application import build_application
 from node.http.backend import Backend
 from node.http.page.handlers import PageHandlers
 from node.http.rest.add import AddHandlers
+from node.http.rest.adopt import AdoptHandlers
 from node.http.rest.bulk import BulkHandlers
 from node.http.rest.check import CheckHandlers
 from node.http.rest.health import HealthHandlers
@@ -43,6 +44,7 @@ def build_app(backend: Backend) -> Starlette:
         MoveHandlers(backend),
         VerifyHandlers(backend),
         LeftoverHandlers(backend),
+        AdoptHandlers(backend),
         WatchHandlers(backend),
         PageHandlers(backend.history.body),
     )
