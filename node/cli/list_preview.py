@@ -18,9 +18,10 @@ from starlette.datastructures import QueryParams
 
 from node import limits
 from node.api.errors import ClusterError
+from node.api.pin_lists import line_of
 from node.api.pin_query import EXPIRE_IN, query_of
 from node.cli.console import warn
-from node.cli.pin_list import find_pin, line_of
+from node.cli.pin_list import find_pin
 from node.client.answers import Unreachable
 from node.config.settings import ReplicationFactors
 from node.errors import NodeError

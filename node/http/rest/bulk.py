@@ -22,6 +22,7 @@ from contextlib import aclosing
 from typing import Final, NamedTuple, TypeAlias
 
 import trio
+from starlette.datastructures import QueryParams
 from starlette.requests import Request
 from starlette.routing import Route
 
@@ -55,23 +56,21 @@ class BulkHandlers:
         self._timeout_s = backend.config.operation_timeout_s
 
     def routes(self) -> list[Route]:
-        return [
-            Route("/pins", self._add, methods=["POST"]),
-            Route("/pins", self._remove, methods=["DELETE"]),
-        ]
+        return [Route("/pins", self._change, methods=[method]) for method in ("POST", "DELETE")]
 
-    async def _add(self, request: Request) -> StreamResponse:
-        return self._response(request, PinImport(self._backend, request.query_params).add)
+    async def _change(self, request: Request) -> StreamResponse:
+        query, body = request.query_params, BodyStream(request)
+        return StreamResponse(self.change(request.method, query, body))
 
-    async def _remove(self, request: Request) -> StreamResponse:
-        async def remove(fields: JSONObject, timeout_s: float) -> None:
-            await self._pins.unpin(cid_of(str(fields.get("cid"))), timeout_s=timeout_s)
+    def change(
+        self, method: str, query: QueryParams, body: AsyncIterator[bytes]
+    ) -> AsyncGenerator[list[JSONObject]]:
+        """Return the lines of the response. Raises ``APIError`` if an option in ``query`` is malformed."""
+        change = PinImport(self._backend, query).add if method == "POST" else self._remove
+        return _results(body, change, timeout_of(query, self._timeout_s))
 
-        return self._response(request, remove)
-
-    def _response(self, request: Request, change: _Change) -> StreamResponse:
-        timeout_s = timeout_of(request.query_params, self._timeout_s)
-        return StreamResponse(_results(BodyStream(request), change, timeout_s))
+    async def _remove(self, fields: JSONObject, timeout_s: float) -> None:
+        await self._pins.unpin(cid_of(str(fields.get("cid"))), timeout_s=timeout_s)
 
 
 async def _results(

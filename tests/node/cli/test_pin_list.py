@@ -184,7 +184,7 @@ def test_import_says_how_to_continue_after_ctrl_c(
     def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("node.cli.pin_list.failure_in_list", interrupt)
+    monkeypatch.setattr("node.client.pin_lists.failure_in_list", interrupt)
     daemon.answers["POST /pins"] = answering({})
 
     ran = run("--host", daemon.url, "pin", "add", "-", stdin=CID_V0.encode())

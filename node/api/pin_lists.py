@@ -1,0 +1,138 @@
+"""Changes many pins with few requests, and sends some again after a change of the leader.
+
+Invariants:
+
+1. A pin is done only if a peer said so. It is not done only if none of its attempts may have been applied.
+2. A pin is sent again only if a peer answered that it lost its leader or has none. That is harmless.
+3. The changes of one CID keep their order, because a group ends before the next one is sent.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import aclosing
+from http import HTTPStatus
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from node import limits
+from node.api.errors import ClusterError, NotDone, NotFound, OutcomeUnknown, error_of
+from node.api.pin_query import EXPIRE_IN, PinFields, query_of
+from node.errors import ExitCode
+
+Sender: TypeAlias = Callable[[Sequence[PinFields]], AsyncGenerator[ClusterError | None, None]]
+"""Sends a group once, and yields the error of each pin, or None. A raised error concerns all further pins."""
+
+RETRIED: Final = frozenset({ExitCode.OUTCOME_UNKNOWN, ExitCode.NO_LEADER})
+"""The exit codes of the errors that an election causes."""
+_NOT_PINNED: Final = "not part of the pinset"
+_OUTCOMES: Final = ("not-done", "no-leader", "unknown")
+
+
+class Sent(NamedTuple):
+    """The outcomes of a group."""
+
+    errors: list[ClusterError | None]
+    """One for each pin. None stands for done."""
+    failure: ClusterError | None
+    """Why some pins got no final answer."""
+
+
+def line_of(pin: PinFields) -> bytes:
+    """Return ``pin`` as a line in the body of a request."""
+    return json.dumps({name: pin[name] for name in pin if name != EXPIRE_IN}).encode() + b"\n"
+
+
+def request_of(group: Sequence[PinFields]) -> tuple[dict[str, str], bytes]:
+    """Return the query and the body of ``POST /pins`` or ``DELETE /pins``."""
+    return query_of({EXPIRE_IN: group[0].get(EXPIRE_IN)}), b"".join(map(line_of, group))
+
+
+def is_path(pin: PinFields) -> bool:
+    """Tell whether ``pin`` has an IPFS path in place of its CID."""
+    return str(pin["cid"]).startswith("/")
+
+
+def groups(pins: Sequence[PinFields]) -> Iterator[list[PinFields]]:
+    """Yield the pins that can share a request, in their order.
+
+    Pins share a request only if they have the same lifetime, because the lifetime is in the URL. An IPFS
+    path needs its own request. A peer applies the pins of one request concurrently, so a CID that is
+    repeated with different options starts a new request.
+    """
+    group: list[PinFields] = []
+    by_cid: dict[str, PinFields] = {}
+    for pin in pins:
+        if group and (
+            is_path(pin)
+            or is_path(group[0])
+            or pin.get(EXPIRE_IN) != group[0].get(EXPIRE_IN)
+            or by_cid.get(pin["cid"], pin) != pin
+        ):
+            yield group
+            group, by_cid = [], {}
+        group.append(pin)
+        by_cid[pin["cid"]] = pin
+    if group:
+        yield group
+
+
+def failure_in_list(line: Mapping[str, Any]) -> ClusterError | None:
+    """Return the error in one line of a streamed answer, if it has one."""
+    if not line.get("error"):
+        return None
+    outcome, message = line.get("outcome", "not-done"), str(line["error"])
+    status = HTTPStatus.NOT_FOUND if _NOT_PINNED in message else HTTPStatus.OK
+    return error_of(status, outcome if outcome in _OUTCOMES else "unknown", message)
+
+
+def is_not_pinned(error: ClusterError) -> bool:
+    """Tell whether a removal failed only because the pinset lacks the CID."""
+    return isinstance(error, NotFound) and _NOT_PINNED in str(error)
+
+
+async def change_group(
+    send: Sender,
+    group: Sequence[PinFields],
+    timeout_s: float,
+    now: Callable[[], float],
+    sleep: Callable[[float], Awaitable[None]],
+) -> Sent:
+    """Send ``group``, and for ``timeout_s`` send those pins again that an election has hit."""
+    deadline = now() + timeout_s
+    errors: list[ClusterError | None] = [None] * len(group)
+    pending: Sequence[int] = range(len(group))
+    while True:
+        answers, failure = await _send_once(send, [group[index] for index in pending])
+        retried = []
+        for index, answer in zip(pending, answers, strict=True):
+            errors[index] = _after(errors[index], answer)
+            if answer is not None and answer.exit_code in RETRIED:
+                retried.append(index)
+        if failure or not retried:
+            return Sent(errors, failure)
+        if now() > deadline:
+            return Sent(errors, errors[retried[0]])
+        await sleep(limits.CLIENT_RETRY_S)
+        pending = retried
+
+
+async def _send_once(send: Sender, pins: Sequence[PinFields]) -> Sent:
+    errors: list[ClusterError | None] = []
+    try:
+        async with aclosing(send(pins)) as answers:
+            async for error in answers:
+                errors.append(error)  # noqa: PERF401 - the answers before a failure count
+    except ClusterError as failure:
+        if unanswered := len(pins) - len(errors):
+            return Sent(errors + [failure] * unanswered, failure)
+    return Sent(errors, None)
+
+
+def _after(earlier: ClusterError | None, latest: ClusterError | None) -> ClusterError | None:
+    """Return the outcome of all attempts for one pin."""
+    if not (isinstance(earlier, OutcomeUnknown) and isinstance(latest, NotDone)):
+        return latest
+    if is_not_pinned(latest):
+        return None  # The pin is gone, as the earlier attempt asked.
+    return OutcomeUnknown(f"{latest}; an earlier attempt may have been done", status=latest.status)

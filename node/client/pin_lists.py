@@ -1,0 +1,137 @@
+"""Sends a group of pins to a daemon: with one request, or one by one to a Go daemon."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import Final
+from urllib.parse import quote
+
+from node.api.errors import ClusterError, NotDone, Unavailable
+from node.api.pin_lists import Sent, change_group, failure_in_list, is_path, request_of
+from node.api.pin_query import EXPIRE_IN, PinFields, query_of
+from node.client.answers import Answer, Unreachable
+from node.client.daemons import MARGIN_S, Call, Daemons, pin_path
+from node.errors import ExitCode
+
+_NO_LISTS: Final = frozenset({404, 405})
+"""Answers of a Go peer, which accepts one pin at a time."""
+_SHARE_OF_ONE: Final = 0.25
+"""A daemon without a leader waits twice for a full group, and must leave time for the next daemon."""
+
+
+@dataclass(frozen=True, slots=True)
+class ListRequests:
+    """Requests that add (POST) or remove (DELETE) pins."""
+
+    daemons: Daemons
+    method: str
+    timeout_s: float
+
+    async def change(self, group: Sequence[PinFields]) -> Sent:
+        """Return the outcomes of one of the ``groups`` of a list."""
+        clock = self.daemons.transport
+        return await change_group(self._send, group, self.timeout_s, clock.now, clock.sleep)
+
+    async def _send(self, pins: Sequence[PinFields]) -> AsyncGenerator[ClusterError | None, None]:
+        if not is_path(pins[0]):
+            errors = self.daemons.stream(self._call_for(pins), lambda it: _errors_in(it, pins))
+            try:
+                async with aclosing(errors):
+                    async for error in errors:
+                        yield error
+            except ClusterError as error:
+                if error.status not in _NO_LISTS:
+                    raise
+            else:
+                return
+        for pin in pins:
+            yield await self._change_one(pin)
+
+    def _call_for(self, pins: Sequence[PinFields]) -> Call:
+        query, body = request_of(pins)
+        return Call(
+            self.method,
+            "/pins",
+            query,
+            body,
+            timeout_s=self.timeout_s,
+            pause_s=self.timeout_s + MARGIN_S,
+            daemon_s=self.timeout_s * (_SHARE_OF_ONE if len(self.daemons.urls) > 1 else 1),
+        )
+
+    async def _change_one(self, pin: PinFields) -> ClusterError | None:
+        try:
+            is_merged = self.method == "POST" and not is_path(pin)
+            if wanted := await self._with_stored_options(pin) if is_merged else pin:
+                path, query, time_s = pin_path(pin["cid"]), query_of(wanted), self.timeout_s
+                call = Call(self.method, path, query, timeout_s=time_s, daemon_s=time_s)
+                await self.daemons.fetch(call, _object_of)
+        except Unreachable:
+            raise
+        except ClusterError as error:
+            return error
+        return None
+
+    async def _with_stored_options(self, pin: PinFields) -> PinFields | None:
+        """Apply the rules of ``POST /pins``, because Go's own request replaces the type and all options.
+
+        Returns None if the stored pin needs no change.
+        """
+        stored = (
+            None if pin.get("type") else await find_pin(self.daemons, pin["cid"], self.timeout_s)
+        )
+        if stored:
+            if pin.get("metadata"):
+                pin = pin | {"metadata": (stored.get("metadata") or {}) | pin["metadata"]}
+            pin = stored | ({"expire_at": None} if EXPIRE_IN in pin else {}) | pin
+            if pin == stored:
+                return None
+        if (pin.get("type") or "pin") != "pin":
+            raise NotDone("the CID is a part of a sharded pin, whose options cannot change")
+        return pin
+
+
+async def find_pin(
+    daemons: Daemons, cid: str, timeout_s: float, query: Mapping[str, str] | None = None
+) -> PinFields | None:
+    """Return the stored pin of ``cid``, or None."""
+    # A daemon that waits for a leader must leave time for the next one.
+    daemon_s = timeout_s if query and len(daemons.urls) > 1 else None
+    path = f"/allocations/{quote(cid, safe='')}"
+    try:
+        call = Call("GET", path, query or {}, timeout_s=timeout_s, daemon_s=daemon_s)
+        return await daemons.fetch(call, _object_of)
+    except ClusterError as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
+    return None
+
+
+async def _errors_in(
+    answer: Answer, pins: Sequence[PinFields]
+) -> AsyncGenerator[ClusterError | None, None]:
+    """Yield the error of each pin. The answer ends at a line that is no result."""
+    count, lacks_leader = 0, False
+    async with aclosing(answer.objects(_object_of)) as lines:
+        async for line in lines:
+            error = failure_in_list(line)
+            if count == len(pins) or "error" not in line:
+                break
+            count += 1
+            lacks_leader |= error is not None and error.exit_code is ExitCode.NO_LEADER
+            yield error
+    if count < len(pins):
+        raise answer.broken(f"{answer.url} answered {count} of {len(pins)} pins")
+    if (
+        lacks_leader
+    ):  # This error concerns no pin. It makes the next attempt begin at the next daemon.
+        raise Unavailable(f"the daemon at {answer.url} has no leader")
+
+
+def _object_of(value: object) -> PinFields:
+    if not isinstance(value, dict):
+        raise ValueError("expected an object")  # noqa: TRY004 - a bad value, not a bad call
+    return value
