@@ -3,6 +3,7 @@
 from .api.allocator import Allocator as Allocator
 from .api.allocator import Candidate as Candidate
 from .api.blocking import BlockingCluster as BlockingCluster
+from .api.bulk import PinOutcome as PinOutcome
 from .api.cluster import Cluster as Cluster
 from .api.errors import ClusterError as ClusterError
 from .api.errors import InvalidRequest as InvalidRequest

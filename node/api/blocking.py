@@ -49,6 +49,8 @@ class BlockingCluster(ABC):
     pin = _blocking(Cluster.pin)
     add = _blocking(Cluster.add)
     unpin = _blocking(Cluster.unpin)
+    pin_many = _iterating(Cluster.pin_many)
+    unpin_many = _iterating(Cluster.unpin_many)
     get = _blocking(Cluster.get)
     pins = _iterating(Cluster.pins)
     search = _blocking(Cluster.search)

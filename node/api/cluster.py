@@ -11,7 +11,8 @@ from datetime import date
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from node.api.calls import Calls, reading
+from node.api.bulk import BulkCalls
+from node.api.calls import reading
 from node.api.errors import (
     ClusterError,
     InvalidRequest,
@@ -47,7 +48,7 @@ _LINEARIZABLE: Final = {"consistency": "linearizable"}
 logger = logging.getLogger(__name__)
 
 
-class Cluster(Calls):
+class Cluster(BulkCalls):
     """The pins and members of a cluster. CIDs and peer IDs are ``str``.
 
     A call raises :class:`NotDone` if it changed nothing, :class:`OutcomeUnknown` if the change may

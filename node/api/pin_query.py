@@ -67,26 +67,36 @@ def checked_query(
     expire_in_s: float | None,
     origins: Sequence[object] = (),
 ) -> dict[str, str]:
-    """Return the query for the arguments of ``pin`` or ``add``.
+    """Return the query for the arguments of ``pin`` or ``add``."""
+    return query_of(checked_fields(name, replication, holders, metadata, expire_in_s, origins))
+
+
+def checked_fields(
+    name: str,
+    replication: int | tuple[int, int] | None,
+    holders: Sequence[object],
+    metadata: Mapping[str, str] | None,
+    expire_in_s: float | None,
+    origins: Sequence[object],
+) -> PinFields:
+    """Return the fields of a pin for the arguments of a call.
 
     This refuses what a query would change or drop, and what a Go daemon would ignore. The peer checks
     the rest.
     """
     least, most = _factors(replication)
     lifetime_s = None if expire_in_s is None else checked_seconds("expire_in_s", expire_in_s)
-    return query_of(
-        {
-            "name": checked_text("name", name),
-            "replication_factor_min": least,
-            "replication_factor_max": most,
-            EXPIRE_IN: lifetime_s and f"{lifetime_s:f}s",
-            "user_allocations": [checked_peer_id(each) for each in _items("holders", holders)],
-            "origins": [
-                checked_address("an item of origins", each) for each in _items("origins", origins)
-            ],
-            "metadata": checked_metadata(metadata),
-        }
-    )
+    return {
+        "name": checked_text("name", name),
+        "replication_factor_min": least,
+        "replication_factor_max": most,
+        EXPIRE_IN: lifetime_s and f"{lifetime_s:f}s",
+        "user_allocations": [checked_peer_id(each) for each in _items("holders", holders)],
+        "origins": [
+            checked_address("an item of origins", each) for each in _items("origins", origins)
+        ],
+        "metadata": checked_metadata(metadata),
+    }
 
 
 def checked_metadata(metadata: Mapping[str, str] | None) -> dict[str, str]:

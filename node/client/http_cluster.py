@@ -13,9 +13,9 @@ from typing import Final, TypeAlias, TypeVar
 
 from node import limits
 from node.api.cluster import Cluster
-from node.api.errors import InvalidRequest, Unsupported
+from node.api.errors import ClusterError, InvalidRequest, Unsupported
 from node.api.events import Event
-from node.api.pin_query import checked_cid, checked_seconds, checked_text
+from node.api.pin_query import PinFields, checked_cid, checked_seconds, checked_text
 from node.api.results import (
     PeerInfo,
     PinStatus,
@@ -30,6 +30,7 @@ from node.client.adoption import adopt_path
 from node.client.answers import Answer
 from node.client.daemons import Call, Daemons, pin_path
 from node.client.event_stream import watch
+from node.client.pin_lists import ListRequests
 from node.client.transport import Transport
 from pinstate.pin import Pin
 from pinstate.pin_json import pin_from_json
@@ -80,6 +81,11 @@ class HTTPCluster(Cluster):
 
     async def _unpin(self, path: str, timeout_s: float) -> Pin:
         return await self._daemons.fetch(_call("DELETE", pin_path(path), {}, timeout_s), _pin_of)
+
+    async def _change_group(
+        self, method: str, group: Sequence[PinFields], timeout_s: float
+    ) -> list[ClusterError | None]:
+        return (await ListRequests(self._daemons, method, timeout_s).change(group)).errors
 
     async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
         # A streamed answer would have its error in a trailer, which httpx drops.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncGenerator, Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing, closing
 from typing import Final, TypeVar
 
@@ -12,8 +12,9 @@ from starlette.datastructures import QueryParams
 
 from keys.peer_id import PeerID
 from node.api.cluster import Cluster
-from node.api.errors import NotFound, Unavailable
+from node.api.errors import ClusterError, NotFound, Unavailable
 from node.api.events import Event
+from node.api.pin_query import PinFields, query_of
 from node.api.results import (
     PeerInfo,
     PinStatus,
@@ -26,6 +27,7 @@ from node.consensus.interface import pinset_of
 from node.content.cluster_pins import NotPinned
 from node.content.pin_status import pin_status_of, pin_statuses
 from node.embedding.local_errors import as_cluster_error, limited
+from node.embedding.local_lists import LocalLists, needs_of
 from node.http.backend import Backend
 from node.http.pin_options import pin_options, wanted_types
 from node.http.rest.adopt import AdoptHandlers
@@ -86,6 +88,20 @@ class LocalCluster(Cluster):
             cid = await self._paths.resolve(path.lstrip("/"))
         with limited(self._left_s(deadline), is_change=True):
             return await self._backend.pins.unpin(cid, timeout_s=self._left_s(deadline))
+
+    async def _change_group(
+        self, method: str, group: Sequence[PinFields], timeout_s: float
+    ) -> list[ClusterError | None]:
+        async def change_path(pin: PinFields) -> Pin:
+            if method == "POST":
+                return await self._pin(pin["cid"], query_of(pin), timeout_s)
+            return await self._unpin(pin["cid"], timeout_s)
+
+        if method == "POST":
+            with limited(timeout_s):
+                await self._wait_for_metrics(self._options(needs_of(group)), timeout_s / 2)
+        lists = LocalLists(self._backend, method, timeout_s, change_path)
+        return (await lists.change(group)).errors
 
     async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
         with limited(timeout_s, is_change=True):
