@@ -51,6 +51,8 @@ class Copies:
         self._machines = list(machines)
         self.has_changed_members = False
         self.operator_pins: set[tuple[Machine, bytes]] = set()
+        self.offers: dict[tuple[Machine, bytes], list[tuple[KuboPin, Write]]] = defaultdict(list)
+        """The operator's pins that a member was asked to adopt, each with that request."""
         self.collections: list[float] = []
         """When the running requests for a garbage collection began."""
         self.promised: dict[bytes, str] = {}
@@ -77,6 +79,11 @@ class Copies:
         machine.kubo.pins.clear()
         machine.kubo.blocks.clear()
         machine.kubo.restart()
+
+    def note_adopted(self, machine: Machine, cid: bytes, copy: KuboPin) -> None:
+        """Expect that ``copy`` leaves with the cluster's pin."""
+        if machine.kubo.pins.get(cid) is copy:
+            self.operator_pins.discard((machine, cid))
 
     def holders(self, pin: Pin) -> list[Machine]:
         """Return the machines that store ``pin``, or that a fault has just robbed of it."""
@@ -106,6 +113,9 @@ class Copies:
         self._unpinned_at[machine, cid] = trio.current_time()
         self._damage.forget(machine, cid)
         deed = f"{machine} unpinned {cid_text(cid)}"
+        # Kubo has one pin for a CID, so a later pin with the same name counts as the adopted one.
+        if any(c.name == old.name and w.is_committed for c, w in self.offers[machine, cid]):
+            self.operator_pins.discard((machine, cid))
         self._journal.check(
             (machine, cid) not in self.operator_pins, "an operator's pin stays", deed
         )

@@ -317,6 +317,25 @@ FAULTS = (
             repair_after_s=90,
         ),
     ),
+    # An adoption loses nothing, and an unpin removes the adopted copy.
+    _fault(
+        "a member adopts a copy before its pin is committed",
+        "content.cluster_pins:ClusterPins.adopt",
+        "new = await self._commit(",
+        "(held := hand_over.args[1]) and "
+        "await custody._record.adopt(pin.cid, held.mode, held.name, is_upload=False); "
+        "new = await self._commit(",
+        "an operator's pin stays",
+        world=_world("adopt", faults=("crash",), files=40, faults_s=30, kubo_s=0.002),
+    ),
+    _fault(
+        "a member forgets the name of an adopted pin",
+        "tracker.custody:Custody._adopt",
+        "held.name",
+        "None",
+        "no pin stays behind",
+        world=_healing("adopt", "remove", files=40, request_pause_s=1, recovery_s=20),
+    ),
     # Our own commands destroy nothing.
     _fault(
         "a member does not keep content for its holders",

@@ -228,8 +228,11 @@ class Machine:
         self.cluster.journal.note(self, "loses its record")
         self.cluster.damage.forget(self)
         self.folder, self.may_have_leftovers = self._new_folder(), True
-        if self.has_store:  # A store has no names by which the member could find its pins again.
-            self.cluster.copies.operator_pins |= {(self, cid) for cid in self.kubo.pins}
+        # The member finds its pins again by their name. Adopted pins and those in a store lack it.
+        copies = self.cluster.copies
+        copies.operator_pins |= {
+            (self, cid) for cid in self.kubo.pins if self.has_store or copies.offers[self, cid]
+        }
 
     def open_raft_folder(self) -> DataFolder:
         return DataFolder.open(_RAFT, str(self.peer), fs=self.files)

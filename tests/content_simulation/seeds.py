@@ -15,8 +15,8 @@ import trio.testing
 
 from tests.content_simulation import final_checks, seams
 from tests.content_simulation.administrator import Administrator
+from tests.content_simulation.adopting_users import AdoptingUsers
 from tests.content_simulation.cluster import Cluster
-from tests.content_simulation.healing_users import HealingUsers
 from tests.content_simulation.journal import Journal
 from tests.content_simulation.nemesis import Nemesis
 from tests.content_simulation.patience import Patience
@@ -75,7 +75,7 @@ async def _run(cluster: Cluster) -> None:
             await trio.sleep(_FOUNDING_S)
             with trio.move_on_at(until + profile.recovery_s) as waiting:
                 async with trio.open_nursery() as actors:
-                    for actor in (HealingUsers(cluster), nemesis, Administrator(cluster)):
+                    for actor in (AdoptingUsers(cluster), nemesis, Administrator(cluster)):
                         actors.start_soon(actor.run, until)
                 if profile.loses_member:
                     await Administrator(cluster).lose_member()

@@ -42,6 +42,18 @@ def test_short_run_with_a_store_keeps_all_content() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("has_store", [False, True])
+def test_short_run_with_adoptions_and_kills_keeps_all_content(has_store: bool) -> None:
+    fixed = _SHORT | {"requests": ("adopt", "adopt", "adopt", "remove", "move"), "files": 40}
+    calm = {"has_go_holder": False, "loses_member": False, "procedures": (), "kubo_s": 0.002}
+    journal = run_seed(0, **fixed, **calm, has_store=has_store, faults=("crash", "partition_kubos"))
+
+    assert journal.violation is None, "\n".join(journal.lines)
+    assert journal.events["adoption succeeds"]
+    assert journal.events["crashes"]
+
+
+@pytest.mark.slow
 def test_short_run_with_car_uploads_keeps_all_content() -> None:
     fixed = _SHORT | {"requests": ("upload_car", "upload_car", "remove"), "faults_s": 25}
     journal = run_seed(0, **fixed, faults=("partition_kubos", "stop_kubo"), procedures=())

@@ -214,8 +214,8 @@ class Users:
                     is_true, "status is true", f"{peer} has not pinned {cid_text(cid)}"
                 )
 
-    async def pin_on_kubo(self) -> None:
-        """Pin a file as an operator does with ``ipfs add``."""
+    async def pin_on_kubo(self) -> tuple[Machine, bytes] | None:
+        """Pin a file as an operator does with ``ipfs add``. Return where, unless it was left undone."""
         cid, machine = self._rng.choice(self._cids), self._cluster.any_python()
         kubo = machine.kubo
         # Kubo has no conditional commands, so no member can spare a pin that races with its own.
@@ -228,6 +228,8 @@ class Users:
             kubo.add_blocks(BLOCKS[cid])
             kubo.pins[cid] = KuboPin("recursive", self._rng.choice(["", "mine"]))
             self._cluster.copies.operator_pins.add((machine, cid))
+            return machine, cid
+        return None
 
     def _pinned_cid(self) -> bytes:
         return self._rng.choice([pin.cid for pin in self._pinset.state.list()] or self._cids)
