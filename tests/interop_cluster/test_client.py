@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import closing
 from pathlib import Path
 
@@ -47,6 +48,8 @@ def test_clients_work_at_python_and_go_daemons_and_fail_over(
     for member in (python, go):
         with ClusterClient(member.daemon.url) as client:
             _change_and_read_pins(cluster, client, member, tmp_path / f"files-{member.name}")
+            _upload_streams(client, member)
+            _adopt_own_copy(client, member, tmp_path / f"own-{member.name}")
 
     with ClusterClient(go.daemon.url) as client:
         for call in (
@@ -103,6 +106,51 @@ def _change_and_read_pins(
     # The time is over at the first piece, so the daemon gets a body without its end.
     with pytest.raises(NotDone, match="nothing is pinned"):
         client.add(b"cut", timeout_s=1e-9)
+
+
+def _upload_streams(client: ClusterClient, member: Member) -> None:
+    pieces = [member.name.encode() * 100_000] * 8
+    holder = {"replication": 1, "holders": [member.peer_id]}
+
+    def cut() -> Iterator[bytes]:
+        yield from pieces
+        raise ConnectionResetError("the source is gone")
+
+    async def add_async() -> Pin:
+        async def read() -> AsyncIterator[bytes]:
+            for piece in pieces:
+                yield piece
+
+        async with AsyncClusterClient(member.daemon.url) as other:
+            return await other.add(read(), wait=True, **holder)
+
+    with pytest.raises(NotDone, match="the source is gone"):
+        client.add(cut(), **holder)
+    pin = client.add(io.BytesIO(b"".join(pieces)), **holder)
+
+    assert pin.cid == asyncio.run(add_async()).cid
+    assert b"".join(pieces).decode() == member.kubo.run("cat", "--offline", pin.cid_text)
+    assert [pin.cid] == [each.cid for each in client.pins()]
+    client.unpin(pin.cid_text, wait=True)
+
+
+def _adopt_own_copy(client: ClusterClient, member: Member, file: Path) -> None:
+    file.write_text(file.name)
+    cid = member.kubo.run("add", "-Q", "--pin-name=mine", str(file)).strip()
+    if not member.is_python:
+        with pytest.raises(Unsupported, match="Go peer"):
+            client.pin(cid, adopt=True)
+        assert (None, True) == (client.get(cid), member.holds(cid))
+        member.kubo.run("pin", "rm", cid)
+        return
+    with pytest.raises(NotDone, match=f"holds it as {cid}"):
+        client.pin(member.kubo.run("cid", "base32", cid).strip(), adopt=True)
+
+    client.pin(cid, adopt=True, replication=1, wait=True)
+
+    assert "mine" in member.kubo.run("pin", "ls", "--names", cid)
+    client.unpin(cid, wait=True)
+    assert not member.holds(cid)
 
 
 async def _change_members(python: Member, go: Member, third: Member) -> Pin:

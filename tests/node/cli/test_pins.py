@@ -35,6 +35,23 @@ def test_pin_add_says_how_many_peers_hold_the_content(run: Run, daemon: FakeDaem
     assert (0, f"added  {CID_V0}  pinned on 2 of 2 peers\n") == (ran.code, ran.out)
 
 
+def test_pin_add_adopts_at_one_python_daemon_only(run: Run, daemon: FakeDaemon) -> None:
+    route, adopt = f"POST /raft/adopt/{CID_V0}", ("pin", "add", "--adopt", "--no-status")
+
+    assert "Go peer" in run("--host", daemon.url, *adopt, CID_V0).err
+    daemon.answers[route] = daemon.answers[f"POST /pins/{CID_V0}"]
+    assert (
+        "one address"
+        in run(
+            "--host", f"{daemon.url},{daemon.url.replace('127.0.0.1', 'localhost')}", *adopt, CID_V0
+        ).err
+    )
+    assert "reads no list" in run("--host", daemon.url, *adopt, "-").err
+    assert f"added  {CID_V0}\n" == run("--host", daemon.url, *adopt, CID_V0).out
+
+    assert [route, route] == [request.name for request in daemon.requests]
+
+
 def test_pin_add_names_the_reason_why_a_peer_does_not_hold_the_content(
     run: Run, daemon: FakeDaemon
 ) -> None:
