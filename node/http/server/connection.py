@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import math
+import socket
+import struct
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Final, Literal, TypeAlias
@@ -127,9 +129,14 @@ class _Exchange:
         return {"type": "http.request", "body": body, "more_body": not request.is_complete}
 
     async def send(self, message: Message) -> None:
-        data = self.response.encode(message)
+        response = self.response
+        data = response.encode(message)
+        if response.ends_with_connection:
+            self._client.reset_at_close(is_wanted=True)
         if data:
-            await self._client.send(data, self.write_until, is_last=self.response.is_complete)
+            await self._client.send(data, self.write_until, is_last=response.is_complete)
+        if response.ends_with_connection and response.is_complete:
+            self._client.reset_at_close(is_wanted=False)
 
     async def answer_error(self, error: APIError) -> None:
         """Send an error response, unless a response has started."""
@@ -164,6 +171,8 @@ class ClientStream:
         """Set after the client's last byte."""
         self._stream = stream
         self._socket = stream if isinstance(stream, trio.SocketStream) else None
+        self._transport = stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
+        self._resets = False
         self._waiting = waiting
         self._scope = trio.CancelScope()
         self._arrived = trio.Event()
@@ -185,6 +194,17 @@ class ClientStream:
     def drop(self) -> None:
         """Close the connection now."""
         self._scope.cancel()
+
+    def reset_at_close(self, *, is_wanted: bool) -> None:
+        """Choose whether the client sees the end of the connection as an error, even if the process dies.
+
+        A Unix socket cannot be reset.
+        """
+        if is_wanted != self._resets and isinstance(self._transport, trio.SocketStream):
+            with suppress(OSError):  # The client has reset the connection already.
+                linger = struct.pack("ii", is_wanted, 0)
+                self._transport.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
+        self._resets = is_wanted
 
     async def more(self, until: float) -> None:
         """Wait until the client sends more bytes or closes its side. Drop it at the time ``until``."""
@@ -225,12 +245,12 @@ class ClientStream:
 
         Closing at once could reset the connection before the client has read the response.
         """
+        if self._resets:
+            return
         # TLS itself has no half-closed connections, but HTTPS clients accept the end of the TCP stream.
-        stream = self._stream
-        socket = stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
         with trio.move_on_after(limits.LINGER_S), suppress(*_GONE):
-            if isinstance(socket, trio.abc.HalfCloseableStream):
-                await socket.send_eof()
+            if isinstance(self._transport, trio.abc.HalfCloseableStream):
+                await self._transport.send_eof()
                 while not self.ended.is_set():
                     self.ahead.clear()
                     await self.more(math.inf)

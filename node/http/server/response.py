@@ -27,6 +27,8 @@ class ResponseWriter:
         self._head = b""
         self._is_chunked = self._has_trailers = False
         self.is_started = self.is_complete = False
+        self.ends_with_connection = False
+        """Whether only the end of the connection tells the client that the body is complete (HTTP/1.0)."""
 
     def encode(self, message: Message) -> bytes:
         """Return the bytes to send for ``message``. The head is sent with the first part of the body."""
@@ -63,6 +65,7 @@ class ResponseWriter:
         )
         if not has_length:
             self._is_chunked = request.scope["http_version"] == "1.1"
+            self.ends_with_connection = not self._is_chunked
             request.keeps_alive = request.keeps_alive and self._is_chunked
             if self._is_chunked:
                 head += b"transfer-encoding: chunked\r\n"

@@ -174,6 +174,7 @@ class APIServer:
             self._connections.discard(connection)
 
     async def _answer(self, scope: Scope, receive: Receive, send: Send) -> None:
+        scope["state"]["max_connections"] = self.max_connections
         await self._app(scope, receive, send)
 
 
