@@ -16,11 +16,20 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-import mmh3
-
 from node.errors import IPFSError
 from node.ipfs.blocks import codec_and_multihash
-from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, decode_node, encode_node
+from node.ipfs.dag_pb import (
+    DAG_PB,
+    MURMUR3,
+    NAME_HASH_BYTES,
+    Kind,
+    Link,
+    Node,
+    UnixFS,
+    decode_node,
+    encode_node,
+    hash_name,
+)
 from node.ipfs.multipart import BadUpload
 
 if TYPE_CHECKING:
@@ -34,8 +43,6 @@ _SLOT_CHARS: Final = 2
 
 The entry's name follows the slot number. A link to a child shard has only the slot number.
 """
-_MURMUR3: Final = 0x22
-_LEVELS: Final = 8
 
 
 class Folders:
@@ -63,7 +70,7 @@ class Folders:
         else:
             entries = list(map(self._current, found))
             if _estimate_bytes(entries) > SHARDING_BYTES:
-                new = await self._shard(cid, [(_hash_name(e.name), e) for e in entries], 0)
+                new = await self._shard(cid, [(hash_name(e.name), e) for e in entries], 0)
             elif kind == Kind.SHARD or entries != found:
                 new = await self._write(cid, Node(sorted(entries), {UnixFS.KIND: Kind.FOLDER}))
             else:
@@ -98,7 +105,7 @@ class Folders:
 
     async def _shard(self, like: bytes, entries: Sequence[tuple[bytes, Link]], level: int) -> Link:
         """Write a shard for ``entries``, each of which comes with the hash of its name."""
-        if level == _LEVELS:
+        if level == NAME_HASH_BYTES:
             raise BadUpload(f"the name {entries[0][1].name[:200]!r} has the hash of another one")
         slots: dict[int, list[tuple[bytes, Link]]] = defaultdict(list)
         for digest, entry in entries:
@@ -111,7 +118,7 @@ class Folders:
         fields: dict[int, int | bytes] = {
             UnixFS.KIND: Kind.SHARD,
             UnixFS.DATA: used,
-            UnixFS.HASH: _MURMUR3,
+            UnixFS.HASH: MURMUR3,
             UnixFS.FANOUT: FANOUT,
         }
         return await self._write(like, Node(links, fields))
@@ -134,11 +141,6 @@ class Folders:
         size_bytes = len(block) + sum(link.size_bytes for link in node.links)
         [cid] = await self._ipfs.put_like(like, block)
         return Link(b"", cid, size_bytes)
-
-
-def _hash_name(name: bytes) -> bytes:
-    """Return the digest of the multihash ``murmur3-x64-64``, which places an entry in the trie."""
-    return mmh3.hash64(name, signed=False)[0].to_bytes(_LEVELS)
 
 
 def _estimate_bytes(entries: Sequence[Link]) -> int:

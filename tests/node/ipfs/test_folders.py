@@ -111,7 +111,7 @@ async def test_nested_folders_do_not_depend_on_the_limit_of_kubo(
 
 async def test_names_with_one_hash_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(folders, "SHARDING_BYTES", 1)
-    monkeypatch.setattr(folders, "_hash_name", lambda _name: bytes(8))
+    monkeypatch.setattr(folders, "hash_name", lambda _name: bytes(8))
 
     with pytest.raises(BadUpload, match="has the hash of another one"):
         await settled({b"a": b"1", b"b": b"2"}, None)

@@ -1,0 +1,78 @@
+"""Limits the reads of content that run or wait at the same time.
+
+Invariants:
+
+1. At most ``MAX_READS`` reads run, which bounds their memory. Others wait in the order of their arrival.
+2. Running and waiting reads together use at most half of the server's connections.
+3. A read waits at most ``MAX_WAIT_S``.
+4. While a read waits, a client that takes nothing for ``STALLED_S`` loses its place. Otherwise the
+   server's longer limit for stalled clients applies.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from typing import Final
+
+import trio
+
+from node.http.errors import RETRY_SOON, APIError
+
+MAX_READS: Final = 16
+MAX_WAIT_S: Final = 30.0
+STALLED_S: Final = 5.0
+
+
+class ReadPlaces:
+    """The places of one server."""
+
+    def __init__(self) -> None:
+        self._places = trio.CapacityLimiter(MAX_READS)
+        self._waiting = 0
+        self._sending: dict[trio.CancelScope, float] = {}
+        """The reads that wait for their clients, and since when."""
+
+    @asynccontextmanager
+    async def place(self, max_connections: int) -> AsyncIterator[None]:
+        """Hold a place during the block, or raise ``APIError`` if none becomes free."""
+        self._places.total_tokens = max(min(MAX_READS, max_connections // 4), 1)
+        try:
+            self._places.acquire_nowait()
+        except trio.WouldBlock:
+            await self._wait(max_connections // 2 - self._places.borrowed_tokens)
+        try:
+            yield
+        finally:
+            self._places.release()
+
+    @contextmanager
+    def sending(self) -> Iterator[trio.CancelScope]:
+        """Cancel the block if the client stalls in it while another read waits."""
+        with trio.CancelScope() as scope:
+            self._sending[scope] = trio.current_time()
+            self._set_deadline(scope)
+            try:
+                yield scope
+            finally:
+                del self._sending[scope]
+
+    async def _wait(self, max_waiting: int) -> None:
+        if self._waiting < max_waiting:
+            self._count_waiting(1)
+            try:
+                with trio.move_on_after(MAX_WAIT_S):
+                    await self._places.acquire()
+                    return
+            finally:
+                self._count_waiting(-1)
+        raise APIError(503, "too many reads of content at once: try again", headers=RETRY_SOON)
+
+    def _count_waiting(self, change: int) -> None:
+        self._waiting += change
+        for scope in self._sending:
+            self._set_deadline(scope)
+
+    def _set_deadline(self, scope: trio.CancelScope) -> None:
+        scope.deadline = self._sending[scope] + STALLED_S if self._waiting else math.inf

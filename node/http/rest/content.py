@@ -1,0 +1,219 @@
+"""``GET /ipfs/CID[/path]``: content that lies below a root in the pinset.
+
+Invariants:
+
+1. The status is sent with the first chunk, so an earlier failure is an error response with its reason.
+2. After a later failure the response is not completed, and the server breaks the connection.
+3. No browser runs or renders content: it would have the origin, and so the password, of the API.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import AsyncIterator, Sequence
+from contextlib import aclosing, asynccontextmanager
+from typing import Final, NamedTuple
+from urllib.parse import quote, unquote_to_bytes
+
+from starlette.datastructures import Headers
+from starlette.requests import Request
+from starlette.routing import Route
+from starlette.types import Receive, Scope, Send
+
+from node import limits
+from node.escaping import escape_controls
+from node.http.backend import Backend
+from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
+from node.http.read_places import ReadPlaces
+from node.unixfs.content import Content, Form, open_content
+from node.unixfs.errors import BadDag, NoSuchPath
+from pinstate.cid import cid_text, parse_cid
+from raft_over_libp2p.raft.single_error import single_error
+
+_log = logging.getLogger(__name__)
+
+_SECURITY_HEADERS: Final = {
+    "x-content-type-options": "nosniff",
+    "content-security-policy": "sandbox",
+    "cross-origin-resource-policy": "same-origin",
+    # A cache must ask each time, because a password or a pin can be removed.
+    "cache-control": "private, no-cache",
+}
+_FORMATS: Final[dict[str | None, Form]] = {
+    None: "bytes",
+    "json": "json",
+    "car": "car",
+    "tar": "tar",
+}
+_MEDIA_TYPES: Final = {
+    "bytes": "application/octet-stream",
+    "json": "application/json",
+    "car": "application/vnd.ipld.car; version=1",
+    "tar": "application/x-tar",
+}
+_RANGE: Final = re.compile(r"bytes=[ \t]*([0-9]{0,30})-([0-9]{0,30})", re.IGNORECASE)
+_UNSAFE_IN_NAME: Final = re.compile(r'[/\\:*?"<>|%]')
+_MAX_NAME_CHARS: Final = 200
+
+
+class _Head(NamedTuple):
+    status: int
+    headers: dict[str, str]
+    span: tuple[int, int | None] = (0, None)
+
+
+class ContentHandlers:
+    """Handler of reads of content."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._places = ReadPlaces()
+
+    def routes(self) -> list[Route]:
+        route = Route("/ipfs/{path:path}", self, methods=["GET"])
+        # A file's name may contain a line break.
+        route.path_regex = re.compile(route.path_regex.pattern, re.DOTALL)
+        return [route]
+
+    @asynccontextmanager
+    async def open(
+        self, root: bytes, names: Sequence[bytes] = (), form: Form = "bytes"
+    ) -> AsyncIterator[Content]:
+        """Open what ``names`` lead to from the pinned ``root``, as ``open_content`` does.
+
+        This method and the chunks raise ``EXPECTED_ERRORS`` at the end of the block.
+        """
+        try:
+            with single_error():
+                async with (
+                    self._backend.held_blocks.below(root) as blocks,
+                    open_content(blocks, root, names, form) as content,
+                ):
+                    yield content
+        except NoSuchPath as error:
+            raise APIError(404, str(error)) from error
+        except BadDag as error:
+            raise APIError(422, str(error)) from error
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer a request (ASGI)."""
+        request, reply = Request(scope), _Reply(send, self._places)
+        max_connections = scope.get("state", {}).get("max_connections", limits.MAX_API_CONNECTIONS)
+        try:
+            root, names = _parse_path(scope["raw_path"])
+            form = _parse_format(request.query_params.get("format"))
+            async with self._places.place(max_connections), self.open(root, names, form) as content:
+                await reply.send(content, _head(request, content), has_body=request.method == "GET")
+        except EXPECTED_ERRORS as error:
+            if reply.is_started:
+                path, reason = escape_controls(scope["path"][:200]), escape_controls(str(error))
+                _log.warning("the read of %s broke off: %s", path, reason)
+                return
+            response = Failure.of(error).response()
+            response.headers.update(_SECURITY_HEADERS)
+            await response(scope, receive, send)
+
+
+class _Reply:
+    """Sends one successful response."""
+
+    def __init__(self, send: Send, places: ReadPlaces) -> None:
+        self._send = send
+        self._places = places
+        self.is_started = False
+
+    async def send(self, content: Content, head: _Head, *, has_body: bool) -> None:
+        if has_body and head.status != 304:  # noqa: PLR2004 - Not Modified
+            async with aclosing(content.chunks(*head.span)) as chunks:
+                async for chunk in chunks:
+                    await self._send_part(head, chunk)
+        await self._send_part(head, b"")
+
+    async def _send_part(self, head: _Head, chunk: bytes) -> None:
+        """Send ``chunk``, after the head if it is the first. An empty chunk ends the response."""
+        if not self.is_started:
+            self.is_started = True
+            headers = Headers(head.headers | _SECURITY_HEADERS).raw
+            await self._send(
+                {"type": "http.response.start", "status": head.status, "headers": headers}
+            )
+        with self._places.sending() as scope:
+            await self._send(
+                {"type": "http.response.body", "body": chunk, "more_body": bool(chunk)}
+            )
+        if scope.cancelled_caught:
+            raise APIError(503, "the client stalled while other reads waited")
+
+
+def _parse_path(raw_path: bytes) -> tuple[bytes, list[bytes]]:
+    """Return the root and the names. An encoded slash is part of a name, and empty names are ignored."""
+    segments = [unquote_to_bytes(segment) for segment in raw_path.split(b"/") if segment]
+    if segments[0] != b"ipfs" or len(segments) == 1:
+        raise APIError(400, "the path must be /ipfs/CID or /ipfs/CID/path")
+    _, root, *names = segments
+    if b"." in names or b".." in names:
+        raise APIError(400, "a path must not contain . or ..")
+    with bad_request("the path must begin with a CID"):
+        return parse_cid(root.decode(errors="replace")), names
+
+
+def _parse_format(text: str | None) -> Form:
+    if text not in _FORMATS:
+        raise APIError(400, f"format is json, car or tar, not {text!r:.40}")
+    return _FORMATS[text]
+
+
+def _head(request: Request, content: Content) -> _Head:
+    suffix = "" if content.form == "bytes" else f".{content.form}"
+    etag = f'"{cid_text(content.cid)}{suffix}"'
+    headers = {"etag": etag, "x-ipfs-kind": content.kind}
+    known = ",".join(request.headers.getlist("if-none-match")).split(",")
+    if {etag, "*"} & {tag.strip().removeprefix("W/") for tag in known}:
+        return _Head(304, headers)
+    headers["content-type"] = _MEDIA_TYPES[content.form]
+    if content.form != "json":
+        name = content.name.decode(errors="replace")[-_MAX_NAME_CHARS:] + suffix
+        headers["content-disposition"] = _attachment(request.query_params.get("filename") or name)
+    if (length_bytes := content.length_bytes) is None:
+        return _Head(200, headers)
+    headers["content-length"] = str(length_bytes)
+    if content.form != "bytes":
+        return _Head(200, headers)
+    headers["accept-ranges"] = "bytes"
+    is_current = request.headers.get("if-range", etag) == etag
+    span = _parse_range(request.headers.get("range", ""), length_bytes) if is_current else None
+    if span is None:
+        return _Head(200, headers)
+    start, stop = span
+    headers["content-length"] = str(stop - start)
+    headers["content-range"] = f"bytes {start}-{stop - 1}/{length_bytes}"
+    return _Head(206, headers, span)
+
+
+def _parse_range(header: str, size_bytes: int) -> tuple[int, int] | None:
+    """Return the offsets of one range. Several ranges and malformed ones are ignored (RFC 9110, 14.2)."""
+    found = _RANGE.fullmatch(header)
+    first, last = found.groups() if found else ("", "")
+    if first and not (last and int(last) < int(first)):
+        start, stop = int(first), min(int(last) + 1, size_bytes) if last else size_bytes
+    elif last and not first and (size_bytes or not int(last)):
+        start, stop = max(size_bytes - int(last), 0), size_bytes
+    else:
+        return None
+    if start >= stop:
+        raise APIError(
+            416,
+            f"the range lies outside of the file, which has {size_bytes} bytes",
+            headers={"content-range": f"bytes */{size_bytes}"},
+        )
+    return start, stop
+
+
+def _attachment(name: str) -> str:
+    """Return a ``Content-Disposition`` whose name is no path and no hidden file (RFC 6266)."""
+    printable = "".join(char if char.isprintable() else "_" for char in name[-_MAX_NAME_CHARS:])
+    safe = _UNSAFE_IN_NAME.sub("_", printable).strip(". ") or "download"
+    in_ascii = re.sub(r"[^ -~]|;", "_", safe)
+    exact = "" if in_ascii == safe else f"; filename*=UTF-8''{quote(safe, safe='')}"
+    return f'attachment; filename="{in_ascii}"{exact}'

@@ -1,0 +1,187 @@
+"""Gets and decodes the blocks of one read, and keeps the read within its limits.
+
+Anybody who may pin can choose every byte of a DAG. Invariants:
+
+1. Other tasks run after each block, and after every ``_STEPS_AT_ONCE`` fields of a block.
+2. The links that a read has yet to follow take about ``MAX_HELD_BYTES`` at most, however deep the DAG is.
+3. At most ``MAX_READING_CURSORS`` lists of blocks are read ahead, however deep the DAG is.
+4. The walks in this package keep their own stacks, so the depth of a DAG costs no recursion.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Sequence
+from dataclasses import dataclass
+from hashlib import blake2b
+from typing import Final, Literal, TypeAlias
+
+import trio
+
+from node.ipfs.blocks import codec_and_multihash
+from node.ipfs.dag_pb import DAG_PB, Kind, Node, UnixFS, decode_in_steps
+from node.ipfs.links import RAW
+from node.unixfs.blocks import Blocks
+from node.unixfs.errors import BadDag
+from pinstate.cid import check_cid_bytes
+
+ItemKind: TypeAlias = Literal["file", "folder", "symlink", "other"]
+"""``other`` is any block that is not UnixFS, such as DAG-CBOR."""
+
+MAX_HELD_BYTES: Final = 48 * 1024 * 1024
+MAX_READING_CURSORS: Final = 3
+MAX_LINKS: Final = 100_000
+"""Maximum links of one block. The largest block that IPFS daemons exchange has room for fewer."""
+_LINK_BYTES: Final = 300
+"""The memory of a decoded link, without its name and CID."""
+_STEPS_AT_ONCE: Final = 512
+_KINDS: Final[dict[object, ItemKind]] = {
+    Kind.RAW: "file",
+    Kind.FILE: "file",
+    Kind.FOLDER: "folder",
+    Kind.SHARD: "folder",
+    Kind.SYMLINK: "symlink",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Item:
+    """A decoded block: a file or a part of one, a folder or a shard of one, or a symbolic link."""
+
+    cid: bytes
+    kind: ItemKind
+    node: Node
+    data: bytes = b""
+    """The bytes of a file that precede those below the links, or the target of a symbolic link."""
+    problem: str = ""
+    """Why the kind is ``other``."""
+
+    @property
+    def size_bytes(self) -> int | None:
+        """The length that a file states, or that of a symbolic link's target. Otherwise None."""
+        if self.kind == "file":
+            return len(self.data) + sum(self.node.block_bytes)
+        return len(self.data) if self.kind == "symlink" else None
+
+    def check_is_unixfs(self) -> None:
+        """Raise ``BadDag`` if the kind is ``other``."""
+        if self.kind == "other":
+            raise BadDag(self.cid, f"is no valid file or folder: {self.problem}")
+
+
+class Dag:
+    """The blocks of one read. Only one task may use it, and must close it."""
+
+    def __init__(self, blocks: Blocks) -> None:
+        self._blocks = blocks
+        self._reading: dict[Cursor, AsyncGenerator[bytes]] = {}
+        """The cursors that read ahead. The one that began first is first."""
+        self._held_bytes = 0
+        self._steps = 0
+
+    async def aclose(self) -> None:
+        """Stop reading ahead."""
+        while self._reading:
+            await self._reading.popitem()[1].aclose()
+
+    async def item(self, cid: bytes) -> Item:
+        """Get and decode one block."""
+        await trio.lowlevel.checkpoint()
+        return await self.decode(cid, await self._blocks.get(cid))
+
+    async def decode(self, cid: bytes, data: bytes) -> Item:
+        """Decode a block. Its links are valid CIDs, and the sizes in a file's block agree with each other."""
+        codec = codec_and_multihash(cid)[0]
+        if codec == RAW:
+            return Item(cid, "file", Node([], {}), data)
+        if codec != DAG_PB:
+            return Item(cid, "other", Node([], {}), problem=f"it has the codec {codec:#x}")
+        try:
+            return _item_of(cid, await self._decode_node(data))
+        except ValueError as error:
+            return Item(cid, "other", Node([], {}), problem=str(error))
+
+    async def _decode_node(self, data: bytes) -> Node:
+        for steps, node in enumerate(decode_in_steps(data)):
+            if node is not None and len(node.links) <= MAX_LINKS:
+                for link in node.links:
+                    check_cid_bytes(link.cid)
+                    await self.step()
+                return node
+            if steps > 2 * MAX_LINKS + _STEPS_AT_ONCE:  # A file has a size for each link.
+                break
+            await self.step()
+        raise ValueError(f"it has more than {MAX_LINKS:,} links")
+
+    async def step(self) -> None:
+        """Count a few microseconds of work, and let other tasks run now and then."""
+        self._steps += 1
+        if self._steps % _STEPS_AT_ONCE == 0:
+            await trio.lowlevel.checkpoint()
+
+    def cursor(self, parent: bytes, cids: Sequence[bytes], other_bytes: int = 0) -> Cursor:
+        """Begin to read ``cids``, which are links of the block ``parent``. Release the cursor at its end.
+
+        ``other_bytes`` is what else the caller holds until then.
+        """
+        held_bytes = other_bytes + (len(cids) + 1) * _LINK_BYTES + sum(map(len, cids))
+        self._held_bytes += held_bytes
+        if self._held_bytes > MAX_HELD_BYTES:
+            raise BadDag(parent, "lies too deep: the blocks above it have too many links")
+        return Cursor(cids, held_bytes)
+
+    async def next_block(self, cursor: Cursor) -> bytes:
+        """Return the data of the next CID of ``cursor``, which must have one."""
+        await trio.lowlevel.checkpoint()
+        if cursor not in self._reading:
+            if len(self._reading) == MAX_READING_CURSORS:
+                await self._reading.pop(next(iter(self._reading))).aclose()
+            self._reading[cursor] = self._blocks.each(cursor.cids[cursor.position :])
+        data = await anext(self._reading[cursor])
+        cursor.position += 1
+        if cursor.is_at_end:
+            await self._reading.pop(cursor).aclose()
+        return data
+
+    async def next_item(self, cursor: Cursor) -> Item:
+        """Return the next block of ``cursor``, decoded."""
+        cid = cursor.cids[cursor.position]
+        return await self.decode(cid, await self.next_block(cursor))
+
+    def release(self, cursor: Cursor) -> None:
+        """Note that the caller no longer holds ``cursor``, which is at its end."""
+        self._held_bytes -= cursor.held_bytes
+
+
+@dataclass(slots=True, eq=False)
+class Cursor:
+    """A position in a list of blocks."""
+
+    cids: Sequence[bytes]
+    held_bytes: int
+    position: int = 0
+
+    @property
+    def is_at_end(self) -> bool:
+        return self.position == len(self.cids)
+
+
+def fingerprint(cid: bytes) -> bytes:
+    """Return a short key under which a walk can remember ``cid``. An inline CID can be very long."""
+    return blake2b(cid, digest_size=15).digest()
+
+
+def _item_of(cid: bytes, node: Node) -> Item:
+    kind, data = _KINDS.get(node.fields.get(UnixFS.KIND)), node.fields.get(UnixFS.DATA, b"")
+    if kind is None or not isinstance(data, bytes):
+        raise ValueError("it has no known type of UnixFS")
+    item = Item(cid, kind, node, data)
+    if kind == "symlink" and node.links:
+        raise ValueError("it is a symbolic link with blocks below it")
+    if kind == "file":
+        if len(node.block_bytes) != len(node.links):
+            raise ValueError(f"it has {len(node.links)} links, but {len(node.block_bytes)} sizes")
+        if (stated := node.fields.get(UnixFS.FILE_BYTES, item.size_bytes)) != item.size_bytes:
+            raise ValueError(
+                f"it states {stated!r:.30} bytes, but its parts have {item.size_bytes}"
+            )
+    return item
