@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
-from typing import Any, Concatenate, ParamSpec, TypeVar
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from dataclasses import dataclass
+from typing import ParamSpec, TypeVar
 
-from node.api.cluster import Cluster
+import anyio.to_thread
+
 from node.api.store import AsyncContentStore, check_store
-from node.embedding.asyncio_store import AsyncioStore
+from node.embedding.asyncio_store import AsyncioStore, run_in_loop
 from node.embedding.cluster_peer import ClusterPeer
-from node.embedding.peer_thread import PeerHandle, PeerThread, Relay, describe_like, thread_errors
+from node.embedding.peer_thread import PeerHandle, PeerThread, ThreadedCluster, describe_like
 from raft_over_libp2p.threaded.asyncio_caller import AsyncioCaller
 from raft_over_libp2p.threaded.server_thread import ServerThread
 
@@ -32,7 +35,7 @@ def _in_thread(
         thread = ServerThread(open_peer(*args, **kwargs))
         try:
             await asyncio.wrap_future(thread.started)
-            yield AsyncioClusterPeer(thread)
+            yield AsyncioClusterPeer(thread)  # type: ignore[abstract]
         finally:
             await asyncio.wrap_future(thread.stop())
 
@@ -40,39 +43,23 @@ def _in_thread(
     return open_in_thread
 
 
-def _calling(
-    method: Callable[Concatenate[Any, P], Awaitable[T]],
-) -> Callable[Concatenate[AsyncioClusterPeer, P], Coroutine[Any, Any, T]]:
-    """Return an async ``method`` of ``Cluster`` as a method of ``AsyncioClusterPeer``."""
+@dataclass(frozen=True, slots=True)
+class _LoopBridge:
+    caller: AsyncioCaller[ClusterPeer]
+    loop: asyncio.AbstractEventLoop
 
-    async def call(self: AsyncioClusterPeer, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        with thread_errors():
-            result: T = await self._caller.run(lambda peer: method(peer, *args, **kwargs))
+    async def in_peer(self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T:
+        result: T = await self.caller.run(call)
         return result
 
-    describe_like(call, method)
-    return call
+    async def in_caller(self, call: Callable[[], Awaitable[T]]) -> T:
+        async def run() -> T:
+            return await call()
+
+        return await run_in_loop(self.loop, run())
 
 
-def _iterating(
-    method: Callable[Concatenate[Any, P], AsyncGenerator[T, None]],
-) -> Callable[Concatenate[AsyncioClusterPeer, P], AsyncGenerator[T, None]]:
-    """Return a ``method`` of ``Cluster`` that yields items as a method of ``AsyncioClusterPeer``."""
-
-    async def call(
-        self: AsyncioClusterPeer, /, *args: P.args, **kwargs: P.kwargs
-    ) -> AsyncGenerator[T, None]:
-        relay = Relay(self._thread, lambda peer: method(peer, *args, **kwargs))
-        with thread_errors(is_read=True), closing(relay):
-            while items := await self._caller.run(relay.take):
-                for item in items:
-                    yield item
-
-    describe_like(call, method)
-    return call
-
-
-class AsyncioClusterPeer(PeerHandle):
+class AsyncioClusterPeer(PeerHandle, ThreadedCluster):
     """A :class:`ClusterPeer` in a thread of its own, with the same methods for asyncio.
 
     If the peer fails, all calls raise ``Unavailable``, and the end of the block raises the cause.
@@ -84,17 +71,14 @@ class AsyncioClusterPeer(PeerHandle):
         super().__init__(thread)
         self._caller = AsyncioCaller(thread)
 
-    pin = _calling(Cluster.pin)
-    add = _calling(Cluster.add)
-    unpin = _calling(Cluster.unpin)
-    get = _calling(Cluster.get)
-    pins = _iterating(Cluster.pins)
-    search = _calling(Cluster.search)
-    status = _calling(Cluster.status)
-    peers = _calling(Cluster.peers)
-    add_peer = _calling(Cluster.add_peer)
-    remove_peer = _calling(Cluster.remove_peer)
-    promote_peer = _calling(Cluster.promote_peer)
-    demote_peer = _calling(Cluster.demote_peer)
-    transfer_leadership = _calling(Cluster.transfer_leadership)
-    watch = _iterating(Cluster.watch)
+    def _bridge(self) -> _LoopBridge:
+        return _LoopBridge(self._caller, asyncio.get_running_loop())
+
+    def _now(self) -> float:
+        return time.monotonic()
+
+    async def _sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    async def _run_blocking(self, call: Callable[[], T]) -> T:
+        return await anyio.to_thread.run_sync(call, abandon_on_cancel=True)

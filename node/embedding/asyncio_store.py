@@ -45,16 +45,21 @@ class AsyncioStore(AsyncContentStore):
         return await self._in_loop(self._store.verify(cid))
 
     async def _in_loop(self, call: Coroutine[Any, Any, T]) -> T:
-        token, ended = trio.lowlevel.current_trio_token(), trio.Event()
+        return await run_in_loop(self._loop, call)
 
-        def wake(_: object) -> None:
-            with suppress(trio.RunFinishedError):
-                token.run_sync_soon(ended.set)
 
-        future = asyncio.run_coroutine_threadsafe(call, self._loop)
-        future.add_done_callback(wake)
-        try:
-            await ended.wait()
-        finally:
-            future.cancel()
-        return future.result()
+async def run_in_loop(loop: asyncio.AbstractEventLoop, call: Coroutine[Any, Any, T]) -> T:
+    """Run ``call`` as a task of ``loop``, and wait for it in trio."""
+    token, ended = trio.lowlevel.current_trio_token(), trio.Event()
+
+    def wake(_: object) -> None:
+        with suppress(trio.RunFinishedError):
+            token.run_sync_soon(ended.set)
+
+    future = asyncio.run_coroutine_threadsafe(call, loop)
+    future.add_done_callback(wake)
+    try:
+        await ended.wait()
+    finally:
+        future.cancel()
+    return future.result()

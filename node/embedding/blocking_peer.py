@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, closing, contextmanager
+from concurrent.futures import Future
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, suppress
+from queue import SimpleQueue
 from typing import ParamSpec, TypeVar
+
+import trio
 
 from node.api.blocking import BlockingCluster
 from node.api.cluster import Cluster
+from node.client.transport import iterate_now, run_now
 from node.embedding.cluster_peer import ClusterPeer
-from node.embedding.peer_thread import PeerHandle, Relay, describe_like, thread_errors
-from raft_over_libp2p.threaded.server_thread import ServerThread
+from node.embedding.peer_thread import PeerHandle, PeerThread, ThreadedCluster, describe_like
+from raft_over_libp2p.threaded.server_thread import Inbox, ServerThread
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -32,6 +38,52 @@ def _in_thread(
     return open_in_thread
 
 
+class _ThreadBridge:
+    """Lets a thread do the peer's requests while it waits for the peer."""
+
+    def __init__(self, thread: PeerThread) -> None:
+        self._thread = thread
+        self._inbox: Inbox = SimpleQueue()
+
+    async def in_peer(self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T:
+        result: T = self._thread.run(call, self._inbox)
+        return result
+
+    async def in_caller(self, call: Callable[[], Awaitable[T]]) -> T:
+        token, ended, future = trio.lowlevel.current_trio_token(), trio.Event(), Future[T]()
+
+        def run() -> None:
+            try:
+                future.set_result(run_now(call()))
+            except Exception as error:  # noqa: BLE001 - raised in the peer's thread
+                future.set_exception(error)
+            with suppress(trio.RunFinishedError):
+                token.run_sync_soon(ended.set)
+
+        self._inbox.put(run)
+        await ended.wait()
+        return future.result()
+
+
+class _BlockedCluster(ThreadedCluster):
+    """A cluster whose coroutines block the thread instead of suspending."""
+
+    def __init__(self, thread: PeerThread) -> None:
+        self._thread = thread
+
+    def _bridge(self) -> _ThreadBridge:
+        return _ThreadBridge(self._thread)
+
+    def _now(self) -> float:
+        return time.monotonic()
+
+    async def _sleep(self, seconds: float) -> None:
+        time.sleep(seconds)  # noqa: ASYNC251 - there is no event loop
+
+    async def _run_blocking(self, call: Callable[[], T]) -> T:
+        return call()
+
+
 class BlockingClusterPeer(PeerHandle, BlockingCluster):
     """A :class:`ClusterPeer` in a thread of its own, for any number of other threads.
 
@@ -40,14 +92,14 @@ class BlockingClusterPeer(PeerHandle, BlockingCluster):
 
     open = staticmethod(_in_thread(ClusterPeer.open))
 
+    def __init__(self, thread: PeerThread) -> None:
+        super().__init__(thread)
+        self._cluster = _BlockedCluster(thread)  # type: ignore[abstract]
+
     def _run(self, call: Callable[[Cluster], Awaitable[T]]) -> T:
-        with thread_errors():
-            result: T = self._thread.run(call)
-        return result
+        return run_now(call(self._cluster))
 
     def _iterate(
         self, start: Callable[[Cluster], AsyncGenerator[T, None]]
     ) -> Generator[T, None, None]:
-        with thread_errors(is_read=True), closing(Relay(self._thread, start)) as relay:
-            while items := self._thread.run(relay.take):
-                yield from items
+        return iterate_now(start(self._cluster))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -13,7 +13,8 @@ import trio
 
 from keys.cluster_secret import ClusterSecret
 from node.api.allocator import Allocator
-from node.api.errors import Unavailable
+from node.api.errors import NotDone, Unavailable
+from node.api.events import Event
 from node.api.pin_query import checked_seconds
 from node.api.store import AsyncContentStore, ContentStore, check_store
 from node.config import Folder, load_config
@@ -141,11 +142,35 @@ class ClusterPeer(LocalCluster):
         """The secret that another peer needs to join. None if the cluster has none."""
         self.api_url: str | None = next(iter(running.servers[REST_API].urls), None)
         """The URL of the HTTP API, if ``api`` was given."""
+        self._process_id = os.getpid()
 
     @property
     def consensus(self) -> Consensus:
         """The component below this peer, with the pinset and the Raft server."""
         return self._backend.consensus
+
+    # Each call but a watch asks for its time limit or for the time before it touches the member.
+
+    def _call_s(self, timeout_s: float | None) -> float:
+        check_process(self._process_id)
+        return super()._call_s(timeout_s)
+
+    def _now(self) -> float:
+        check_process(self._process_id)
+        return super()._now()
+
+    def _watch(self) -> AsyncGenerator[Event, None]:
+        check_process(self._process_id)
+        return super()._watch()
+
+
+def check_process(process_id: int) -> None:
+    """Refuse a call in a forked child. The child has a copy of the peer, but the copy does not run."""
+    if os.getpid() != process_id:
+        raise NotDone(
+            f"this peer runs in process {process_id}, and a forked child cannot call it. Open the "
+            "peer with api=..., and use ClusterClient(peer.api_url) in the child."
+        )
 
 
 def _check_same_cluster(running: RunningPeer) -> None:

@@ -1,19 +1,29 @@
-"""What the peers for asyncio and for threads share. Both run a ``ClusterPeer`` in a thread of its own."""
+"""What the peers for asyncio and for threads share. Both run a ``ClusterPeer`` in a thread of its own.
+
+Only the primitives of ``Cluster`` run in the peer's thread. The public methods run in the caller's loop
+or thread, and so do the caller's iterables, files and callbacks. Those cannot stall the peer.
+"""
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Iterator
-from contextlib import aclosing, contextmanager, suppress
+from abc import abstractmethod, update_abstractmethods
+from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterator
+from contextlib import aclosing, closing, contextmanager
+from dataclasses import dataclass
 from functools import update_wrapper
-from inspect import signature
-from typing import Final, Generic, TypeAlias, TypeVar
+from inspect import iscoroutinefunction, signature
+from typing import Any, Final, Generic, Protocol, TypeAlias, TypeVar
 
 import trio
 
 from keys.cluster_secret import ClusterSecret
+from node import limits
+from node.api.calls import Calls, reading
 from node.api.cluster import Cluster
 from node.api.errors import ClusterError, OutcomeUnknown, Unavailable
-from node.embedding.cluster_peer import ClusterPeer
+from node.api.events import Event
+from node.embedding.cluster_peer import ClusterPeer, check_process
+from node.embedding.local_cluster import LocalCluster
 from raft_over_libp2p import errors as raft_errors
 from raft_over_libp2p.threaded.server_thread import ServerThread
 
@@ -22,6 +32,19 @@ T = TypeVar("T")
 PeerThread: TypeAlias = ServerThread[ClusterPeer]
 
 _RELAYED_ITEMS: Final = 256
+_RELAYED_BYTES: Final = 2 * limits.KIB * limits.KIB
+_BYTES: Final = (bytes, bytearray, memoryview)
+_STOPPED: Final = "this peer has stopped"
+
+
+class Bridge(Protocol):
+    """Connects the caller of one primitive with the peer's thread."""
+
+    async def in_peer(self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T:
+        """Run ``call`` in the peer's thread. The caller awaits this."""
+
+    async def in_caller(self, call: Callable[[], Awaitable[T]]) -> T:
+        """Run ``call`` in the caller's loop or thread. The peer awaits this."""
 
 
 class PeerHandle:
@@ -38,46 +61,147 @@ class PeerHandle:
         """The URL of the HTTP API, if ``api`` was given."""
 
 
-class Relay(Generic[T]):
+def _forward_primitives(cls: type[T]) -> type[T]:
+    """Give ``cls`` each primitive that ``LocalCluster`` implements, except the clock of ``Calls``."""
+    for name in set(dir(Cluster)) - set(dir(Calls)):
+        primitive = getattr(LocalCluster, name)
+        if callable(primitive) and primitive is not getattr(Cluster, name):
+            forward = _calling if iscoroutinefunction(primitive) else _iterating
+            setattr(cls, name, forward(name))
+    return update_abstractmethods(cls)
+
+
+def _calling(name: str) -> Callable[..., Awaitable[object]]:
+    async def call(self: ThreadedCluster, /, *args: object, **kwargs: object) -> object:
+        check_process(self._thread.process_id)
+        bridge = self._bridge()
+        with _thread_errors():
+            return await bridge.in_peer(_bound(name, args, kwargs, bridge))
+
+    return call
+
+
+def _iterating(name: str) -> Callable[..., AsyncGenerator[object, None]]:
+    async def call(
+        self: ThreadedCluster, /, *args: object, **kwargs: object
+    ) -> AsyncGenerator[object, None]:
+        check_process(self._thread.process_id)
+        bridge = self._bridge()
+        start = _bound(name, args, kwargs, bridge)
+        with _thread_errors(), closing(_Relay[object](self._thread, start)) as relay:
+            while True:
+                try:
+                    items = await bridge.in_peer(relay.take)
+                except raft_errors.ProposalRefused:
+                    if not relay.has_begun:
+                        raise
+                    raise OutcomeUnknown(_STOPPED) from None
+                if not items:
+                    return
+                for item in items:
+                    yield item
+
+    return call
+
+
+def _bound(
+    name: str, args: tuple[object, ...], kwargs: dict[str, object], bridge: Bridge
+) -> Callable[[ClusterPeer], Any]:
+    """Return a function that calls the primitive ``name`` of a peer."""
+
+    def passed(value: object) -> object:
+        return _CallersItems(value, bridge) if isinstance(value, AsyncIterable) else value
+
+    args, kwargs = tuple(map(passed, args)), {key: passed(each) for key, each in kwargs.items()}
+    return lambda peer: getattr(peer, name)(*args, **kwargs)
+
+
+@_forward_primitives
+class _Forwarding(Cluster):
+    """Passes each primitive to the peer's thread."""
+
+
+class ThreadedCluster(_Forwarding):
+    """A ``Cluster`` whose member runs in another thread. A subclass provides the clock."""
+
+    _thread: PeerThread
+
+    @abstractmethod
+    def _bridge(self) -> Bridge:
+        """Return a bridge for the current loop or thread."""
+
+    async def _watch(self) -> AsyncGenerator[Event, None]:
+        with reading():
+            async with aclosing(super()._watch()) as events:  # type: ignore[safe-super]
+                async for event in events:
+                    yield event
+
+
+@dataclass(frozen=True, slots=True)
+class _CallersItems:
+    """An async iterable of the caller, as the peer's thread sees it. It has the same attributes."""
+
+    _items: Any
+    _bridge: Bridge
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._items, name)
+
+    def __aiter__(self) -> _CallersItems:
+        return _CallersItems(aiter(self._items), self._bridge)
+
+    async def __anext__(self) -> object:
+        return await self._bridge.in_caller(self._items.__anext__)
+
+
+class _Relay(Generic[T]):
     """Runs a generator in the peer's thread, and hands its items to another thread in batches."""
 
     def __init__(
-        self, thread: PeerThread, start: Callable[[Cluster], AsyncGenerator[T, None]]
+        self, thread: PeerThread, start: Callable[[ClusterPeer], AsyncGenerator[T, None]]
     ) -> None:
         self._start = start
-        self._send, self._receive = trio.open_memory_channel[T](_RELAYED_ITEMS)
-        self._error: Exception | None = Unavailable("this peer has stopped")
+        self._items: list[T] = []
+        self._size_bytes = 0
+        self._filled, self._emptied = trio.Event(), trio.Event()
+        self._has_ended = False
+        self._error: Exception | None = OutcomeUnknown(_STOPPED)
+        self.has_begun = False
         self.close = thread.start(self._run, lambda _result, _error: None)
         """Ends the generator. Any thread may call this."""
 
     async def _run(self, peer: ClusterPeer) -> None:
-        with self._send:
-            try:
-                async with aclosing(self._start(peer)) as items:
-                    async for item in items:
-                        try:  # A checkpoint for each item would take longer than reading a pin.
-                            self._send.send_nowait(item)
-                        except trio.WouldBlock:
-                            await self._send.send(item)
-            except Exception as error:  # noqa: BLE001 - raised by take
-                self._error = error
-            else:
-                self._error = None
+        self.has_begun = True
+        try:
+            async with aclosing(self._start(peer)) as items:
+                async for item in items:
+                    self._items.append(item)
+                    self._size_bytes += len(item) if isinstance(item, _BYTES) else 0
+                    self._filled.set()
+                    if len(self._items) >= _RELAYED_ITEMS or self._size_bytes >= _RELAYED_BYTES:
+                        self._emptied = trio.Event()
+                        await self._emptied.wait()
+        except Exception as error:  # noqa: BLE001 - raised by take
+            self._error = error
+        else:
+            self._error = None
+        finally:
+            self._has_ended = True
+            self._filled.set()
 
     async def take(self, _peer: ClusterPeer) -> list[T]:
         """Return the next items, or none at the end. Call this in the peer's thread."""
-        items: list[T] = []
-        with suppress(trio.WouldBlock, trio.EndOfChannel):
-            items.append(await self._receive.receive())
-            while True:
-                items.append(self._receive.receive_nowait())
+        if not self._has_ended:
+            await self._filled.wait()
+        items, self._items, self._size_bytes, self._filled = self._items, [], 0, trio.Event()
+        self._emptied.set()
         if not items and self._error is not None:
             raise self._error
         return items
 
 
 @contextmanager
-def thread_errors(*, is_read: bool = False) -> Iterator[None]:
+def _thread_errors() -> Iterator[None]:
     """Raise the errors with which the thread of a stopped peer answers as ``ClusterError``."""
     try:
         yield
@@ -86,13 +210,12 @@ def thread_errors(*, is_read: bool = False) -> Iterator[None]:
     except raft_errors.ProposalRefused as error:
         raise Unavailable(str(error)) from error
     except raft_errors.OutcomeUnknown as error:
-        raise (Unavailable if is_read else OutcomeUnknown)(str(error)) from error
+        raise OutcomeUnknown(str(error)) from error
 
 
 def describe_like(
-    wrapper: Callable[..., object], model: Callable[..., object], result: str | None = None
+    wrapper: Callable[..., object], model: Callable[..., object], result: str
 ) -> None:
     """Give ``wrapper`` the name, text and arguments of ``model``, for ``help``, and its own ``result``."""
     update_wrapper(wrapper, model, assigned=("__name__", "__doc__"))
-    if result is not None:
-        vars(wrapper)["__signature__"] = signature(model).replace(return_annotation=result)
+    vars(wrapper)["__signature__"] = signature(model).replace(return_annotation=result)

@@ -3,13 +3,15 @@
 Contract
 --------
 Only this thread touches the server and its state machine. Every call that is not cancelled reports its
-outcome once, also if the server fails.
+outcome once, also if the server fails. A forked child has no such thread: its calls are refused, and it
+neither stops nor wakes the parent's server.
 """
 
 from __future__ import annotations
 
 import inspect
 import logging
+import os
 import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, InvalidStateError
@@ -33,6 +35,8 @@ ServerT = TypeVar("ServerT")
 AnyRaft: TypeAlias = Raft[Any, Any]
 Report: TypeAlias = Callable[[Any, Exception | None], object]
 """Receives the result of a call, or its error. It must not block or raise."""
+Inbox: TypeAlias = "SimpleQueue[tuple[object, Exception | None] | Callable[[], object]]"
+"""What a thread gets while it waits for a call: functions to run, and then the outcome."""
 
 _log = logging.getLogger(__name__)
 
@@ -45,6 +49,7 @@ class ServerThread(Generic[ServerT]):
         """Completed when the server takes calls, or with the error that prevented that."""
         self._ended: Future[None] = Future()
         self._end_reason = ""
+        self.process_id = os.getpid()
         self._stop = trio.Event()
         self._starting = trio.CancelScope()
         self._has_started = False
@@ -98,6 +103,10 @@ class ServerThread(Generic[ServerT]):
 
     def stop(self) -> Future[None]:
         """Stop the server. The future has the error that stopped it earlier, if there was one."""
+        if self._is_in_child():
+            nothing: Future[None] = Future()
+            nothing.set_result(None)
+            return nothing
         self._soon(self._request_stop)
         return self._ended
 
@@ -112,9 +121,15 @@ class ServerThread(Generic[ServerT]):
         Returns a function that cancels the call.
 
         Raises:
-            LocalProtocolError: the caller is in the server's thread, and would wait for itself.
+            LocalProtocolError: the caller is in the server's thread, and would wait for itself. Or the
+                caller is in a forked child.
 
         """
+        if self._is_in_child():
+            raise LocalProtocolError(
+                f"nothing was done: this server runs in process {self.process_id}, and a forked "
+                "child cannot call it"
+            )
         if threading.current_thread() is self._thread:
             raise LocalProtocolError(
                 "nothing was done: a state machine or a view must not call its own server"
@@ -126,22 +141,32 @@ class ServerThread(Generic[ServerT]):
             self._mailbox.post(self._start_call, call, report, scope)
         return partial(self._soon, scope.cancel)
 
-    def run(self, call: Callable[[ServerT], object]) -> Any:  # noqa: ANN401 - the result of ``call``
-        """Do as :meth:`start`, and block until the call returns or raises."""
+    def run(self, call: Callable[[ServerT], object], inbox: Inbox | None = None) -> Any:  # noqa: ANN401 - the result of ``call``
+        """Do as :meth:`start`, and block until the call returns or raises.
+
+        Meanwhile this thread runs the functions that the server puts into ``inbox``.
+        """
         # Not a Future: Ctrl-C can leave its lock acquired, which would block the server's thread.
-        outcome: SimpleQueue[tuple[object, Exception | None]] = SimpleQueue()
-        cancel = self.start(call, lambda *reported: outcome.put(reported))
+        arrived: Inbox = inbox or SimpleQueue()
+        cancel = self.start(call, lambda result, error: arrived.put((result, error)))
         try:
-            result, error = outcome.get()
+            while callable(message := arrived.get()):
+                message()
         except BaseException:  # Ctrl-C, or the error of another signal handler
             cancel()
             raise
+        result, error = message
         if error is not None:
             raise error
         return result
 
+    def _is_in_child(self) -> bool:
+        return os.getpid() != self.process_id
+
     def _soon(self, function: Callable[[], object]) -> bool:
         """Schedule ``function`` in the server's thread. Return False if that has ended."""
+        if self._is_in_child():
+            return False
         try:
             self._token.run_sync_soon(function)
         except trio.RunFinishedError:
