@@ -105,10 +105,9 @@ class Member:
         self._directory = Directory(
             consensus, addresses, self.client, ipfs, peername=peername, version=VERSION
         )
+        events.names = self._directory
         self._raft_monitor = RaftMonitor(
-            events,
-            self._directory.name_of,
-            heartbeat_timeout_s=config.consensus.raft.heartbeat_timeout_s,
+            events, heartbeat_timeout_s=config.consensus.raft.heartbeat_timeout_s
         )
         self._placement = LeaderPlacement(
             consensus,
@@ -159,12 +158,11 @@ class Member:
         )
         absence = AbsenceNote(RealFileSystem(), config.data_folder)
         self._disk = DiskSpace(consensus, (config.folder.path, config.data_folder))
-        self._digests = DigestCheck(consensus, self.client, events, self._directory.name_of)
+        self._digests = DigestCheck(consensus, self.client, events)
         self._condition_monitor = ConditionMonitor(
             consensus,
             addresses,
             events,
-            name_of=self._directory.name_of,
             is_removed=lambda: self._raft_monitor.is_removed,
             outage=lambda: self._tracker.outage,
             is_joining=lambda: absence.exists,
@@ -224,7 +222,7 @@ class Member:
             ipfs=ipfs,
             monitor=self._monitor,
             overview=self._overview,
-            watches=Watches(consensus, self._pins),
+            watches=Watches(consensus, self._pins, self._directory),
             history=WriteHistory(consensus),
             config=config.api,
             scratch_folder=config.folder.path,
@@ -299,6 +297,7 @@ class Member:
 
         """
         async with trio.open_nursery() as nursery:
+            await nursery.start(self._events.run)
             nursery.start_soon(self._directory.keep_up_to_date)
             nursery.start_soon(self._finder.run)
             if self.founders:

@@ -112,6 +112,7 @@ paths:
       parameters:
         - {$ref: "#/components/parameters/cid"}
         - {$ref: "#/components/parameters/local"}
+        - {$ref: "#/components/parameters/size"}
       responses:
         "200": {$ref: "#/components/responses/PinStatus"}
         "400": {$ref: "#/components/responses/BadRequest"}
@@ -331,6 +332,7 @@ paths:
             `unexpectedly_unpinned`, and `queued` for both queues.
           schema: {type: string, default: all}
         - {$ref: "#/components/parameters/local"}
+        - {$ref: "#/components/parameters/size"}
       responses:
         "200": {$ref: "#/components/responses/PinStatuses"}
         "204": {$ref: "#/components/responses/NoPinStatuses"}
@@ -1190,6 +1192,11 @@ components:
       in: query
       description: The time limit, at most `10m`. By default it is the setting `operation_timeout`.
       schema: {type: string}
+    size:
+      name: size
+      in: query
+      description: Python only. Adds `size` and `kind` to the status of each CID that the request names.
+      schema: {type: boolean, default: false}
     local:
       name: local
       in: query
@@ -1576,6 +1583,8 @@ components:
         origins: {type: [array, "null"], items: {type: string}}
         created: {type: string, format: date-time, description: The `timestamp` of the pin.}
         metadata: {type: [object, "null"], additionalProperties: {type: string}}
+        size: {type: [integer, "null"], description: "In bytes; null if it is [unknown](../status.md#the-status-of-a-pin)."}
+        kind: {enum: [file, folder, symlink, other, null], description: What the root is; null if no holder tells it.}
         peer_map:
           type: object
           additionalProperties: {$ref: "#/components/schemas/PeerStatus"}
@@ -1926,7 +1935,7 @@ components:
       type: object
       required: [id, name, role, is_self, is_reachable, lag_entries, lag_s, disk, ipfs, ipfs_id, leftovers,
         is_draining, clock_offset_s, problem, last_failure, last_failure_s, is_disk_low, disk_free_bytes,
-        implementation, version, pinset, checks, repair_after_s]
+        implementation, version, pinset, checks, repair_after_s, used_bytes, free_bytes]
       properties:
         id: {type: string}
         name: {type: string, description: It includes the end of the ID if the name is not known or not unique.}
@@ -1978,6 +1987,8 @@ components:
         repair_after_s:
           type: [number, "null"]
           description: It is 0 if its automatic repair is off, and null in follower mode.
+        used_bytes: {type: [integer, "null"], description: The size of its IPFS repository. It is null for a store.}
+        free_bytes: {type: [integer, "null"], description: "The rest of `Datastore.StorageMax`, or the free space of its store."}
         ipfs: {enum: [ok, none, down, full, null], description: "The state of its IPFS daemon, up to 15 s old."}
         ipfs_id: {type: [string, "null"], description: The peer ID of its IPFS daemon.}
         leftovers: {type: [integer, "null"]}
@@ -2107,6 +2118,7 @@ components:
           required: [peer_ids]
           properties:
             peer_ids: {type: array, items: {type: string}}
+            names: {type: object, additionalProperties: {type: string}, description: By the peer ID of the member.}
     LeaderChanged:
       description: This peer knows a new leader, or none.
       type: object
@@ -2118,6 +2130,7 @@ components:
           required: [peer_id]
           properties:
             peer_id: {type: [string, "null"]}
+            name: {type: string, description: It is empty without a leader.}
     EventsMissed:
       description: Events were lost. A client that keeps a copy of the pins must read them again.
       type: object

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, TypeAlias
 
 import msgspec
@@ -39,6 +39,8 @@ class MembersChanged:
     """The cluster has these members now."""
 
     peer_ids: tuple[str, ...]
+    names: Mapping[str, str] = field(default_factory=dict, compare=False, kw_only=True)
+    """Their names as ``raft-node status`` shows them, by peer ID. Empty from release 0.3 or earlier."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +48,8 @@ class LeaderChanged:
     """The watched peer knows a new leader, or None."""
 
     peer_id: str | None
+    name: str = field(default="", compare=False, kw_only=True)
+    """Its name as ``raft-node status`` shows it. Empty without a leader, and from release 0.3 or earlier."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,9 +74,9 @@ def event_to_json(event: Event) -> tuple[str, dict[str, Any]]:
         case StatusChanged(status):
             return "status_changed", msgspec.to_builtins(status)
         case MembersChanged(peer_ids):
-            return "members_changed", {"peer_ids": list(peer_ids)}
+            return "members_changed", {"peer_ids": list(peer_ids), "names": dict(event.names)}
         case LeaderChanged(peer_id):
-            return "leader_changed", {"peer_id": peer_id}
+            return "leader_changed", {"peer_id": peer_id, "name": event.name}
         case EventsMissed(reason):
             return "events_missed", {"reason": reason}
 
@@ -93,9 +97,10 @@ def event_from_json(name: str, data: Mapping[str, Any]) -> Event | None:
         case "status_changed", _:
             event = StatusChanged(result_from_json(data, PinStatus))
         case "members_changed", {"peer_ids": list(peer_ids)}:
-            event = MembersChanged(tuple(map(str, peer_ids)))
+            names = msgspec.convert(data.get("names", {}), dict[str, str])
+            event = MembersChanged(tuple(map(str, peer_ids)), names=names)
         case "leader_changed", {"peer_id": str() | None as peer_id}:
-            event = LeaderChanged(peer_id)
+            event = LeaderChanged(peer_id, name=msgspec.convert(data.get("name", ""), str))
         case "events_missed", {"reason": str(reason)}:
             event = EventsMissed(reason)
         case "pin_removed" | "members_changed" | "leader_changed" | "events_missed", _:

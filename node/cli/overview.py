@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import shutil
 import textwrap
+from collections.abc import Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Final
 
 import click
 
 from node.cli.console import new_console, print_fields, print_table
+from node.cli.sizes import size_text
 from node.escaping import escape_controls
 
 if TYPE_CHECKING:
@@ -19,7 +21,7 @@ if TYPE_CHECKING:
 _DEFAULT_SIZE: Final = (80, 24)
 """The columns and lines of a terminal, and of output that goes to a file."""
 _COLUMNS: Final = ("member", "role", "reached", "lag", "disk", "ipfs", "version")
-_CHECK_COLUMNS: Final = ("member", "damaged", "healed", "scrub", "oldest check")
+_CONTENT_COLUMNS: Final = ("member", "used", "free", "damaged", "healed", "scrub", "oldest check")
 _MIN_NAME: Final = 8
 _MAX_NAME: Final = 28
 _MIN_PROBLEM_WIDTH: Final = 20
@@ -28,7 +30,7 @@ _LABEL: Final = len("leader  ")
 
 
 def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
-    """Print who leads, how many members may fail, the members, their checks and the problems.
+    """Print who leads, how many members may fail, the members, their content and the problems.
 
     Unless ``is_verbose``, a long field is cut, and a long problem goes on in further lines.
     """
@@ -50,33 +52,36 @@ def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
     print_fields({name: _cut(value, width - _LABEL) for name, value in fields.items()})
     if body["members"]:
         click.echo()
-    rows = [_row(member) for member in body["members"]]
-    others = sum(
-        max(map(len, column)) + len("  ") for column in [*zip(_COLUMNS, *rows, strict=True)][1:]
-    )
-    name_width = max(_MIN_NAME, min(_MAX_NAME, width - others))
     print_table(
         _COLUMNS,
-        [(_cut(name, name_width), *cells) for name, *cells in rows],
+        _fitted(_COLUMNS, [_row(member) for member in body["members"]], width),
         styles={
             "leader": "green", "learner": "yellow", "low": "yellow",
             "no": "red", "full": "red", "down": "red",
         },
     )  # fmt: skip
-    if checked := [(each, checks) for each in body["members"] if (checks := each.get("checks"))]:
+    rows = [_content_row(member) for member in body["members"]]
+    if any(cell != "-" for _, *cells in rows for cell in cells):
         click.echo()
         print_table(
-            _CHECK_COLUMNS,
-            [
-                (_cut(member["name"], name_width), *_check_cells(checks))
-                for member, checks in checked
-            ],
+            _CONTENT_COLUMNS, _fitted(_CONTENT_COLUMNS, rows, width), right=("used", "free")
         )
     notes = body.get("notes", [])
     if body["problems"] or notes:
         click.echo()
     _print_sentences(body["problems"], "! ", "red", width)
     _print_sentences(notes, "note: ", "cyan", width)
+
+
+def _fitted(
+    columns: Sequence[str], rows: Sequence[Sequence[str]], width: int
+) -> list[tuple[str, ...]]:
+    """Cut the names in the first column, so that the table fits ``width``."""
+    others = sum(
+        max(map(len, column)) + len("  ") for column in [*zip(columns, *rows, strict=True)][1:]
+    )
+    name_width = max(_MIN_NAME, min(_MAX_NAME, width - others))
+    return [(_cut(name, name_width), *cells) for name, *cells in rows]
 
 
 def _print_sentences(sentences: list[str], mark: str, style: str, width: int) -> None:
@@ -94,7 +99,18 @@ def _print_sentences(sentences: list[str], mark: str, style: str, width: int) ->
             console.print(Text.assemble((" " * len(mark) if number else mark, style), line))
 
 
-def _check_cells(checks: ChecksView) -> tuple[str, ...]:
+def _content_row(member: MemberView) -> tuple[str, ...]:
+    sizes = member.get("used_bytes"), member.get("free_bytes")
+    return (
+        member["name"],
+        *("-" if size_bytes is None else size_text(size_bytes) for size_bytes in sizes),
+        *_check_cells(member.get("checks")),
+    )
+
+
+def _check_cells(checks: ChecksView | None) -> tuple[str, ...]:
+    if not checks:
+        return "-", "-", "-", "-"
     age_s, interval_s = checks["oldest_check_age_s"], checks["scrub_interval_s"]
     oldest = "first round" if age_s is None else f"{_duration(max(age_s, 1))} ago"
     return (

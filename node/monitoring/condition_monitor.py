@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Final, Literal
 
 import trio
 
-from keys.peer_id import PeerID
 from node.monitoring.disk_space import describe_low
 from node.monitoring.events import Events
 from node.monitoring.reachability import is_reachable
@@ -36,7 +35,6 @@ class ConditionMonitor:
         addresses: SwarmAddresses,
         events: Events,
         *,
-        name_of: Callable[[PeerID], str],
         is_removed: Callable[[], bool],
         outage: Callable[[], str],
         is_joining: Callable[[], bool] = lambda: False,
@@ -46,7 +44,6 @@ class ConditionMonitor:
         self._consensus = consensus
         self._addresses = addresses
         self._events = events
-        self._name_of = name_of
         self._is_removed = is_removed
         self._outage = outage
         self._is_joining = is_joining
@@ -124,7 +121,7 @@ class ConditionMonitor:
                 self._report_member("warning", peer, f"does not respond: {reason}")
 
     def _report_member(self, level: Literal["info", "warning"], peer: ServerID, text: str) -> None:
-        self._events.add(level, "member", f"{self._name_of(PeerID.parse(peer))} {text}")
+        self._events.add(level, "member", f"{peer} {text}")
 
     def _check_leader(self, status: RaftStatus) -> None:
         """Report why there is no leader, and each new reason."""
@@ -153,7 +150,7 @@ class ConditionMonitor:
             )
             return f"this peer {state}. On a member, run `raft-node peers add {address}`"
         silent = [
-            self._name_of(PeerID.parse(voter))
+            voter
             for voter in configuration.voters
             if voter != own and not (voter in status.peers and status.peers[voter].is_connected)
         ]
@@ -161,5 +158,5 @@ class ConditionMonitor:
         if total - len(silent) < quorum:
             return f"{quorum} of {total} voters must respond. Not connected: {', '.join(silent)}"
         for peer, why in status.unusable.items():
-            return f"{self._name_of(PeerID.parse(peer))} {why}"
+            return f"{peer} {why}"
         return "the voters have not elected one yet"

@@ -17,7 +17,7 @@ from node.monitoring.block_checks import (
 )
 from node.monitoring.ipfs_space import IPFSSpace
 from node.monitoring.overview_body import CopiesView, MemberView, OverviewBody, Verdict
-from node.rpc.peer_report import ChecksReport
+from node.rpc.peer_report import ChecksReport, SpaceReport
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,6 +35,10 @@ class ContentSources:
     def why_full(self, peer: PeerID) -> str:
         """Return why the IPFS daemon of ``peer`` is full; empty if it is not known to be."""
         return self.space.why_full(peer) if self.space else ""
+
+    def space_of(self, peer: PeerID, *, is_store: bool = False) -> SpaceReport:
+        """Return the used and the free space of ``peer``, as this peer has measured them."""
+        return self.space.report(peer, is_store=is_store) if self.space else SpaceReport()
 
 
 def copies_view(

@@ -14,7 +14,7 @@ Each member asks each other one for its recent checkpoints (:mod:`node.pinset.di
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -56,12 +56,10 @@ class DigestCheck:
         consensus: Consensus,
         client: RpcClient,
         events: Events,
-        name_of: Callable[[PeerID], str],
     ) -> None:
         self._consensus = consensus
         self._client = client
         self._events = events
-        self._name_of = name_of
         self._results: dict[PeerID, _Result] = {}
         self._due_at: dict[PeerID, float] = {}
 
@@ -117,10 +115,10 @@ class DigestCheck:
         self._results[peer] = _Result(is_equal, (own.term, index), now)
         self._due_at[peer] = now + INTERVAL_S if is_equal else now
         if is_equal != (last is None or last.is_equal):
-            self._report(self._name_of(peer), index, is_equal=is_equal)
+            self._report(peer, index, is_equal=is_equal)
 
-    def _report(self, name: str, index: int, *, is_equal: bool) -> None:
-        pinsets = f"the pinsets of this peer and {name}"
+    def _report(self, peer: PeerID, index: int, *, is_equal: bool) -> None:
+        pinsets = f"the pinsets of this peer and {peer}"
         if is_equal:
             self._events.add("info", "pinset", f"{pinsets} are equal again")
         else:

@@ -1,18 +1,36 @@
-"""The latest events of this peer, such as elections, lost peers and full disks."""
+"""The latest events of this peer, such as elections, lost peers and full disks.
+
+The text of an event has the IDs of members. They are replaced with names when the event is shown,
+because a member that has just joined has not told its name yet. Invariants:
+
+1. ``latest`` has an event as soon as it is added.
+2. The log gets each event once, in order, with the time at which it was added.
+3. Only an event of the level ``info`` waits for a name, and for at most ``NAME_WAIT_S``.
+"""
 
 from __future__ import annotations
 
 import logging
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from typing import Final, Literal, TypeAlias
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final, Literal, Protocol, TypeAlias
 
+import trio
+
+from keys.peer_id import PeerID
 from node import limits
+from pinstate.pin import NANOSECONDS_PER_S
+from raft_over_libp2p.errors import ProposalRefused
 
 Level: TypeAlias = Literal["info", "warning", "error"]
 
+NAME_WAIT_S: Final = 2.0
+"""For members to tell their names. A member whose IPFS daemon hangs answers after one second."""
+EVENT_TIME: Final = "event_time"
+"""The attribute of a log record with the time of its event, in seconds since 1970."""
 _LEVELS: Final = {"info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 
 
@@ -27,19 +45,76 @@ class Event:
     text: str
 
 
+class Names(Protocol):
+    """The names of the members (``Directory``). The methods raise ``ProposalRefused`` after a shutdown."""
+
+    def with_names(self, text: str) -> str: ...
+    def unnamed(self) -> list[PeerID]: ...
+    async def learn_names(self, peers: Iterable[PeerID]) -> None: ...
+
+
 class Events:
     """Keeps the latest events in memory, and writes each to the log."""
 
     def __init__(self, *, clock: Callable[[], int] = time.time_ns) -> None:
         """``clock`` returns nanoseconds since 1970 UTC."""
+        self.names: Names | None = None
+        """Without it, events show IDs."""
         self._clock = clock
         self._latest: deque[Event] = deque(maxlen=limits.MAX_EVENTS)
+        self._unlogged: list[Event] = []
+        self._is_name_wanted: trio.Event | None = None
+        """None unless :meth:`run` runs."""
 
     def add(self, level: Level, component: str, text: str) -> None:
         """Keep an event that happened now, and write it to the log of ``component``."""
-        self._latest.append(Event(self._clock(), level, component, text))
-        logging.getLogger(f"node.{component}").log(_LEVELS[level], "%s", text)
+        event = Event(self._clock(), level, component, text)
+        self._latest.append(event)
+        self._unlogged.append(event)
+        may_wait = level == "info" and len(self._unlogged) < limits.MAX_EVENTS
+        if may_wait and self._is_name_wanted is not None and self._missing_names():
+            self._is_name_wanted.set()
+        else:
+            self._write_log()
 
-    def latest(self) -> Sequence[Event]:
-        """Return the latest events, newest last."""
-        return tuple(self._latest)
+    def latest(self, count: int = limits.MAX_EVENTS) -> Sequence[Event]:
+        """Return the latest ``count`` events, newest last."""
+        events = tuple(self._latest)[-count:]
+        return tuple(replace(event, text=self.with_names(event.text)) for event in events)
+
+    def with_names(self, text: str) -> str:
+        """Replace the IDs of members in ``text`` with their names."""
+        with suppress(ProposalRefused):
+            return self.names.with_names(text) if self.names else text
+        return text
+
+    async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Ask for the names that the log waits for, until cancelled."""
+        task_status.started()
+        try:
+            while self.names:
+                self._is_name_wanted = trio.Event()
+                await self._is_name_wanted.wait()
+                with trio.move_on_after(NAME_WAIT_S):
+                    while missing := self._missing_names():
+                        await self.names.learn_names(missing)
+                self._write_log()
+        finally:
+            self._is_name_wanted = None
+            self._write_log()
+
+    def _missing_names(self) -> list[PeerID]:
+        with suppress(ProposalRefused):
+            unnamed = self.names.unnamed() if self.names else ()
+            return [peer for peer in unnamed if any(str(peer) in e.text for e in self._unlogged)]
+        return []
+
+    def _write_log(self) -> None:
+        events, self._unlogged = self._unlogged, []
+        for event in events:
+            logging.getLogger(f"node.{event.component}").log(
+                _LEVELS[event.level],
+                "%s",
+                self.with_names(event.text),
+                extra={EVENT_TIME: event.time_ns / NANOSECONDS_PER_S},
+            )

@@ -1,4 +1,4 @@
-"""Finds out whether the IPFS daemon of a member is full.
+"""Finds out how much space the IPFS daemon of a member uses, and whether it is full.
 
 Kubo goes on storing beyond ``StorageMax``, but the cluster allocates no more pins to it. On a full disk
 ``repo/stat`` still shows free space, and the errors of pins tell the truth.
@@ -14,9 +14,11 @@ import trio
 from keys.peer_id import PeerID
 from node.content.member_trackers import MemberTrackers
 from node.content.pin_survey import CALL_FAILED
+from node.ipfs.blocks import RepoStat
 from node.ipfs.repo_info import decode_repo_stat
 from node.rpc.client import RpcClient
 from node.rpc.methods import REPO_STAT
+from node.rpc.peer_report import MAX_BYTES, SpaceReport
 from node.rpc.wire import EMPTY_STRUCT
 from node.tracker.interface import PinTracker, TrackerStatus
 
@@ -27,6 +29,8 @@ DISK_FULL: Final = "the IPFS disk is full; free space, then `raft-node pin recov
 LIMIT_REACHED: Final = "IPFS is full; raise Datastore.StorageMax, or remove pins"
 CHECK_S: Final = 5.0
 """The time between two checks of a member, and the time for one."""
+CURRENT_S: Final = 3 * CHECK_S
+"""An older measurement is not shown."""
 MAX_CHECKED_ERRORS: Final = 100
 """Failed pins of a member whose reasons are read."""
 _NO_SPACE: Final = ("no space left on device", "quota exceeded", "not enough space on the disk")
@@ -45,10 +49,22 @@ class IPFSSpace:
         self._trackers = MemberTrackers(own, tracker, client)
         self._reasons: dict[PeerID, str] = {}
         self._checked: set[PeerID] = set()
+        self._measured: dict[PeerID, tuple[float, RepoStat]] = {}
 
     def why_full(self, peer: PeerID) -> str:
         """Return why the daemon of ``peer`` was full when it last answered; empty if it was not."""
         return self._reasons.get(peer, "")
+
+    def report(self, peer: PeerID, *, is_store: bool = False) -> SpaceReport:
+        """Return the latest measurement of ``peer``. A store tells only its free space."""
+        measured_at, stat = self._measured.get(peer, (0.0, None))
+        if stat is None or trio.current_time() - measured_at > CURRENT_S:
+            return SpaceReport()
+        free_bytes = 0 if self.why_full(peer) == DISK_FULL else stat.max_bytes - stat.size_bytes
+        return SpaceReport(
+            used_bytes=None if is_store else _in_range(stat.size_bytes),
+            free_bytes=_in_range(free_bytes),
+        )
 
     async def run(self) -> None:
         """Check this peer's daemon until cancelled."""
@@ -58,18 +74,19 @@ class IPFSSpace:
                 await self.check(self._own)
             await trio.sleep(CHECK_S)
 
-    async def check(self, peer: PeerID) -> None:
-        """Ask ``peer``, unless it was asked a moment ago."""
+    async def check(self, peer: PeerID, *, reads_errors: bool = True) -> None:
+        """Ask ``peer``, unless it was asked a moment ago. Only its errors show a full disk."""
         if peer in self._checked:
             return
         self._checked.add(peer)
         with trio.move_on_after(CHECK_S), suppress(*CALL_FAILED):
-            if await self._is_disk_full(peer):
+            is_disk_full = reads_errors and await self._is_disk_full(peer)
+            if is_disk_full:  # This holds even if the daemon cannot tell its size.
                 self._reasons[peer] = DISK_FULL
-            elif await self._is_at_limit(peer):
-                self._reasons[peer] = LIMIT_REACHED
-            else:
-                self._reasons.pop(peer, None)
+            stat = await self._repo_stat(peer)
+            self._measured[peer] = trio.current_time(), stat
+            if not is_disk_full:
+                self._reasons[peer] = LIMIT_REACHED if stat.size_bytes >= stat.max_bytes else ""
 
     async def _is_disk_full(self, peer: PeerID) -> bool:
         if peer == self._own:
@@ -85,14 +102,17 @@ class IPFSSpace:
                     return info is not None
         return False
 
-    async def _is_at_limit(self, peer: PeerID) -> bool:
+    async def _repo_stat(self, peer: PeerID) -> RepoStat:
         if peer == self._own:
-            stat = await self._ipfs.repo_stat()
-        else:
-            stat = decode_repo_stat(
-                await self._client.call(peer, REPO_STAT, EMPTY_STRUCT, timeout_s=CHECK_S)
-            )
-        return stat.size_bytes >= stat.max_bytes
+            return await self._ipfs.repo_stat()
+        return decode_repo_stat(
+            await self._client.call(peer, REPO_STAT, EMPTY_STRUCT, timeout_s=CHECK_S)
+        )
+
+
+def _in_range(size_bytes: int) -> int:
+    """Return a size that a report can carry. Kubo without a limit tells a maximum of 2**64 - 1."""
+    return min(max(size_bytes, 0), MAX_BYTES)
 
 
 def _lacks_space(error: str) -> bool:

@@ -9,6 +9,7 @@ from io import BytesIO, RawIOBase
 from typing import Final
 
 from node.escaping import escape_controls
+from node.monitoring.events import EVENT_TIME
 from node.monitoring.log_levels import LogLevels
 from node.monitoring.log_writer import LineWriter
 
@@ -108,7 +109,7 @@ class _JSONFormatter(logging.Formatter):
 
 def _time(record: logging.LogRecord) -> str:
     """Return the time of ``record`` in UTC, so that the logs of several machines can be merged."""
-    time = datetime.fromtimestamp(record.created, UTC)
+    time = datetime.fromtimestamp(getattr(record, EVENT_TIME, record.created), UTC)
     return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 

@@ -51,6 +51,7 @@ from node.rpc.peer_report import (
     LeaderReport,
     PeerReport,
     PinsetReport,
+    SpaceReport,
     decode_report,
     encode_report,
 )
@@ -137,7 +138,7 @@ class Overview:
         if status.core.role is Role.LEADER and election is not None:
             leader = LeaderReport(
                 since=_iso(election.since),
-                reason=election.reason,
+                reason=self._events.with_names(election.reason),
                 commit_p99_s=self._latency.commit_p99_s(self._consensus.metrics()),
                 members=member_reports(status),
                 round_trip_s=longest_round_trip_s(status),
@@ -148,6 +149,7 @@ class Overview:
             is_draining=self.content.is_draining(),
             checks=self.content.checks(),
             repair_after_s=self.content.repair_after_s,
+            space=self._space(self._consensus.peer_id, None),
         )
         return PeerReport(
             has_ipfs=self._has_ipfs,
@@ -158,6 +160,7 @@ class Overview:
             version=VERSION,
             disk=self.disk(),
             pinsets=self.pinsets(),
+            names=self._directory.names(),
         )
 
     async def gather(self) -> OverviewBody:
@@ -193,13 +196,13 @@ class Overview:
                 fsync_p99_s=self._latency.fsync_p99_s(metrics),
             ),
             problems=[],
-            events=[_event(each) for each in self._events.latest()[-limits.MAX_OVERVIEW_EVENTS :]],
+            events=[_event(each) for each in self._events.latest(limits.MAX_OVERVIEW_EVENTS)],
         )
         if leader is not None:
             # A Go leader tells neither, but this peer may have observed its election.
             observed = self._raft_monitor.election
             since = _iso(observed.since) if observed else None
-            reason = observed.reason if observed else None
+            reason = self._events.with_names(observed.reason) if observed else None
             body["leader"] = LeaderView(
                 id=str(leader),
                 name=self._directory.name_of(leader),
@@ -279,8 +282,11 @@ class Overview:
                     nursery.start_soon(add_reached, self._client, peer, reached_by_go)
                 answers[peer] = None  # A Go peer has no such method.
             report = answers[peer]
-            if self.content.space and not (report and report.content):
-                await self.content.space.check(peer)
+            if report:
+                self._directory.add_names(report.names)
+            content = report.content if report else None
+            if self.content.space and not (content and content.space):
+                await self.content.space.check(peer, reads_errors=content is None)
 
         # Another task dials the members. To do it here, too, would delay every overview.
         links = self._consensus.status().links
@@ -318,6 +324,7 @@ class Overview:
         else:
             problem = ipfs_error
         content = report.content if report else None
+        space = self._space(peer, content) if is_told and ipfs != "down" else SpaceReport()
         described = self._directory.latest(peer).version
         version = version_of(report, described) if peer in answers else MemberVersion()
         return MemberView(
@@ -345,7 +352,16 @@ class Overview:
             if content and content.checks
             else None,
             repair_after_s=content.repair_after_s if content else None,
+            used_bytes=space.used_bytes,
+            free_bytes=0 if ipfs == "full" else space.free_bytes,
         )
+
+    def _space(self, peer: PeerID, content: ContentReport | None) -> SpaceReport:
+        if content and content.space:
+            return content.space
+        # A store has the ID of its member. Before the member has described itself, it may be a store.
+        is_store = self._directory.latest(peer).ipfs.id in {str(peer), ""}
+        return self.content.space_of(peer, is_store=is_store)
 
     def _pin_name(self, cid: str) -> str:
         with suppress(RaftError):

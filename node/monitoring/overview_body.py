@@ -61,6 +61,7 @@ class MemberView(TypedDict):
     - ``clock_offset_s``: how far its clock is ahead; null unless the clock is known to be off.
     - ``checks``: null if it cannot verify its copies.
     - ``repair_after_s``: 0 if its automatic repair is off; null if it has none, or is in follower mode.
+    - ``used_bytes`` and ``free_bytes``: the space for content, on its IPFS daemon or in its store.
     """
 
     id: str
@@ -86,6 +87,8 @@ class MemberView(TypedDict):
     pinset: NotRequired[PinsetView | None]
     checks: NotRequired[ChecksView | None]
     repair_after_s: NotRequired[float | None]
+    used_bytes: NotRequired[int | None]
+    free_bytes: NotRequired[int | None]
 
 
 class CopiesView(TypedDict):

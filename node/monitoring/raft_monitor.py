@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
 import trio
 
-from keys.peer_id import PeerID
 from node.monitoring.events import Events
 from pinstate.state import PinState
 from raft_over_libp2p.core.ready import (
@@ -30,7 +29,7 @@ leadership: without a request of the leader, no voter campaigns so early."""
 
 @dataclass(frozen=True, slots=True)
 class Election:
-    """When and why a leader was elected."""
+    """When and why a leader was elected. ``reason`` has the IDs of members, as events do."""
 
     since: datetime
     reason: str
@@ -56,15 +55,11 @@ class RaftMonitor:
     issue 718).
     """
 
-    def __init__(
-        self, events: Events, name_of: Callable[[PeerID], str], *, heartbeat_timeout_s: float
-    ) -> None:
-        """``name_of`` returns the name of a member for the operator."""
+    def __init__(self, events: Events, *, heartbeat_timeout_s: float) -> None:
         self.is_removed = False
         self.election: Election | None = None
         """Of the latest leader. None if that was elected before this peer started."""
         self._events = events
-        self._name_of = name_of
         self._shortest_silence_s = _SHORTEST_SILENCE * heartbeat_timeout_s
         self._reported: tuple[ServerID, Term] | None = None
         """The latest leader that this peer knew."""
@@ -111,16 +106,14 @@ class RaftMonitor:
         for peer in sorted((before.keys() | self._members.keys()) - {own}):
             change = _CHANGES.get(self._members.get(peer))
             if before and change and before.get(peer) != self._members.get(peer):
-                self._events.add("info", "member", f"{self._name_of(PeerID.parse(peer))} {change}")
+                self._events.add("info", "member", f"{peer} {change}")
 
     def _on_leader(self, raft: Raft[bytes, PinState], leader: ServerID | None, term: Term) -> None:
         if leader is None:
             self._on_silence(raft)
             return
         if (leader, term) != self._reported:
-            shown = self._name_of(PeerID.parse(leader))
-            if leader == raft.server_id:
-                shown += " (this peer)"
+            shown = f"{leader} (this peer)" if leader == raft.server_id else leader
             reason = self._reason(leader, raft.server_id)
             if self._reported is not None or leader == raft.server_id:
                 self.election = Election(datetime.now(UTC), reason)
@@ -140,8 +133,8 @@ class RaftMonitor:
 
     def _reason(self, leader: ServerID, own: ServerID) -> str:
         if self._reported is None:
-            return f"first leader since {self._name_of(PeerID.parse(own))} started"
-        previous = self._name_of(PeerID.parse(self._reported[0]))
+            return f"first leader since {own} started"
+        previous = self._reported[0]
         if self._was_transferred:
             return f"{previous} transferred its leadership"
         if self._reported[0] == leader:

@@ -5,7 +5,8 @@ Invariants:
 1. A watch gets each pin and unpin that this peer applies after the watch began, in the order of the log.
    ``EventsMissed`` stands in for changes that the watch cannot deliver. It also stands in for the log
    entries that a peer replays after a crash, because a program may have handled those before the crash.
-2. The last ``LeaderChanged`` and ``MembersChanged`` of a watch are what this peer knows.
+2. The last ``LeaderChanged`` and ``MembersChanged`` of a watch are what this peer knows. They wait up to
+   ``NAME_WAIT_S`` for the name of a new leader or member.
 3. A watch that is not read delays nothing, and takes limited memory. Without a watch, no work is done.
 
 Members publish no statuses. So this peer asks for the status of each changed pin, after growing pauses,
@@ -22,6 +23,7 @@ from weakref import WeakSet
 
 import trio
 
+from keys.peer_id import PeerID
 from node import limits
 from node.api.events import (
     Event,
@@ -36,6 +38,7 @@ from node.api.results import PinStatus
 from node.content.cluster_status import ClusterStatus
 from node.content.pin_status import pin_status_of
 from node.content.pin_survey import CALL_FAILED
+from node.monitoring.events import NAME_WAIT_S
 from node.rpc.iteration import closing
 from node.tracker.backlog import Backlog
 from node.tracker.interface import TrackerStatus
@@ -46,6 +49,7 @@ from raft_over_libp2p.errors import ProposalRefused
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
+    from node.peers.directory import Directory
 
 MAX_WATCHES: Final = 64
 """Open watches of one peer."""
@@ -100,9 +104,10 @@ class Watch:
 class Watches:
     """The open watches of this peer, and the tasks that feed them."""
 
-    def __init__(self, consensus: Consensus, pins: ClusterStatus) -> None:
+    def __init__(self, consensus: Consensus, pins: ClusterStatus, directory: Directory) -> None:
         self._consensus = consensus
         self._pins = pins
+        self._directory = directory
         self._watches: WeakSet[Watch] = WeakSet()
         self._changes: Changes[PinState, LogOp] | None = None
         """None while nobody watches."""
@@ -184,18 +189,42 @@ class Watches:
     async def _follow_raft(self) -> None:
         with suppress(ProposalRefused):  # This peer is shut down.
             while True:
-                self._report_raft()
+                if self._raft_events() != self._known:
+                    with trio.move_on_after(NAME_WAIT_S):
+                        while unnamed := self._unnamed_newcomers():
+                            await self._directory.learn_names(unnamed)
+                    self._report_raft()
                 if self._is_replaying:  # The last old entries may change no pin.
                     self._report_applied()
                 await self._consensus.raft.changed()
 
-    def _report_raft(self) -> None:
-        raft, before = self._consensus.raft, self._known
+    def _raft_events(self) -> tuple[Event, ...]:
+        """Return the events that tell the current state. They lack names, which events do not compare."""
+        raft = self._consensus.raft
         members = tuple(sorted(raft.configuration().ids))
-        self._known = LeaderChanged(raft.leader()), MembersChanged(members)
-        if not self.is_member:
-            self._known += (NOT_A_MEMBER,)
+        events = LeaderChanged(raft.leader()), MembersChanged(members)
+        return events if self.is_member else (*events, NOT_A_MEMBER)
+
+    def _unnamed_newcomers(self) -> list[PeerID]:
+        """Return a new leader and the new members, if their names are not known."""
+        leader = self._consensus.raft.leader()
+        listed = {i for e in self._known if isinstance(e, MembersChanged) for i in e.peer_ids}
+        if LeaderChanged(leader) not in self._known:
+            listed -= {leader}
+        return [peer for peer in self._directory.unnamed() if str(peer) not in listed]
+
+    def _report_raft(self) -> None:
+        before, self._known = self._known, tuple(map(self._with_names, self._raft_events()))
         self._publish([event for event in self._known if event not in before])
+
+    def _with_names(self, event: Event) -> Event:
+        name_of = self._directory.with_names
+        match event:
+            case LeaderChanged(str(leader)):
+                return LeaderChanged(leader, name=name_of(leader))
+            case MembersChanged(members):
+                return MembersChanged(members, names={peer: name_of(peer) for peer in members})
+        return event
 
     # -- the pinset
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+import re
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
@@ -32,6 +33,10 @@ _FIRST_PAUSE_S: Final = 1.0
 """Members that start at the same time cannot answer at once."""
 _REFRESH_EVERY_S: Final = 15.0
 """The interval at which IPFS Cluster's peers publish their metrics."""
+_ASK_NAME_AGAIN_S: Final = 0.25
+_WORD: Final = re.compile(r"`[^`]*`|[\w/]+")
+MAX_FORMER_NAMES: Final = 256
+"""Removed members whose names are kept, because events still mention them."""
 
 
 @dataclass(slots=True)
@@ -62,6 +67,8 @@ class Directory:
         self._peername = peername
         self._version = version
         self._latest: dict[PeerID, PeerDescription] = {}
+        self._names: dict[PeerID, str] = {}
+        """What each member or former member last called itself. The latest answer is last."""
 
     async def keep_up_to_date(self) -> None:
         """Ask each member for its description from time to time, until cancelled.
@@ -98,12 +105,54 @@ class Directory:
     def name_of(self, peer: PeerID) -> str:
         """Return the name of ``peer``, with the end of its ID if the name is not known or not unique."""
         members = self._consensus.peers()
-        names = {member: self.latest(member).peername for member in (*members, peer)}
+        rivals = members if peer in members else (*members, *self._names, peer)
+        names = {each: self._names.get(each, "") for each in rivals}
         names[self._consensus.peer_id] = self._peername
         name, end = names[peer], f"...{str(peer)[-6:]}"
         if not name:
             return end
         return name if list(names.values()).count(name) == 1 else f"{name} ({end})"
+
+    def with_names(self, text: str) -> str:
+        """Replace the IDs of members and former members in ``text`` with their names.
+
+        An ID stays if it is part of a multiaddr, a path or a command in backticks.
+        """
+        peers = (self._consensus.peer_id, *self._consensus.peers(), *self._names)
+        known = {str(peer): peer for peer in peers}
+        return _WORD.sub(
+            lambda word: self.name_of(known[word[0]]) if word[0] in known else word[0], text
+        )
+
+    def unnamed(self) -> list[PeerID]:
+        """Return the other members that have not told their names yet."""
+        own = self._consensus.peer_id
+        return [peer for peer in self._consensus.peers() if peer != own and peer not in self._names]
+
+    def names(self) -> dict[str, str]:
+        """Return the known names of the other members, by their IDs."""
+        members = self._consensus.peers()
+        return {str(peer): self._names[peer] for peer in members if peer in self._names}
+
+    def add_names(self, names: Mapping[str, str]) -> None:
+        """Take missing names from the :meth:`names` of another member.
+
+        A member that has been down since this peer started cannot tell its own name.
+        """
+        for peer in self.unnamed():
+            if name := names.get(str(peer)):
+                self._remember(peer, name)
+
+    async def learn_names(self, peers: Iterable[PeerID]) -> None:
+        """Ask ``peers`` until each has told its name. The caller limits the time."""
+
+        async def learn(peer: PeerID) -> None:
+            while peer not in self._names and (await self.describe_peer(peer)).error:  # noqa: ASYNC110
+                await trio.sleep(_ASK_NAME_AGAIN_S)
+
+        async with trio.open_nursery() as nursery:
+            for peer in peers:
+                nursery.start_soon(learn, peer)
 
     async def describe_self(self) -> PeerDescription:
         """Return the description of this peer. Asks its IPFS daemon."""
@@ -130,8 +179,18 @@ class Directory:
         if peer == self._consensus.peer_id:
             return await self.describe_self()
         found = await ask_description(self._client, peer)
+        if found.peername or not found.error:
+            self._remember(peer, found.peername)
         # A member that answered earlier keeps its name.
-        return replace(found, peername=self.latest(peer).peername) if found.error else found
+        return replace(found, peername=self._names.get(peer, ""))
+
+    def _remember(self, peer: PeerID, name: str) -> None:
+        self._names.pop(peer, None)
+        self._names[peer] = name
+        if len(self._names) > MAX_FORMER_NAMES:
+            members = self._consensus.peers()
+            for former in [each for each in self._names if each not in members][:-MAX_FORMER_NAMES]:
+                del self._names[former]
 
     async def describe_peers(self) -> Sequence[PeerDescription]:
         """Return the descriptions of all members, sorted by ID, as :meth:`describe_peer` does."""

@@ -20,8 +20,10 @@ from raft_over_libp2p.errors import MalformedMessage
 
 MAX_NAMED_PINS: Final = 5
 """Of the pins with a block that no member has."""
+MAX_BYTES: Final = 2**63 - 1
 
 _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=2**62)]
+_Bytes: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=MAX_BYTES)]
 _Seconds: TypeAlias = Annotated[float, msgspec.Meta(ge=0, le=1e15)]
 
 
@@ -72,6 +74,14 @@ class ChecksReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class SpaceReport:
+    """The space for content on a member's IPFS daemon or store. None means unknown."""
+
+    used_bytes: _Bytes | None = None
+    free_bytes: _Bytes | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ContentReport:
     why_full: str
     """Why its IPFS daemon is full; empty if it is not."""
@@ -81,6 +91,8 @@ class ContentReport:
     """None if the peer cannot verify its copies."""
     repair_after_s: _Seconds | None = None
     """0 if its automatic repair is off. None if it has none, or is in follower mode."""
+    space: SpaceReport | None = None
+    """None from 0.3 and older releases."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,7 +103,7 @@ class DiskReport:
     """Raft may still store entries for a while."""
     is_low: bool = False
     """Whether space will run out soon, or has run out."""
-    free_bytes: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] | None = None
+    free_bytes: _Bytes | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,6 +131,8 @@ class PeerReport:
     disk: DiskReport | None = None
     pinsets: Mapping[str, PinsetReport] = field(default_factory=dict)
     """By the IDs of the members that it has compared."""
+    names: Mapping[str, str] = field(default_factory=dict)
+    """The names of the members that it knows, by their IDs. Empty from 0.3 and older releases."""
 
 
 def encode_report(report: PeerReport) -> bytes:

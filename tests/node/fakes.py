@@ -296,6 +296,12 @@ class FakeDirectory:
     def name_of(self, peer: PeerID) -> str:
         return {A: self.peername, B: "node-b", C: "node-c"}[str(peer)]
 
+    def names(self) -> dict[str, str]:
+        return {}
+
+    def add_names(self, names: object) -> None:
+        pass
+
     def latest(self, peer: PeerID) -> PeerDescription:
         return PeerDescription(id=str(peer), ipfs=replace(self.ipfs, id=str(peer)))
 

@@ -24,7 +24,7 @@ NAMES = dict(zip(PEERS, ("node-1", "node-2", "node-3"), strict=True))
 @asynccontextmanager
 async def serve_digests(world: World, peer: PeerID, events: Events) -> AsyncIterator[DigestCheck]:
     consensus, host = world.peers[peer], world.swarm.host(peer)
-    check = DigestCheck(consensus, RpcClient(host), events, NAMES.__getitem__)
+    check = DigestCheck(consensus, RpcClient(host), events)
     methods = consensus_methods(consensus) | digests_method(consensus)
     host.serve(PROTOCOL_ID, RpcServer(methods, policy_of(consensus)).handle)
     async with trio.open_nursery() as nursery:

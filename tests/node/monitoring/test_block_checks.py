@@ -109,9 +109,10 @@ async def test_status_shows_the_checks_of_each_member_that_can_tell(capsys) -> N
     body = await _gather(_other_member(ChecksReport(scrub_interval_s=1)), checks=lambda: WHOLE)
 
     assert (
-        "MEMBER  DAMAGED  HEALED  SCRUB       OLDEST CHECK\n"
-        "node-a  0        2       every 30 d  12 d ago\n"
-        "node-b  0        0       every 1 s   first round\n\n"
+        "MEMBER  USED  FREE  DAMAGED  HEALED  SCRUB       OLDEST CHECK\n"
+        "node-a     -     -  0        2       every 30 d  12 d ago\n"
+        "node-b     -     -  0        0       every 1 s   first round\n"
+        "node-c     -     -  -        -       -           -\n\n"
     ) in _shown(body, capsys)
     assert ([], None) == (body["notes"], body["members"][2]["checks"])
 

@@ -12,8 +12,8 @@ import trio
 
 from node.consensus import Consensus
 from node.monitoring.condition_monitor import ConditionMonitor
-from node.monitoring.events import Events
 from raft_over_libp2p.raft.status import RaftStatus
+from tests.node.monitoring.named_events import named_events
 from tests.node.world import PEERS, a_world, three_peers
 
 NAMES = dict(zip(PEERS, ("ann", "bob", "eve"), strict=True))
@@ -37,12 +37,11 @@ class Peer:
 @asynccontextmanager
 async def a_monitor(peer: Peer) -> AsyncIterator[list[tuple[str, str, str]]]:
     """Run the monitor of ``peer``; yields its events, which are complete after the block."""
-    events, told = Events(), []
+    events, told = named_events(NAMES), []
     monitor = ConditionMonitor(
         peer,  # type: ignore[arg-type]
         peer,  # type: ignore[arg-type]
         events,
-        name_of=NAMES.__getitem__,
         is_removed=lambda: False,
         outage=lambda: peer.outage,
     )

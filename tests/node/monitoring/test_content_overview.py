@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+import trio
 
 from keys.peer_id import PeerID
 from node.content.copy_counts import CopyCounts
@@ -13,7 +14,7 @@ from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
 from node.monitoring.ipfs_space import DISK_FULL, LIMIT_REACHED, IPFSSpace
 from node.rpc.client import RemoteError
-from node.rpc.peer_description import PeerDescription
+from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.peer_report import ContentReport, PeerReport, encode_report
 from node.rpc.wire import ErrorType, encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -166,6 +167,29 @@ async def test_member_that_reports_no_space_is_asked_for_it(
     other = (await _gather(client, space=IPFSSpace(OWN, None, None, client)))["members"][1]
 
     assert (problem, None) == (other["problem"], other["leftovers"])
+    assert other["free_bytes"] == (0 if problem else 1)
+
+
+@pytest.mark.parametrize(("ipfs_id", "used_bytes"), [(C, 4), (B, None)], ids=["kubo", "store"])
+async def test_member_of_release_0_3_shows_its_space_until_the_measurement_is_old(
+    autojump_clock, monkeypatch, ipfs_id: str, used_bytes: int | None
+) -> None:
+    described = PeerDescription(id=B, ipfs=IPFSDescription(id=ipfs_id))
+    monkeypatch.setattr(FakeDirectory, "latest", lambda *_: described)
+    client, content = Client(), ContentReport(why_full="", leftovers=0, is_draining=False)
+    client.replies[OTHER, "Cluster.Report"] = encode_report(
+        PeerReport(has_ipfs=True, is_disk_full=False, leader=None, content=content)
+    )
+    stat = RepoStat(size_bytes=4, max_bytes=10)
+    client.replies[OTHER, "IPFSConnector.RepoStat"] = encode_repo_stat(stat)
+    space = IPFSSpace(OWN, None, None, client)
+
+    fresh = (await _gather(client, space=space))["members"][1]
+    await trio.sleep(60)
+    old = (await _gather(client, space=space))["members"][1]
+
+    assert (fresh["used_bytes"], fresh["free_bytes"]) == (used_bytes, 6)
+    assert (old["used_bytes"], old["free_bytes"]) == (None, None)
 
 
 async def test_members_that_share_an_ipfs_daemon_are_named_and_not_safe(monkeypatch) -> None:

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from node.consensus.digests import own_digests
 from node.monitoring import digest_check
 from node.monitoring.digest_check import RETRY_S
-from node.monitoring.events import Events
 from node.monitoring.pinset_overview import pinset_views
 from node.pinset.digest import is_shared
 from node.rpc.peer_report import PinsetReport
 from node.rpc.pinset_digests import PinsetDigests
 from pinstate.log_op import LogOp
 from tests.node.monitoring.digest_rig import NAMES, serve_digests
+from tests.node.monitoring.named_events import named_events
 from tests.node.world import PEERS, a_world, pin
 
 A, B, C = PEERS
@@ -34,7 +34,7 @@ def short_interval(monkeypatch) -> None:
 @asynccontextmanager
 async def comparing(folder, *, in_memory=()):
     """Yield the world, the check of each peer, and the events of A."""
-    events = {peer: Events() for peer in PEERS}
+    events = {peer: named_events(NAMES) for peer in PEERS}
     async with a_world() as world, AsyncExitStack() as stack:
         checks = {}
         for peer in PEERS:
@@ -141,8 +141,8 @@ async def test_member_without_digests_is_not_compared(tmp_path, autojump_clock) 
     ids=["same position", "other leader", "other term", "before the last one", "no common index"],
 )  # fmt: skip
 async def test_only_digests_of_one_position_raise_an_alarm(leader, term, index, is_alarm) -> None:
-    events = Events()
-    check = digest_check.DigestCheck(None, None, events, NAMES.__getitem__)
+    events = named_events(NAMES)
+    check = digest_check.DigestCheck(None, None, events)
     own = PinsetDigests(leader="x", term=2, by_index={8: bytes(16), 9: bytes(16)})
     check._compare(B, own, own)
 

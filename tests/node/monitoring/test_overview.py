@@ -14,7 +14,6 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.consensus.policy import policy_of
 from node.consensus.services import consensus_methods
-from node.monitoring.events import Events
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
 from node.rpc.client import RemoteError, RpcClient
@@ -26,12 +25,13 @@ from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ErrorType, encode_bytes
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import MalformedMessage
 from tests.node.fakes import A, B, C, FakeConsensus, FakeDirectory, FakeTracker, fake_overview
+from tests.node.monitoring.named_events import named_events
 from tests.node.world import PEERS, World, a_world, three_peers
 
 NAMES = dict(zip(PEERS, ("node-1", "node-2", "node-3"), strict=True))
 
 
-class Directory:
+class Directory(FakeDirectory):
     def name_of(self, peer: PeerID) -> str:
         return NAMES[peer]
 
@@ -59,8 +59,8 @@ async def gathering(*, go_peers: bool = False):
         made = {}
         for peer, consensus in world.peers.items():
             host = world.swarm.host(peer)
-            events = Events()
-            monitor = RaftMonitor(events, NAMES.__getitem__, heartbeat_timeout_s=1.0)
+            events = named_events(NAMES)
+            monitor = RaftMonitor(events, heartbeat_timeout_s=1.0)
             nursery.start_soon(monitor.run, consensus.raft)
             overview = made[peer] = Overview(
                 consensus,
@@ -130,13 +130,13 @@ async def test_peer_outside_a_cluster_tells_whether_it_asks_to_be_added(
     autojump_clock, is_joining
 ) -> None:
     async with a_world() as world, world.peer(PEERS[0], None) as consensus:
-        events = Events()
+        events = named_events(NAMES)
         overview = Overview(
             consensus,
             Directory(),
             FakeTracker(),
             RpcClient(world.swarm.host(PEERS[0])),
-            raft_monitor=RaftMonitor(events, NAMES.__getitem__, heartbeat_timeout_s=1.0),
+            raft_monitor=RaftMonitor(events, heartbeat_timeout_s=1.0),
             events=events,
             has_ipfs=True,
             is_joining=lambda: is_joining,

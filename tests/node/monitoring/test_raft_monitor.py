@@ -10,12 +10,12 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.monitoring.events import Events
 from node.monitoring.raft_monitor import RaftMonitor
 from raft_over_libp2p.core.ready import Alarm
 from raft_over_libp2p.types import Configuration, ServerID
+from tests.node.monitoring.named_events import named_events
 from tests.node.world import PEERS, World, three_peers
 
 NAMES = dict(zip(PEERS, ("ann", "bob", "eve"), strict=True))
@@ -24,8 +24,8 @@ NAMES = dict(zip(PEERS, ("ann", "bob", "eve"), strict=True))
 @asynccontextmanager
 async def a_monitor(consensus: Consensus) -> AsyncIterator[Events]:
     """Run the monitor of ``consensus`` from now on."""
-    events = Events()
-    monitor = RaftMonitor(events, NAMES.__getitem__, heartbeat_timeout_s=1)
+    events = named_events(NAMES)
+    monitor = RaftMonitor(events, heartbeat_timeout_s=1)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(monitor.run, consensus.raft)
         await trio.sleep(0.1)
@@ -129,8 +129,8 @@ class RaftWithAlarm:
 
 
 async def test_faults_that_raft_finds_are_reported() -> None:
-    events = Events()
-    monitor = RaftMonitor(events, PeerID.__str__, heartbeat_timeout_s=1)
+    events = named_events(NAMES)
+    monitor = RaftMonitor(events, heartbeat_timeout_s=1)
 
     await monitor.run(RaftWithAlarm())  # type: ignore[arg-type]
 

@@ -34,7 +34,7 @@ class World:
 
     def __init__(self) -> None:
         self.consensus = FakeConsensus(raft=self)
-        self.watches = Watches(self.consensus, self)
+        self.watches = Watches(self.consensus, self, SimpleNamespace(with_names=str, unnamed=list))
         self.unfinished: dict[bytes, TrackerStatus] = {}
         self.applied_index = self.consensus.history().opened_index
         self.questions = 0

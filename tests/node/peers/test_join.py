@@ -288,7 +288,7 @@ async def test_removed_peer_reports_its_removal_and_its_return(autojump_clock) -
     events = Events()
     async with a_cluster_and_a_newcomer(told) as (world, joiner), trio.open_nursery() as nursery:
         await joiner.join()
-        monitor = RaftMonitor(events, str, heartbeat_timeout_s=1)
+        monitor = RaftMonitor(events, heartbeat_timeout_s=1)
         nursery.start_soon(monitor.run, world.peers[C].raft)
         await trio.sleep(1)
 

@@ -34,7 +34,7 @@ async def test_stream_has_events_and_comments_and_ends_with_the_watch(autojump_c
         watch.close()
 
     leader, comment, missed, removed, end = b"".join(sent).decode().split("\n\n")
-    assert 'event: leader_changed\ndata: {"peer_id":null}' == leader
+    assert 'event: leader_changed\ndata: {"peer_id":null,"name":""}' == leader
     assert (":", "") == (comment, end)
     assert missed.startswith('event: events_missed\ndata: {"reason":"a pin cannot be sent')
     assert 'event: pin_removed\ndata: {"cid":"東\\n\\nevent: forged"}' == removed

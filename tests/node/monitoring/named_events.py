@@ -1,0 +1,21 @@
+"""Events that know the names of all members."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from types import SimpleNamespace
+
+from keys.peer_id import PeerID
+from node.monitoring.events import Events
+
+
+def named_events(names: Mapping[PeerID, str]) -> Events:
+    def with_names(text: str) -> str:
+        for peer, name in names.items():
+            text = re.sub(f"(?<!/){peer}", name, text)
+        return text
+
+    events = Events()
+    events.names = SimpleNamespace(with_names=with_names)
+    return events
