@@ -1,0 +1,141 @@
+"""Reads content from the HTTP API, and goes on at the next daemon if one breaks off.
+
+Invariants:
+
+1. The caller gets one head, and each byte once. An answer that is short or has no sure end is an error.
+2. A daemon's answer counts as begun with its first new byte. Until then, ``Daemons`` tries the other
+   addresses. So each round delivers something or ends the read.
+3. A file goes on with a ``Range``. Any other answer is read again from its start, and its known part is
+   skipped only if it is the same.
+"""
+
+from __future__ import annotations
+
+import re
+import zlib
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from http import HTTPStatus
+from typing import Final
+
+from node.api.content_calls import ContentCalls
+from node.api.content_request import FILE, FOLDER, SYMLINK, ContentHead, ContentRequest
+from node.api.errors import Unavailable, Unsupported
+from node.client.answers import CONNECTION_ERRORS, Answer, reason
+from node.client.daemons import Call, Daemons
+
+_CAR_TYPE: Final = "application/vnd.ipld.car"
+
+
+class HTTPContent(ContentCalls):
+    """The primitive of ``ContentCalls`` for a client."""
+
+    _daemons: Daemons
+
+    async def _content(
+        self, request: ContentRequest, head_s: float, pause_s: float
+    ) -> AsyncGenerator[ContentHead | bytes, None]:
+        transfer, breach = _Transfer(request), None
+        query = {"format": request.format} if request.format else {}
+        while True:
+            call = Call(
+                "GET",
+                request.path.in_url,
+                query,
+                headers=transfer.headers(),
+                timeout_s=head_s,
+                pause_s=pause_s,
+            )
+            before_bytes = transfer.done_bytes
+            try:
+                async with aclosing(self._daemons.stream(call, transfer.read)) as items:
+                    async for item in items:
+                        yield item
+            except (Unavailable, Unsupported) as error:
+                if transfer.done_bytes > before_bytes:
+                    breach = error
+                elif breach is None:
+                    raise
+                else:
+                    raise Unavailable(f"{breach}. Then: {error}", status=error.status) from error
+            else:
+                return
+
+
+class _Transfer:
+    """The progress of one read across the answers of several daemons."""
+
+    def __init__(self, request: ContentRequest) -> None:
+        self._request = request
+        self._head: ContentHead | None = None
+        self._etag: str | None = None
+        self._checksum = 0
+        """Of the delivered bytes, unless the read can go on with a range."""
+        self.done_bytes = 0
+
+    def headers(self) -> dict[str, str]:
+        span = self._wanted()
+        return {} if span is None else {"Range": f"bytes={span.start}-{span.stop - 1}"}
+
+    def _is_file(self, head: ContentHead) -> bool:
+        return head.kind == FILE and not self._request.format
+
+    def _wanted(self) -> range | None:
+        span = self._request.span
+        if span is None and self._head is not None and self._is_file(self._head):
+            span = range(self._head.body_bytes or 0)
+        return None if span is None else span[self.done_bytes :]
+
+    async def read(self, answer: Answer) -> AsyncGenerator[ContentHead | bytes, None]:
+        """Yield what ``answer`` has beyond the earlier answers."""
+        head = self._checked_head(answer)
+        is_file = self._is_file(head)
+        position, checksum = self.done_bytes if is_file else 0, 0
+        try:
+            async for chunk in answer.chunks:
+                known = chunk[: self.done_bytes - position]
+                position, new = position + len(chunk), chunk[len(known) :]
+                checksum = zlib.crc32(known, checksum)
+                if known and position >= self.done_bytes and checksum != self._checksum:
+                    raise answer.broken(f"{answer.url} sends other bytes than the daemon before")
+                if head.body_bytes is not None and position > head.body_bytes:
+                    raise answer.broken(f"{answer.url} sends more bytes than it announced")
+                if new:
+                    if self._head is None:
+                        self._head, self._etag = head, answer.response.headers.get("ETag")
+                        yield head
+                    self.done_bytes = position
+                    self._checksum = 0 if is_file else zlib.crc32(new, self._checksum)
+                    yield new
+        except CONNECTION_ERRORS as error:
+            if position != head.body_bytes:
+                raise self._short(answer, reason(error)) from error
+        if position < max(self.done_bytes, head.body_bytes or 0):
+            raise self._short(answer, "the answer ends early")
+        if self._head is None:
+            yield head
+
+    def _short(self, answer: Answer, why: str) -> Exception:
+        return answer.broken(f"{answer.url} broke off after {self.done_bytes} bytes ({why})")
+
+    def _checked_head(self, answer: Answer) -> ContentHead:
+        """Return the head of the whole read, if ``answer`` fits the request and the earlier answers."""
+        headers, span = answer.response.headers, self._wanted()
+        kind, length = headers.get("X-Ipfs-Kind", ""), headers.get("Content-Length", "")
+        head = ContentHead(kind, int(length) if re.fullmatch("[0-9]{1,20}", length) else None)
+        is_car = self._request.format == "car" and _CAR_TYPE in headers.get("Content-Type", "")
+        if kind not in {FILE, FOLDER, SYMLINK} and not is_car:
+            raise answer.broken(f"{answer.url} is not the HTTP API of a cluster peer")
+        if span is None:
+            has_end = "chunked" in headers.get("Transfer-Encoding", "") and not self._is_file(head)
+            is_fit = answer.response.status_code == HTTPStatus.OK and (
+                has_end or head.body_bytes is not None
+            )
+        else:
+            head = ContentHead(kind, self.done_bytes + len(span))
+            sent = headers.get("Content-Range", "").partition("/")[0]
+            is_fit = self._is_file(head) and sent == f"bytes {span.start}-{span.stop - 1}"
+        is_same = self._head is None or (self._head, self._etag) == (head, headers.get("ETag"))
+        if not (is_fit and is_same):
+            raise answer.broken(f"{answer.url} does not send the bytes that were asked for")
+        return head
