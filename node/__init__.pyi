@@ -5,6 +5,7 @@ from .api.allocator import Candidate as Candidate
 from .api.blocking import BlockingCluster as BlockingCluster
 from .api.bulk import PinOutcome as PinOutcome
 from .api.cluster import Cluster as Cluster
+from .api.content_results import Entry as Entry
 from .api.errors import ClusterError as ClusterError
 from .api.errors import InvalidRequest as InvalidRequest
 from .api.errors import NotDone as NotDone

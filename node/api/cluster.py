@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from node.api.bulk import BulkCalls
 from node.api.calls import reading
+from node.api.content_calls import ContentCalls
 from node.api.errors import (
     ClusterError,
     InvalidRequest,
@@ -48,7 +49,7 @@ _LINEARIZABLE: Final = {"consistency": "linearizable"}
 logger = logging.getLogger(__name__)
 
 
-class Cluster(BulkCalls):
+class Cluster(BulkCalls, ContentCalls):
     """The pins and members of a cluster. CIDs and peer IDs are ``str``.
 
     A call raises :class:`NotDone` if it changed nothing, :class:`OutcomeUnknown` if the change may

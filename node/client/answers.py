@@ -127,7 +127,7 @@ class Answer:
         if status == HTTPStatus.BAD_REQUEST and go_refusal and body["message"] == go_refusal:
             return Unsupported("the daemon is a Go peer", status=status)
         if status == HTTPStatus.NOT_FOUND:
-            if path.startswith("/raft/") and (lack := _lack_of_route(body)):
+            if path.startswith(("/raft/", "/ipfs/")) and (lack := _lack_of_route(body)):
                 return Unsupported(f"the daemon is {lack}", status=status)
             if not is_of_peer:  # Another server's 404 does not tell that a pin is missing.
                 return Unavailable(body["message"], status=status)

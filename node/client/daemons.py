@@ -73,6 +73,7 @@ class Call:
     """The most that a daemon may wait for the leader, which is sent as ``?timeout=``."""
     go_refusal: str = ""
     """The message with which a Go daemon refuses the call, because it lacks the feature."""
+    headers: Mapping[str, str] = field(default_factory=dict)
     is_for_first: bool = False
     """Whether the call concerns one member. It then goes only to the first address that was given."""
 
@@ -229,6 +230,7 @@ class Daemons:
         if call.daemon_s:
             query["timeout"] = f"{max(min(call.daemon_s, share_s), _MIN_ATTEMPT_S):f}s"
         headers = self._headers | ({"Content-Type": call.content_type} if call.content_type else {})
+        headers |= call.headers
         path = socket_path(url)
         try:
             return httpx.Request(
