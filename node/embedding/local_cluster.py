@@ -26,6 +26,7 @@ from node.api.upload import Upload
 from node.consensus.interface import pinset_of
 from node.content.cluster_pins import NotPinned
 from node.content.pin_status import pin_status_of, pin_statuses
+from node.embedding.local_content import LocalContent
 from node.embedding.local_errors import as_cluster_error, limited
 from node.embedding.local_lists import LocalLists, needs_of
 from node.http.backend import Backend
@@ -49,7 +50,7 @@ METRICS_S: Final = 20.0
 _METRICS_POLL_S: Final = 0.1
 
 
-class LocalCluster(Cluster):
+class LocalCluster(LocalContent, Cluster):
     """The cluster as one member in this process sees it."""
 
     def __init__(self, backend: Backend, *, has_allocator: bool = False) -> None:
