@@ -233,6 +233,11 @@ class IPFSDaemon(IntegrityCommands):
         """Tell whether a pin or unpin of a CID goes on although it was cancelled. Kubo stops both."""
         return False
 
+    async def find_block(self, cid: bytes) -> bytes:
+        """Return the unchecked data of a block, which the daemon fetches if it must."""
+        query = {"arg": cid_text(cid)}
+        return await self._http.read("block/get", query, timeout_s=self._request_timeout_s)
+
     async def fetch_block(self, cid: bytes) -> None:
         """Wait until the daemon has the block ``cid``. The caller cancels this after ``pin_timeout_s``."""
         timeout_s = self.pin_timeout_s + self._request_timeout_s

@@ -12,15 +12,15 @@ So an error of an export only names a suspect. A block is faulty only if a read 
 
 from __future__ import annotations
 
-import hashlib
 import re
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import suppress
 from enum import StrEnum
 from typing import Final, NamedTuple
 
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.blocks import BlockCommands, codec_and_multihash, hash_of
+from node.ipfs import hashes
+from node.ipfs.blocks import BlockCommands
 from node.ipfs.car import MAX_BLOCK_BYTES, MAX_HEADER_BYTES
 from node.ipfs.commands import checked
 from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
@@ -30,12 +30,6 @@ ALTERED_ADVICE: Final = (
     "if that fails, too, remove the block (docs/healing.md)"
 )
 """For an upload that meets an altered block. Kubo overwrites no block."""
-_HASH_NAMES: Final[Mapping[int, str]] = {
-    0x11: "sha1", 0x12: "sha256", 0x13: "sha512",
-    0x14: "sha3_512", 0x15: "sha3_384", 0x16: "sha3_256", 0x17: "sha3_224",
-}  # fmt: skip
-"""By multihash code. The daemon computes the hashes of other functions."""
-_IDENTITY: Final = 0x00
 _SMALL_DAGS_BYTES: Final = 2 * 1024 * 1024
 """Of all exports in one :meth:`IntegrityCommands.whole_among`."""
 _WRONG_HASH: Final = "block in storage has different hash than requested"
@@ -142,15 +136,10 @@ class IntegrityCommands(BlockCommands):
     async def is_intact(self, cid: bytes, data: bytes) -> bool:
         """Tell whether ``data`` has the hash in ``cid``.
 
-        For an unusual hash function, the daemon stores ``data`` under its true hash, without a pin.
+        For an unknown hash function, the daemon stores ``data`` under its true hash, without a pin.
         """
-        code, digest_bytes = hash_of(cid)
-        multihash = codec_and_multihash(cid)[1]
-        expected = multihash[len(multihash) - digest_bytes :]
-        if code == _IDENTITY:
-            return data == expected
-        if name := _HASH_NAMES.get(code):
-            return hashlib.new(name, data).digest()[:digest_bytes] == expected
+        if hashes.can_check(cid):
+            return hashes.is_intact(cid, data)
         return await self.put_like(cid, data) == [cid]
 
     async def altered_blocks(self, *, drops: bool) -> AsyncGenerator[bytes]:

@@ -39,7 +39,9 @@ logger = logging.getLogger(__name__)
 _SERVED_AT_ONCE: Final = 8
 _FULL_REPLY_S: Final = 2.0
 """A reply ends with the block that is read after this time."""
-_CALL_S: Final = 15.0
+CALL_S: Final = 15.0
+READ_FAILED: Final = (CallNotSent, CallOutcomeUnknown, RemoteError, MalformedMessage)
+"""The errors of :meth:`BlockSources.read`."""
 
 
 def block_methods(ipfs: IPFSDaemon) -> dict[str, Method]:
@@ -52,13 +54,14 @@ def block_methods(ipfs: IPFSDaemon) -> dict[str, Method]:
             return encode_blocks(BlocksReply([False] * len(cids)))
         with trio.move_on_after(SERVED_S):
             async with places:
-                return encode_blocks(await _read(ipfs, cids))
+                return encode_blocks(await read_own(ipfs, cids))
         raise IPFSUnavailable("the IPFS daemon does not answer in time")
 
     return {} if ipfs.is_store and not ipfs.has_daemon else {str(READ_BLOCKS): serve}
 
 
-async def _read(ipfs: IPFSDaemon, cids: Sequence[bytes]) -> BlocksReply:
+async def read_own(ipfs: IPFSDaemon, cids: Sequence[bytes]) -> BlocksReply:
+    """Read the first of ``cids`` from ``ipfs``, and check their hashes. Raises ``IPFSUnavailable``."""
     blocks: list[bytes | bool] = []
     size_bytes, until = 0, trio.current_time() + _FULL_REPLY_S
     for cid in cids:
@@ -77,32 +80,42 @@ async def _read(ipfs: IPFSDaemon, cids: Sequence[bytes]) -> BlocksReply:
     return BlocksReply(blocks)
 
 
+def is_allocated(pin: Pin, member: PeerID) -> bool:
+    """Tell whether ``member`` is a holder of ``pin``."""
+    return pin.is_everywhere or member.multihash in (pin.allocations or ())
+
+
+def is_unable(error: Exception) -> bool:
+    """Tell whether ``error`` says that a member hands out no blocks at all."""
+    return isinstance(error, RemoteError) and error.error_type is ErrorType.SERVER
+
+
 class BlockSources:
     """The other members."""
 
     def __init__(
         self, own: PeerID, members: Callable[[], Sequence[PeerID]], rpc: RpcClient
     ) -> None:
-        self._own = own
+        self.own = own
         self._members = members
         self._rpc = rpc
 
     def in_order(self, pin: Pin | None) -> dict[PeerID, bool]:
         """Return the members, and whether each is a holder of ``pin``. The holders come first."""
         holds = {
-            member: bool(pin and (pin.is_everywhere or member.multihash in (pin.allocations or ())))
+            member: bool(pin and is_allocated(pin, member))
             for member in self._members()
-            if member != self._own
+            if member != self.own
         }
         return dict(sorted(holds.items(), key=lambda item: not item[1]))
 
     async def read(self, member: PeerID, cids: Sequence[bytes]) -> list[bytes | bool]:
-        """Return ``BlocksReply.blocks``. Raises the errors of ``RpcClient.call``, or ``MalformedMessage``."""
+        """Return ``BlocksReply.blocks``. Raises ``READ_FAILED``."""
         reply = await self._rpc.call(
             member,
             READ_BLOCKS,
             encode_blocks(BlocksRequest(list(cids[:MAX_READ_BLOCKS]))),
-            timeout_s=_CALL_S,
+            timeout_s=CALL_S,
             max_reply_bytes=MAX_BLOCKS_REPLY_BYTES,
         )
         return decode_blocks_reply(reply).blocks
@@ -135,10 +148,9 @@ class BlockSearch:
         while cids and self._sources:
             try:
                 answers = await self._sources.read(member, cids)
-            except (CallNotSent, CallOutcomeUnknown, RemoteError, MalformedMessage) as error:
+            except READ_FAILED as error:
                 logger.debug("%s hands out no blocks: %s", member, error)
-                is_unable = isinstance(error, RemoteError) and error.error_type is ErrorType.SERVER
-                (self.unable if is_unable else self.unsure).add(member)
+                (self.unable if is_unable(error) else self.unsure).add(member)
                 del self._members[member]
                 return
             blocks = []
