@@ -23,6 +23,7 @@ from node.content.intake import Intake
 from node.content.member_trackers import MemberTrackers
 from node.content.metric_store import TOPIC, MetricStore
 from node.content.own_allocator import OwnAllocator
+from node.content.reading import HeldBlocks
 from node.content.services import ContentServices
 from node.content.settling import settled_method
 from node.content.shortages import Shortages
@@ -126,10 +127,11 @@ class Member:
             consensus, ipfs, config.tracker, peername=peername, record=record
         )
         custody = None
+        sources = BlockSources(consensus.peer_id, consensus.peers, self.client)
         if isinstance(self._tracker, IPFSTracker):
             trackers = MemberTrackers(consensus.peer_id, self._tracker, self.client)
             self._tracker.rely_on(Holders(consensus, trackers))
-            self._tracker.heal_from(BlockSources(consensus.peer_id, consensus.peers, self.client))
+            self._tracker.heal_from(sources)
             custody = self._tracker.custody
         self._keeper = Keeper(consensus, custody, ipfs) if custody else None
         self._intake = Intake(consensus.peer_id, self.client, config.folder.draining)
@@ -220,6 +222,9 @@ class Member:
             custody=custody,
             intake=self._intake,
             ipfs=ipfs,
+            held_blocks=HeldBlocks(
+                consensus, ipfs, sources, self._pins.trackers, self._directory.name_of
+            ),
             monitor=self._monitor,
             overview=self._overview,
             watches=Watches(consensus, self._pins, self._directory),
@@ -316,6 +321,7 @@ class Member:
             nursery.start_soon(self._informer.run)
             nursery.start_soon(self._overview.run)
             nursery.start_soon(self.backend.history.run)
+            nursery.start_soon(self.backend.held_blocks.run)
             nursery.start_soon(self.backend.watches.run)
             nursery.start_soon(self._census.run)
             nursery.start_soon(self._space.run)

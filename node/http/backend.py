@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from node.content.duties import Duties
     from node.content.intake import Intake
     from node.content.metric_store import MetricStore
+    from node.content.reading import HeldBlocks
     from node.ipfs.daemon import IPFSDaemon
     from node.monitoring.overview import Overview
     from node.monitoring.watches import Watches
@@ -41,6 +42,7 @@ class Backend:
     """None if a program stores the content with its own tracker."""
     intake: Intake
     ipfs: IPFSDaemon
+    held_blocks: HeldBlocks
     monitor: MetricStore
     overview: Overview
     watches: Watches

@@ -585,6 +585,7 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
         "tracker": tracker,
         "custody": None,
         "intake": None,
+        "held_blocks": None,
         "scratch_folder": Path(tempfile.gettempdir()),
         "ipfs": FakeIPFS(),
         "monitor": FakeMonitor(),
