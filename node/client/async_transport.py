@@ -11,7 +11,8 @@ import anyio
 import httpx
 
 from node import limits
-from node.client.transport import Exchange, Pools
+from node.client.connections import Connections, Queue
+from node.client.transport import Exchange
 
 _T = TypeVar("_T")
 
@@ -20,27 +21,35 @@ class AsyncTransport:
     """A transport for the event loop in which it is first used."""
 
     def __init__(self, *, verify: ssl.SSLContext | bool) -> None:
-        self._pools = Pools(httpx.AsyncHTTPTransport, verify=verify)
+        self._connections = Connections(httpx.AsyncHTTPTransport, anyio.Semaphore, verify=verify)
+
+    async def take_place(self, queue: Queue, wait_s: float) -> Callable[[], None] | None:
+        places = self._connections.places(queue)
+        with anyio.move_on_after(wait_s):
+            await places.acquire()
+            return places.release
+        return None
 
     @asynccontextmanager
     async def send(self, request: httpx.Request, wait_s: float) -> AsyncIterator[Exchange]:
-        try:
-            # The timeouts in the request come first: they tell whether anything was sent.
-            with anyio.fail_after(wait_s + limits.CLIENT_SLACK_S):
-                response = await self._pools.of(request).handle_async_request(request)
-        except TimeoutError as error:
-            raise httpx.ReadTimeout("timed out") from error
-        chunks = response.aiter_raw()
-        try:
-            yield response, chunks
-        finally:
-            with anyio.move_on_after(limits.CLIENT_SLACK_S, shield=True):
-                await response.aclose()
-                # httpx nests async generators and does not close them, which trio reports. Reading
-                # from the closed connection ends them all.
-                with suppress(httpx.TransportError, httpx.StreamError, OSError):
-                    async for _ in chunks:
-                        pass
+        with self._connections.lend(request) as connection:
+            try:
+                # The timeouts in the request come first: they tell whether anything was sent.
+                with anyio.fail_after(wait_s + limits.CLIENT_SLACK_S):
+                    response = await connection.handle_async_request(request)
+            except TimeoutError as error:
+                raise httpx.ReadTimeout("timed out") from error
+            chunks = response.aiter_raw()
+            try:
+                yield response, chunks
+            finally:
+                with anyio.move_on_after(limits.CLIENT_SLACK_S, shield=True):
+                    await response.aclose()
+                    # httpx nests async generators and does not close them, which trio reports. Reading
+                    # from the closed connection ends them all.
+                    with suppress(httpx.TransportError, httpx.StreamError, OSError):
+                        async for _ in chunks:
+                            pass
 
     def now(self) -> float:
         return anyio.current_time()
@@ -52,5 +61,5 @@ class AsyncTransport:
         return await anyio.to_thread.run_sync(call, abandon_on_cancel=True)
 
     async def aclose(self) -> None:
-        for pool in self._pools.all():
-            await pool.aclose()
+        for connection in self._connections.all():
+            await connection.aclose()

@@ -13,6 +13,8 @@ The failover keeps these invariants:
    for the others. A call tries each daemon at most once, except as in 7.
 6. The next call begins with the daemon that answered, or with the one after a daemon that broke off.
 7. A read passes over a daemon that says that it is not in sync, and returns there if all others fail.
+8. A call first waits in the queue for its kind, which counts towards its time. If the time ends there,
+   the call is not done.
 """
 
 from __future__ import annotations
@@ -39,13 +41,15 @@ from node.api.errors import (
 )
 from node.client.addresses import socket_path
 from node.client.answers import CONNECTION_ERRORS, Answer, Unreachable, reason
-from node.client.transport import SOCKET_PATH, Transport
+from node.client.connections import SOCKET_PATH, Queue
+from node.client.transport import Transport
 
 if TYPE_CHECKING:
     from node.api.upload import Upload
 
 _T = TypeVar("_T")
 
+WATCH_PATH: Final = "/raft/watch"
 MARGIN_S: Final = 2.0
 """The client waits this much longer than the daemon, so that it receives the daemon's answer."""
 _DAEMON_SHARE: Final = 0.5
@@ -74,6 +78,16 @@ class Call:
     go_refusal: str = ""
     """The message with which a Go daemon refuses the call, because it lacks the feature."""
     headers: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def queue(self) -> Queue:
+        """The queue in which the call waits."""
+        if not isinstance(self.body, bytes | None):
+            return Queue.UPLOAD
+        if self.pause_s is not None:
+            return Queue.WATCH if self.path == WATCH_PATH else Queue.STREAM
+        return Queue.READ if self.method == "GET" else Queue.CHANGE
+
     is_for_first: bool = False
     """Whether the call concerns one member. It then goes only to the first address that was given."""
 
@@ -145,9 +159,26 @@ class Daemons:
         self, call: Call, read: Callable[[Answer], AsyncGenerator[_T, None]]
     ) -> AsyncGenerator[_T, None]:
         """Yield what ``read`` finds in the first successful answer."""
+        deadline = self.transport.now() + call.timeout_s
+        free_place = await self.transport.take_place(call.queue, call.timeout_s)
+        if free_place is None:
+            raise Unavailable(
+                f"nothing was sent: the call waited {call.timeout_s:g} s behind other calls of this "
+                "client. Raise timeout_s, or make fewer calls at once."
+            )
+        try:
+            async with aclosing(self._fail_over(call, read, deadline)) as items:
+                async for item in items:
+                    yield item
+        finally:
+            free_place()
+
+    async def _fail_over(
+        self, call: Call, read: Callable[[Answer], AsyncGenerator[_T, None]], deadline: float
+    ) -> AsyncGenerator[_T, None]:
         count = len(self.urls)
         order = [0] if call.is_for_first else [(self._first + n) % count for n in range(count)]
-        left_s, deadline = call.timeout_s, self.transport.now() + call.timeout_s
+        left_s = max(deadline - self.transport.now(), _MIN_ATTEMPT_S)
         failures: dict[str, ClusterError] = {}
         while order:
             index, has_yielded = order.pop(0), False

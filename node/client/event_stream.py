@@ -10,7 +10,7 @@ from node import limits
 from node.api.errors import OutcomeUnknown, Unavailable, Unsupported
 from node.api.events import Event, EventsMissed, event_from_json
 from node.client.answers import CONNECTION_ERRORS, Answer, reason
-from node.client.daemons import Call, Daemons
+from node.client.daemons import WATCH_PATH, Call, Daemons
 
 
 async def watch(daemons: Daemons, timeout_s: float) -> AsyncGenerator[Event, None]:
@@ -23,7 +23,7 @@ async def watch(daemons: Daemons, timeout_s: float) -> AsyncGenerator[Event, Non
     loss, deadline = "", clock.now() + timeout_s
     while True:
         left_s = max(deadline - clock.now(), limits.WATCH_RECONNECT_S)
-        call = Call("GET", "/raft/watch", timeout_s=left_s, pause_s=limits.WATCH_SILENCE_S)
+        call = Call("GET", WATCH_PATH, timeout_s=left_s, pause_s=limits.WATCH_SILENCE_S)
         has_begun = False
         try:
             async with aclosing(daemons.stream(call, _events)) as events:

@@ -2,48 +2,31 @@
 
 from __future__ import annotations
 
+import os
 import ssl
+import threading
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from functools import partial
-from typing import Final, Generic, Protocol, TypeAlias, TypeVar
+from typing import Protocol, TypeAlias, TypeVar
 
 import httpx
 
-from node import limits
+from node.client.connections import Connections, Queue, check_reader
 
 _T = TypeVar("_T")
-_PoolT = TypeVar("_PoolT", httpx.HTTPTransport, httpx.AsyncHTTPTransport)
 
 Exchange: TypeAlias = tuple[httpx.Response, AsyncIterator[bytes]]
 """The head of a response, and its body."""
-
-SOCKET_PATH: Final = "socket_path"
-"""The key in an httpx request's ``extensions`` that holds the path of its Unix socket, if any."""
-
-
-class Pools(Generic[_PoolT]):
-    """One connection pool for TCP, and one for each Unix socket. An httpx pool has a fixed socket path."""
-
-    def __init__(self, kind: type[_PoolT], *, verify: ssl.SSLContext | bool) -> None:
-        most = httpx.Limits(max_connections=limits.MAX_CLIENT_CONNECTIONS)
-        self._create: partial[_PoolT] = partial(kind, verify=verify, limits=most, trust_env=False)
-        self._pools: dict[str | None, _PoolT] = {None: self._create()}
-
-    def of(self, request: httpx.Request) -> _PoolT:
-        """Return the pool for ``request``. Several threads may call this at once."""
-        path = request.extensions.get(SOCKET_PATH)
-        return self._pools.get(path) or self._pools.setdefault(path, self._create(uds=path))
-
-    def all(self) -> list[_PoolT]:
-        return list(self._pools.values())
 
 
 class Transport(Protocol):
     """Connections, a clock and a place for blocking calls. It uses no proxy and follows no redirect."""
 
     def __init__(self, *, verify: ssl.SSLContext | bool) -> None: ...
+
+    async def take_place(self, queue: Queue, wait_s: float) -> Callable[[], None] | None:
+        """Wait for a place in ``queue``. Return the function that frees it, or None after ``wait_s``."""
 
     def send(self, request: httpx.Request, wait_s: float) -> AbstractAsyncContextManager[Exchange]:
         """Send ``request``, and yield the response. Its head must arrive within ``wait_s``."""
@@ -65,23 +48,35 @@ class BlockingTransport:
     """A transport whose coroutines block the thread instead of suspending."""
 
     def __init__(self, *, verify: ssl.SSLContext | bool) -> None:
-        self._pools = Pools(httpx.HTTPTransport, verify=verify)
+        self._connections = Connections(httpx.HTTPTransport, threading.Semaphore, verify=verify)
+
+    async def take_place(self, queue: Queue, wait_s: float) -> Callable[[], None] | None:
+        places, process_id = self._connections.places(queue), os.getpid()
+
+        def free() -> None:
+            if os.getpid() == process_id:  # In a child, the semaphore's lock may be held for ever.
+                places.release()
+
+        return free if places.acquire(timeout=min(wait_s, threading.TIMEOUT_MAX)) else None
 
     @asynccontextmanager
     async def send(self, request: httpx.Request, wait_s: float) -> AsyncIterator[Exchange]:  # noqa: ARG002
         """Only the timeouts in ``request`` apply, because nothing can interrupt the thread."""
-        response = self._pools.of(request).handle_request(request)
+        process_id = os.getpid()
 
-        async def read() -> AsyncGenerator[bytes, None]:
+        async def read(response: httpx.Response) -> AsyncGenerator[bytes, None]:
             for chunk in response.iter_raw():
                 yield chunk
+                check_reader(process_id)
 
-        chunks = read()
-        try:
-            yield response, chunks
-        finally:
-            await chunks.aclose()
-            response.close()
+        with self._connections.lend(request) as connection:
+            response = connection.handle_request(request)
+            chunks = read(response)
+            try:
+                yield response, chunks
+            finally:
+                await chunks.aclose()
+                response.close()  # In a child, this closes only the child's descriptor.
 
     def now(self) -> float:
         return time.monotonic()
@@ -93,8 +88,8 @@ class BlockingTransport:
         return call()
 
     async def aclose(self) -> None:
-        for pool in self._pools.all():
-            pool.close()
+        for connection in self._connections.all():
+            connection.close()
 
 
 def run_now(awaitable: Awaitable[_T]) -> _T:

@@ -51,6 +51,9 @@ class World:
     def __call__(self, *, verify: object) -> World:
         return self
 
+    async def take_place(self, queue: object, wait_s: float) -> Callable[[], None]:
+        return lambda: None
+
     @asynccontextmanager
     async def send(self, request: httpx.Request, wait_s: float):
         fault, timeouts = self.fault_of(request.url.host), request.extensions["timeout"]
