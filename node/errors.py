@@ -36,6 +36,10 @@ class ExitCode(IntEnum):
     """A write to the disk failed, in the daemon or in a command (``EX_IOERR``)."""
 
 
+def _blank(kind: type[Exception]) -> Exception:
+    return kind.__new__(kind)
+
+
 class NodeError(Exception):
     """Base class. The message is for an operator: what failed, why, and what to do."""
 
@@ -46,6 +50,10 @@ class NodeError(Exception):
         if exit_code is not None:
             self.exit_code = exit_code
         super().__init__(message)
+
+    def __reduce__(self) -> tuple[object, ...]:
+        """Copy the error without ``__init__``, whose arguments differ from ``args`` in subclasses."""
+        return _blank, (type(self),), {**vars(self), "args": self.args}
 
 
 class ConfigError(NodeError):

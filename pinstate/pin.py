@@ -8,10 +8,10 @@ from types import UnionType
 from typing import Any, Final
 
 from msgspec import Struct, structs
-from rpds import HashTrieMap
 
 from pinstate.cid import check_cid_bytes, check_multihash, cid_bytes, cid_text, decode_multibase
 from pinstate.deprecation import DataclassFields, warn_deprecated
+from pinstate.metadata import Metadata
 
 NANOSECONDS_PER_S: Final = 1_000_000_000
 ZERO_TIME_UNIX_S: Final = -62_135_596_800
@@ -78,15 +78,15 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
     """Peers that the user asked for. The state does not hold them."""
     expire_at: int | None = None
     metadata: Mapping[str, str] | None = None
-    """Converted to a :class:`rpds.HashTrieMap`, which is immutable and hashable."""
+    """Converted to a ``dict`` that is immutable and hashable."""
     pin_update: bytes | None = None
     """The CID of an older version. IPFS fetches only the difference."""
     origins: tuple[bytes, ...] | None = None
     """Multiaddrs of peers outside the cluster that have the content."""
 
     def __post_init__(self) -> None:
-        if self.metadata is not None and not isinstance(self.metadata, HashTrieMap):
-            structs.force_setattr(self, "metadata", HashTrieMap(self.metadata))
+        if self.metadata is not None and not isinstance(self.metadata, Metadata):
+            structs.force_setattr(self, "metadata", Metadata(self.metadata))
 
     @staticmethod
     def of(
@@ -147,6 +147,19 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
 
         return pin_to_json(self)
 
+    def __repr__(self) -> str:
+        """Show the fields that are set, with CIDs, peer IDs, multiaddrs and times as text."""
+        try:
+            texts = self.to_json()
+        except (ValueError, TypeError, AttributeError):  # The constructor checks no field.
+            texts = {}
+        shown = (
+            f"{name}={texts.get(name, value) if name in _SHOWN_AS_TEXT else value!r}"
+            for name, value in structs.asdict(self).items()
+            if value
+        )
+        return f"Pin({', '.join(shown)})"
+
     # -- deprecated forms
 
     __dataclass_fields__ = DataclassFields()
@@ -157,6 +170,10 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
         return self.replace(timestamp=timestamp)
 
 
+_SHOWN_AS_TEXT: Final = frozenset(
+    {"cid", "reference", "pin_update", "allocations", "user_allocations", "origins"}
+    | {"timestamp", "expire_at"}
+)
 _TYPE_OF_FIELD: Final[dict[str, type | UnionType]] = {
     "cid": bytes,
     "name": str,

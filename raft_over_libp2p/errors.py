@@ -63,8 +63,16 @@ REJOIN_ADVICE: Final = (
 """What to do about a damaged folder."""
 
 
+def _blank(kind: type[Exception]) -> Exception:
+    return kind.__new__(kind)
+
+
 class RaftError(Exception):
     """Base class of all errors of this package."""
+
+    def __reduce__(self) -> tuple[object, ...]:
+        """Copy the error without ``__init__``, whose arguments differ from ``args`` in subclasses."""
+        return _blank, (type(self),), {**vars(self), "args": self.args}
 
 
 class NotLeader(RaftError):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, cast
 
 import msgspec
 
@@ -13,29 +13,48 @@ from pinstate.pin import Pin
 from pinstate.pin_json import pin_from_json, pin_to_json
 
 
+class _Event:
+    __slots__ = ()
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the fields ``event`` and ``data`` of ``GET /raft/watch``, for :func:`json.dumps`."""
+        name, data = event_to_json(cast("Event", self))
+        return {"event": name, "data": data}
+
+
 @dataclass(frozen=True, slots=True)
-class PinAdded:
+class PinAdded(_Event):
     """A pin was committed. It may replace an earlier pin of its CID, for example with other holders."""
 
     pin: Pin
 
+    @property
+    def cid(self) -> str:
+        """The CID that the event is about."""
+        return self.pin.cid_text
+
 
 @dataclass(frozen=True, slots=True)
-class PinRemoved:
+class PinRemoved(_Event):
     """The removal of a pin was committed."""
 
     cid: str
 
 
 @dataclass(frozen=True, slots=True)
-class StatusChanged:
+class StatusChanged(_Event):
     """The members report a new status for a CID. A status that lasts only briefly may have no event."""
 
     status: PinStatus
 
+    @property
+    def cid(self) -> str:
+        """The CID that the event is about."""
+        return self.status.cid
+
 
 @dataclass(frozen=True, slots=True)
-class MembersChanged:
+class MembersChanged(_Event):
     """The cluster has these members now."""
 
     peer_ids: tuple[str, ...]
@@ -44,7 +63,7 @@ class MembersChanged:
 
 
 @dataclass(frozen=True, slots=True)
-class LeaderChanged:
+class LeaderChanged(_Event):
     """The watched peer knows a new leader, or None."""
 
     peer_id: str | None
@@ -53,7 +72,7 @@ class LeaderChanged:
 
 
 @dataclass(frozen=True, slots=True)
-class EventsMissed:
+class EventsMissed(_Event):
     """Events were lost. A program that keeps a copy of the pins must read them again."""
 
     reason: str

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias, cast
 
 from node.api.errors import InvalidRequest
@@ -62,10 +62,10 @@ def query_of(fields: PinFields) -> dict[str, str]:
 def checked_query(
     name: str,
     replication: int | tuple[int, int] | None,
-    holders: Sequence[object],
+    holders: Iterable[object] | None,
     metadata: Mapping[str, str] | None,
     expire_in_s: float | None,
-    origins: Sequence[object] = (),
+    origins: Iterable[object] | None = (),
 ) -> dict[str, str]:
     """Return the query for the arguments of ``pin`` or ``add``."""
     return query_of(checked_fields(name, replication, holders, metadata, expire_in_s, origins))
@@ -74,10 +74,10 @@ def checked_query(
 def checked_fields(
     name: str,
     replication: int | tuple[int, int] | None,
-    holders: Sequence[object],
+    holders: Iterable[object] | None,
     metadata: Mapping[str, str] | None,
     expire_in_s: float | None,
-    origins: Sequence[object],
+    origins: Iterable[object] | None,
 ) -> PinFields:
     """Return the fields of a pin for the arguments of a call.
 
@@ -124,8 +124,10 @@ def _factors(replication: object) -> tuple[int, int]:
     )
 
 
-def _items(argument: str, items: object) -> Sequence[object]:
-    if isinstance(items, str) or not isinstance(items, Sequence):
+def _items(argument: str, items: object) -> Iterable[object]:
+    if items is None:  # as in the fields of a pin
+        return ()
+    if isinstance(items, str | bytes) or not isinstance(items, Iterable):
         raise InvalidRequest(f"{argument} must be a list of str, not {type(items).__name__}")
     return items
 
@@ -199,7 +201,13 @@ def checked_peer_id(value: object) -> str:
 
 
 def checked_address(argument: str, value: object) -> str:
-    """Return ``value`` as text if it is text or a ``Multiaddr``."""
+    """Return ``value`` as text if it is text, a ``Multiaddr`` or an item of ``Pin.origins``."""
     from keys.peer_id import PeerMultiaddr
+    from pinstate.origins import origin_text
 
+    if isinstance(value, bytes):
+        try:
+            return origin_text(value)
+        except ValueError as error:
+            raise InvalidRequest(f"{argument}: {error}") from error
     return checked_text(argument, str(value) if isinstance(value, PeerMultiaddr) else value)

@@ -78,6 +78,8 @@ class Call:
     go_refusal: str = ""
     """The message with which a Go daemon refuses the call, because it lacks the feature."""
     headers: Mapping[str, str] = field(default_factory=dict)
+    is_for_first: bool = False
+    """Whether the call concerns one member. It then goes only to the first address that was given."""
 
     @property
     def queue(self) -> Queue:
@@ -87,9 +89,6 @@ class Call:
         if self.pause_s is not None:
             return Queue.WATCH if self.path == WATCH_PATH else Queue.STREAM
         return Queue.READ if self.method == "GET" else Queue.CHANGE
-
-    is_for_first: bool = False
-    """Whether the call concerns one member. It then goes only to the first address that was given."""
 
 
 class _NotInSync(Unavailable):

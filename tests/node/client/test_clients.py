@@ -194,7 +194,8 @@ def test_cancelled_list_frees_its_connection(daemon: FakeDaemon, backend: str, c
                     async for _ in pins:
                         scope.cancel()
                         await anyio.sleep_forever()
-            assert [] == client._daemons.transport._pools.all()[0]._pool.connections
+            [used] = client._daemons.transport._connections.all()
+            assert [] == used._pool.connections
 
     daemon.answers["GET /allocations"] = lambda _: Answer(endless())
     anyio.run(main, backend=backend)
