@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.fuzz import (
+    content_targets,
     endpoint_targets,
     key_targets,
     list_targets,
@@ -33,6 +34,7 @@ TARGETS: dict[str, Target] = {
         list_targets,
         monitoring_targets,
         swarm_targets,
+        content_targets,
         endpoint_targets,
         upload_targets,
     )

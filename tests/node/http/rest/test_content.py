@@ -1,0 +1,153 @@
+"""``GET /ipfs/...`` on a real socket, with blocks from memory."""
+
+from __future__ import annotations
+
+import random
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from typing import cast
+
+import httpx
+import pytest
+import trio
+import trio.testing
+
+from node.http import read_places
+from node.http.application import build_application
+from node.http.backend import Backend
+from node.http.errors import APIError
+from node.http.rest.content import ContentHandlers
+from node.http.server.server import APIServer
+from pinstate.cid import cid_text
+from tests.node.dags import MemoryBlocks
+from tests.node.fakes import api_config
+
+_PART_BYTES = 200_000
+_DATA = random.Random(1).randbytes(4 * _PART_BYTES)
+
+
+class _Site(MemoryBlocks):
+    def __init__(self, folder: Path) -> None:
+        super().__init__()
+        self._config = api_config(folder, listen_multiaddrs=("/ip4/127.0.0.1/tcp/0",))
+        self.parts = [self.put(_DATA[n:][:_PART_BYTES]) for n in range(0, len(_DATA), _PART_BYTES)]
+        self.big = self.file([(cid, _PART_BYTES) for cid in self.parts])
+        self.root = self.folder([(b"big", self.big), (b'.a\n"\xff', self.put(b"0123456789"))])
+
+    @asynccontextmanager
+    async def below(self, _root: bytes) -> AsyncIterator[MemoryBlocks]:
+        yield self
+
+    @asynccontextmanager
+    async def client(self) -> AsyncIterator[httpx.AsyncClient]:
+        handlers = ContentHandlers(cast("Backend", SimpleNamespace(held_blocks=self)))
+        server = APIServer.bind(self._config)
+        url = f"{server.urls[0]}/ipfs/{cid_text(self.root)}/"
+        async with trio.open_nursery() as nursery, httpx.AsyncClient(base_url=url) as client:
+            app = build_application(handlers.routes(), self._config)
+            await nursery.start(server.run, app, trio.Event())
+            yield client
+            nursery.cancel_scope.cancel()
+
+
+async def test_ranges_and_conditions_follow_rfc_9110(tmp_path: Path) -> None:
+    site, path, whole = _Site(tmp_path), ".a%0A%22%FF", b"0123456789"
+    etag = f'"{cid_text(site.put(whole))}"'
+    async with site.client() as client:
+        for headers, status, body in (
+            ({"range": "bytes=2-4"}, 206, b"234"),
+            ({"range": "bytes=8-"}, 206, b"89"),
+            ({"range": "bytes=-3"}, 206, b"789"),
+            ({"range": "bytes=9-99", "if-range": etag}, 206, b"9"),
+            ({"range": "bytes=9-", "if-range": '"old"'}, 200, whole),
+            ({"range": "bytes=4-2"}, 200, whole),
+            ({"range": "bytes=0-1,4-5"}, 200, whole),
+            ({"if-none-match": f'"old", W/{etag}'}, 304, b""),
+        ):
+            answer = await client.get(path, headers=headers)
+            assert (status, body) == (answer.status_code, answer.content)
+        beyond = await client.get(path, headers={"range": "bytes=10-"})
+        head = await client.head(path)
+    assert (beyond.status_code, beyond.headers["content-range"]) == (416, "bytes */10")
+    assert (head.headers["content-length"], head.headers["etag"]) == ("10", etag)
+    assert head.headers["content-type"] == "application/octet-stream"
+    assert head.headers["content-disposition"].startswith('attachment; filename="a___";')
+
+
+async def test_every_answer_has_the_security_headers(tmp_path: Path) -> None:
+    site = _Site(tmp_path)
+    del site.data[site.parts[0]]
+    statuses = {"": 200, "%2E%2E/a": 400, "?format=zip": 400, "..%2Fbig": 404, "big/a": 404}
+    async with site.client() as client:
+        for path, status in (statuses | {"big": 502}).items():
+            answer = await client.get(path)
+            assert status == answer.status_code
+            assert answer.headers["x-content-type-options"] == "nosniff"
+            assert answer.headers["content-security-policy"] == "sandbox"
+
+
+async def test_read_that_fails_after_its_last_byte_stays_incomplete(tmp_path: Path) -> None:
+    site = _Site(tmp_path)
+    site.root = site.file([(site.big, len(_DATA)), (site.put(b"more"), 0)])
+    async with site.client() as client:
+        with pytest.raises(httpx.RemoteProtocolError, match="without sending complete"):
+            await client.get("")
+
+
+async def test_failed_read_resets_a_connection_of_http_1_0(tmp_path: Path) -> None:
+    site = _Site(tmp_path)
+    del site.data[site.parts[-1]]
+    async with site.client() as client:
+        url = client.base_url
+        async with await trio.open_tcp_stream(url.host, url.port or 0) as stream:
+            await stream.send_all(b"GET %b?format=car HTTP/1.0\r\n\r\n" % url.raw_path)
+            with pytest.raises(trio.BrokenResourceError):
+                _ = [piece async for piece in stream]
+
+
+@pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
+async def test_curl_resumes_a_broken_download(tmp_path: Path) -> None:
+    site, target = _Site(tmp_path), tmp_path / "big"
+    lost = site.data.pop(site.parts[-1])
+    async with site.client() as client:
+        command = ["curl", "-sf", "--noproxy", "*", "-C-", f"-o{target}", f"{client.base_url}big"]
+        assert (await trio.run_process(command, check=False)).returncode == 18  # a partial file
+        assert 0 < target.stat().st_size < len(_DATA)
+        site.put(lost)
+        site.fetched.clear()
+        await trio.run_process(command)
+    assert target.read_bytes() == _DATA
+    assert site.parts[0] not in site.fetched
+
+
+@pytest.mark.parametrize("is_stalled", [False, True])
+async def test_waiting_read_displaces_only_a_stalled_one(
+    autojump_clock: trio.testing.MockClock, *, is_stalled: bool
+) -> None:
+    places, outcomes = read_places.ReadPlaces(), []
+
+    async def hold() -> None:
+        async with places.place(4):
+            if not is_stalled:
+                await trio.sleep(1000)
+            with places.sending():
+                await trio.sleep(1000)
+
+    async def wait() -> None:
+        try:
+            async with places.place(4):
+                outcomes.append(("served", autojump_clock.current_time() - began))
+        except APIError:
+            outcomes.append(("refused", autojump_clock.current_time() - began))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(hold)
+        await trio.sleep(100)
+        began = autojump_clock.current_time()
+        nursery.start_soon(wait)
+        nursery.start_soon(wait)  # It would take more than half of the connections.
+    last = ("served", 0) if is_stalled else ("refused", read_places.MAX_WAIT_S)
+    assert sorted(outcomes) == [("refused", 0), last]
