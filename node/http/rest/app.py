@@ -12,6 +12,7 @@ from node.http.rest.add import AddHandlers
 from node.http.rest.adopt import AdoptHandlers
 from node.http.rest.bulk import BulkHandlers
 from node.http.rest.check import CheckHandlers
+from node.http.rest.content import ContentHandlers
 from node.http.rest.health import HealthHandlers
 from node.http.rest.leftovers import LeftoverHandlers
 from node.http.rest.metrics import MetricsHandlers
@@ -35,6 +36,7 @@ def build_app(backend: Backend) -> Starlette:
         BulkHandlers(backend),
         PinStatusHandlers(backend),
         pins,  # After the others, because it has a route for all paths of pins.
+        ContentHandlers(backend),
         HealthHandlers(backend),
         MetricsHandlers(backend),
         RaftHandlers(backend),
