@@ -20,8 +20,8 @@ from node.api.store import AsyncContentStore, ContentStore, check_store
 from node.config import Folder, load_config
 from node.config.peer_multiaddr import split_peer_addresses
 from node.consensus import Consensus
-from node.embedding.local_cluster import LocalCluster
 from node.embedding.peer_folder import PeerArguments, open_folder
+from node.embedding.queued_cluster import QueuedCluster
 from node.embedding.running_peer import RunningPeer, run_peer
 from node.errors import FolderError
 from node.http.services import REST_API, bind_servers
@@ -36,7 +36,7 @@ JOIN_S: Final = 60.0
 """The default of ``join_timeout_s``."""
 
 
-class ClusterPeer(LocalCluster):
+class ClusterPeer(QueuedCluster):
     """A member that stores content and serves the other members. Create it with :meth:`open`."""
 
     @staticmethod

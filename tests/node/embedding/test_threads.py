@@ -100,6 +100,24 @@ def test_asyncio_store_runs_in_the_program_s_loop_and_is_cancelled_at_the_end(
     asyncio.run(main())
 
 
+@pytest.mark.slow
+def test_calls_of_an_asyncio_peer_queue_and_one_that_times_out_there_is_not_done(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.embedding.queued_cluster.CHANGES_AT_ONCE", 2)
+    cids = [cid(number) for number in range(200)]
+
+    async def main() -> None:
+        async with AsyncioClusterPeer.open(tmp_path, **local()) as peer:
+            calls = [*map(peer.pin, cids), peer.pin(cid("late"), timeout_s=1e-6)]
+            *pins, late = await asyncio.gather(*calls, return_exceptions=True)
+            assert cids == [pin.cid_text for pin in pins]
+            assert isinstance(late, Unavailable)
+            assert await peer.get(cid("late")) is None
+
+    asyncio.run(main())
+
+
 def test_error_of_the_start_is_raised_in_the_caller_s_thread(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="listen"), BlockingClusterPeer.open(tmp_path, listen="x"):
         pass

@@ -1,0 +1,85 @@
+"""Lets any number of concurrent calls wait their turn, so that they do not overload the member."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from typing import Final
+
+import trio
+
+from node.api.errors import Unavailable
+from node.api.results import PeerInfo, PinStatus, SearchPage
+from node.api.upload import Upload
+from node.embedding.local_cluster import LocalCluster
+from node.http.backend import Backend
+from pinstate.pin import Pin
+
+CHANGES_AT_ONCE: Final = 256
+"""Changes share their writes to the log, so many are faster than few."""
+READS_AT_ONCE: Final = 32
+UPLOADS_AT_ONCE: Final = 32
+
+
+class QueuedCluster(LocalCluster):
+    """Changes, reads and uploads each have a queue. Watches and lists wait in none."""
+
+    def __init__(self, backend: Backend, *, has_allocator: bool = False) -> None:
+        super().__init__(backend, has_allocator=has_allocator)
+        self._change_places = trio.Semaphore(CHANGES_AT_ONCE)
+        self._read_places = trio.Semaphore(READS_AT_ONCE)
+        self._upload_places = trio.Semaphore(UPLOADS_AT_ONCE)
+
+    async def _pin(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
+        async with self._turn(self._change_places, timeout_s) as left_s:
+            return await super()._pin(path, query, left_s)
+
+    async def _adopt(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
+        async with self._turn(self._upload_places, timeout_s) as left_s:
+            return await super()._adopt(path, query, left_s)
+
+    async def _unpin(self, path: str, timeout_s: float) -> Pin:
+        async with self._turn(self._change_places, timeout_s) as left_s:
+            return await super()._unpin(path, left_s)
+
+    async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
+        async with self._turn(self._upload_places, timeout_s) as left_s:
+            return await super()._add(query, body, left_s)
+
+    async def _get(self, cid: str, query: Mapping[str, str], timeout_s: float) -> Pin:
+        if "consistency" not in query:  # It waits for nothing.
+            return await super()._get(cid, query, timeout_s)
+        async with self._turn(self._read_places, timeout_s) as left_s:
+            return await super()._get(cid, query, left_s)
+
+    async def _search(self, query: Mapping[str, str], timeout_s: float) -> SearchPage:
+        async with self._turn(self._read_places, timeout_s) as left_s:
+            return await super()._search(query, left_s)
+
+    async def _status(self, cid: str, timeout_s: float) -> PinStatus:
+        async with self._turn(self._read_places, timeout_s) as left_s:
+            return await super()._status(cid, left_s)
+
+    async def _peers(self, timeout_s: float) -> list[PeerInfo]:
+        async with self._turn(self._read_places, timeout_s) as left_s:
+            return await super()._peers(left_s)
+
+    @asynccontextmanager
+    async def _turn(self, places: trio.Semaphore, timeout_s: float) -> AsyncIterator[float]:
+        """Hold one of ``places``, and yield what is left of ``timeout_s``."""
+        try:
+            places.acquire_nowait()
+        except trio.WouldBlock:
+            deadline = self._now() + timeout_s
+            with trio.move_on_at(deadline) as waiting:
+                await places.acquire()
+            if waiting.cancelled_caught:
+                raise Unavailable(
+                    f"nothing was done: the call waited {timeout_s:g} s behind other calls of this "
+                    "peer. Raise timeout_s, or make fewer calls at once."
+                ) from None
+            timeout_s = self._left_s(deadline)
+        try:
+            yield timeout_s
+        finally:
+            places.release()
