@@ -1,0 +1,88 @@
+"""Embedded peers read content without an HTTP API. The blocks come from memory."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from node import AsyncioClusterPeer, BlockingClusterPeer, ClusterPeer, NotFound, Unavailable
+from node.embedding import local_content
+from node.http.rest.content import ContentHandlers
+from pinstate import cid_text
+from tests.node.dags import MemoryBlocks
+from tests.node.embedding.peers import local
+
+_LARGE = b"0123456789abcdef" * 2**18
+
+
+class _Held(MemoryBlocks):
+    def __init__(self) -> None:
+        super().__init__()
+        self.stalls = False
+        large = self.doubled(_LARGE[: 2**18], 4)
+        entries = [(b"a %?#\xff", self.put(b"odd")), (b"large", large)]
+        self.root = cid_text(self.folder([*entries, (b"link", self.symlink(b"../up"))]))
+
+    async def get(self, cid: bytes) -> bytes:
+        if self.stalls:
+            await trio.sleep_forever()
+        return await super().get(cid)
+
+    @asynccontextmanager
+    async def below(self, _root: bytes):
+        yield self
+
+
+@pytest.fixture
+def held(monkeypatch: pytest.MonkeyPatch) -> _Held:
+    held = _Held()
+    handlers = ContentHandlers(SimpleNamespace(held_blocks=held))
+    monkeypatch.setattr(local_content, "ContentHandlers", lambda _backend: handlers)
+    return held
+
+
+@pytest.mark.slow
+def test_blocking_peer_lists_reads_and_downloads(held: _Held, tmp_path: Path) -> None:
+    with BlockingClusterPeer.open(tmp_path / "peer", **local()) as peer:
+        odd, large, link = peer.ls(held.root)
+        assert (b"odd", len(_LARGE), "../up") == (peer.read(odd), large.size_bytes, link.target)
+        with peer.open_file(large) as file:
+            assert b"5678" == (file.seek(2**20 + 5) and file.read(4))
+        saved = peer.download(held.root, tmp_path / "tree")
+        assert _LARGE == (saved / "large").read_bytes()
+        assert Path("../up") == peer.download(link, tmp_path / "link").readlink()
+        with pytest.raises(NotFound):
+            peer.read(f"{held.root}/missing")
+        held.stalls = True
+        with pytest.raises(Unavailable, match="no progress"):
+            peer.read(large, timeout_s=0.01)
+
+
+@pytest.mark.slow
+def test_file_of_an_asyncio_peer_is_read_in_a_worker_thread(held: _Held, tmp_path: Path) -> None:
+    async def main() -> bytes:
+        async with AsyncioClusterPeer.open(tmp_path, **local()) as peer:
+            with await peer.open_file(f"{held.root}/large") as file:
+                return await asyncio.to_thread(file.read)
+
+    assert _LARGE == asyncio.run(main())
+
+
+@pytest.mark.slow
+async def test_cancelled_download_leaves_nothing(held: _Held, tmp_path: Path) -> None:
+    (out := tmp_path / "out").mkdir()
+    async with ClusterPeer.open(tmp_path / "peer", **local()) as peer:
+        with trio.CancelScope() as scope:
+            await peer.download(
+                held.root, out / "tree", progress=lambda done, _: done > 2**21 and scope.cancel()
+            )
+        assert scope.cancelled_caught
+        assert not (out / "tree").exists()
+        with trio.fail_after(30):
+            while any(out.iterdir()):  # noqa: ASYNC110 - a thread removes the hidden folder
+                await trio.sleep(0.01)
