@@ -15,7 +15,6 @@ import pytest
 
 from node import BlockingClusterPeer, StatusChanged
 from tests.examples.test_documents import PAGES, blocks, run, save
-from tests.interop.go_build import build_ipfs
 from tests.interop_cluster.cluster import ADDRESS, PATIENCE_S, Cluster, open_cluster, running_kubo
 
 pytestmark = pytest.mark.ipfs_cluster
@@ -39,13 +38,11 @@ def secret_of(cluster: Cluster) -> str:
 @contextmanager
 def archive_service(cluster: Cluster, folder: Path) -> Iterator[httpx.Client]:
     go = cluster.members[0]
-    (folder / "ipfs").symlink_to(build_ipfs())
     environment = os.environ | {
         "JOIN": go.daemon.multiaddr,
         "CLUSTER_SECRET": secret_of(cluster),
         "LISTEN": _ANY_PORT,
-        "IPFS_PATH": str(go.kubo.folder),
-        "PATH": f"{folder}{os.pathsep}{os.environ['PATH']}",
+        "IPFS": go.kubo.api_multiaddr,
     }
     with socket.create_server(("127.0.0.1", 0)) as listener:
         url, number = f"http://127.0.0.1:{listener.getsockname()[1]}", listener.fileno()
