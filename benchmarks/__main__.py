@@ -11,6 +11,7 @@ from benchmarks.parts import (
     http,
     large_pinset,
     raft,
+    read,
     scrub,
     until_held,
     verify,
@@ -18,7 +19,10 @@ from benchmarks.parts import (
 )
 from benchmarks.runner import run
 
-_MODULES = (until_held, large_pinset, verify, scrub, raft, http, failover, catch_up, growth, wide)
+_MODULES = (
+    *(until_held, large_pinset, verify, scrub, read),
+    *(raft, http, failover, catch_up, growth, wide),
+)
 PARTS = [*(module.PART for module in _MODULES), large_pinset.TENFOLD]
 
 if __name__ == "__main__":

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+import signal
 from base64 import b32encode
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from secrets import token_hex
@@ -24,6 +25,7 @@ from tests.interop.kubo import Kubo
 from tests.node.fake_ipfs import CONFIG
 from tests.node.tracker.test_healer import Holder, holder
 from tests.node.tracker_rig import pin
+from tests.system.daemons import made_peers
 
 pytestmark = pytest.mark.go
 
@@ -157,3 +159,39 @@ async def test_changed_file_of_the_filestore_needs_another_holder(kubos, tmp_pat
             assert (await peer.verify(parse_cid(root))).reason.startswith(UNHEALABLE)
         file.write_text("kept in a file")
         assert Finding.HEALED == (await peer.verify(parse_cid(root))).finding
+
+
+def test_member_without_kubo_reads_past_altered_block_and_killed_holder(kubos, tmp_path) -> None:
+    text = token_hex(20_000_000)  # More than the read-ahead and the sockets hold.
+    root = add(kubos, text)
+    leaf = file_of(kubos[0], kubos[0].run("refs", root).split()[2])
+    good = leaf.read_bytes()
+    with made_peers(tmp_path, 3, ipfs=(*(kubo.api_multiaddr for kubo in kubos), "")) as daemons:
+        for daemon in daemons:
+            daemon.start()
+        first, _, reader = daemons
+        for daemon in daemons:
+            daemon.wait_until(lambda status: status["leader"])
+        with first.http() as at_first, reader.http() as http:
+
+            def is_pinned(_status: object) -> bool:
+                [info] = at_first.get(f"/pins/{root}?local=true").json()["peer_map"].values()
+                return info["status"] == "pinned"
+
+            at_first.post(f"/pins/{root}?replication-min=-1&replication-max=-1").raise_for_status()
+            first.wait_until(is_pinned)
+            leaf.write_bytes(good[:99] + b"!" + good[100:])
+            assert text.encode() == http.get(f"/ipfs/{root}", timeout=60).content
+            first.wait_until(lambda _: file_bytes(leaf) == good)
+
+            with http.stream("GET", f"/ipfs/{root}", timeout=60) as response:
+                pieces = response.iter_bytes()
+                start = next(pieces)
+                first.stop(signal.SIGKILL)
+                assert text.encode() == start + b"".join(pieces)
+
+
+def file_bytes(path: Path) -> bytes:
+    with suppress(FileNotFoundError):
+        return path.read_bytes()
+    return b""
