@@ -2,20 +2,28 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, suppress
 from queue import SimpleQueue
-from typing import ParamSpec, TypeVar
+from typing import ParamSpec, TypeVar, cast
 
 import trio
 
 from node.api.blocking import BlockingCluster
 from node.api.cluster import Cluster
+from node.api.upload import Upload
 from node.client.transport import iterate_now, run_now
 from node.embedding.cluster_peer import ClusterPeer
-from node.embedding.peer_thread import PeerHandle, PeerThread, ThreadedCluster, describe_like
+from node.embedding.peer_thread import (
+    PeerHandle,
+    PeersOwn,
+    PeerThread,
+    ThreadedCluster,
+    describe_like,
+)
 from raft_over_libp2p.threaded.server_thread import Inbox, ServerThread
 
 P = ParamSpec("P")
@@ -73,6 +81,16 @@ class _BlockedCluster(ThreadedCluster):
 
     def _bridge(self) -> _ThreadBridge:
         return _ThreadBridge(self._thread)
+
+    async def _upload_of(self, content: object, deadline: float, *, has_hidden: bool) -> Upload:
+        """Let the peer's worker threads read a path, so that a stalled pipe ends with the time limit."""
+        if not isinstance(content, os.PathLike):
+            return await super()._upload_of(content, deadline, has_hidden=has_hidden)
+        left_s = deadline - self._now()
+        body = await self._in_peer(
+            lambda peer: peer._upload_of(content, peer._now() + left_s, has_hidden=has_hidden)  # noqa: SLF001
+        )
+        return cast("Upload", PeersOwn(body))
 
     def _now(self) -> float:
         return time.monotonic()

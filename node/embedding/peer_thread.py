@@ -47,6 +47,13 @@ class Bridge(Protocol):
         """Run ``call`` in the caller's loop or thread. The peer awaits this."""
 
 
+@dataclass(frozen=True, slots=True)
+class PeersOwn:
+    """Marks an argument of a primitive that the peer has created, and may iterate in its own thread."""
+
+    value: object
+
+
 class PeerHandle:
     """The attributes of a ``ClusterPeer`` that any thread can read."""
 
@@ -110,6 +117,8 @@ def _bound(
     """Return a function that calls the primitive ``name`` of a peer."""
 
     def passed(value: object) -> object:
+        if isinstance(value, PeersOwn):
+            return value.value
         return _CallersItems(value, bridge) if isinstance(value, AsyncIterable) else value
 
     args, kwargs = tuple(map(passed, args)), {key: passed(each) for key, each in kwargs.items()}
@@ -129,6 +138,11 @@ class ThreadedCluster(_Forwarding):
     @abstractmethod
     def _bridge(self) -> Bridge:
         """Return a bridge for the current loop or thread."""
+
+    async def _in_peer(self, call: Callable[[ClusterPeer], Awaitable[T]]) -> T:
+        check_process(self._thread.process_id)
+        with _thread_errors():
+            return await self._bridge().in_peer(call)
 
     async def _watch(self) -> AsyncGenerator[Event, None]:
         with reading():

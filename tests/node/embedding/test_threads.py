@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import os
+import threading
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, closing
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -18,8 +22,10 @@ from node import (
     ConfigError,
 )
 from node.api.cluster import Cluster
-from node.api.errors import NotFound, Unavailable
+from node.api.errors import NotDone, NotFound, Unavailable
 from node.api.events import PinAdded
+from node.api.upload import Upload
+from node.embedding.local_errors import limited
 from tests.node.embedding.peers import SetStore, cid, local
 
 
@@ -116,6 +122,34 @@ def test_calls_of_an_asyncio_peer_queue_and_one_that_times_out_there_is_not_done
             assert await peer.get(cid("late")) is None
 
     asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_blocking_peer_reads_an_iterator_in_the_caller_s_thread_and_gives_up_on_a_stalled_pipe(
+    tmp_path: Path,
+) -> None:
+    threads = set()
+
+    def chunks() -> Iterator[bytes]:
+        threads.add(threading.current_thread())
+        yield b"content"
+
+    async def read_body(self: object, query: object, body: Upload, timeout_s: float) -> str:
+        with limited(timeout_s):
+            raise NotFound(str(b"content" in b"".join([piece async for piece in body])))
+
+    os.mkfifo(pipe := tmp_path / "pipe")
+    writer = os.open(pipe, os.O_RDWR)
+    with (
+        BlockingClusterPeer.open(tmp_path / "peer", **local()) as peer,
+        patch.object(ClusterPeer, "_add", read_body),
+    ):
+        with pytest.raises(NotFound, match="True"):
+            peer.add(chunks())
+        assert {threading.current_thread()} == threads
+        with pytest.raises(NotDone):
+            peer.add(pipe, timeout_s=0.5)
+    os.close(writer)
 
 
 def test_error_of_the_start_is_raised_in_the_caller_s_thread(tmp_path: Path) -> None:
