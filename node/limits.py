@@ -76,8 +76,6 @@ CLUSTER_CALL_S: Final = 60.0
 """The default ``timeout_s`` of a call of a client or an embedded peer."""
 CLUSTER_WAIT_S: Final = 600.0
 """The default ``timeout_s`` of such a call if it uploads content or waits for the holders."""
-MAX_CLIENT_CONNECTIONS: Final = 100
-"""Of one client. A further call waits for a free connection as long as it would for a new one."""
 MAX_CLIENT_ANSWER_BYTES: Final = 512 * KIB * KIB
 """One JSON value from a daemon. The answer to an upload has about 300 bytes for each file."""
 MAX_CLIENT_ITEM_BYTES: Final = 4 * KIB * KIB

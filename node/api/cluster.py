@@ -5,7 +5,14 @@ from __future__ import annotations
 import logging
 import os
 from abc import abstractmethod
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Iterator,
+    Mapping,
+)
 from contextlib import aclosing, contextmanager
 from datetime import date
 from functools import partial
@@ -25,6 +32,8 @@ from node.api.errors import (
 )
 from node.api.events import Event
 from node.api.pin_query import (
+    CIDLike,
+    MemberLike,
     checked_address,
     checked_cid,
     checked_path,
@@ -40,7 +49,7 @@ from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import Pin, PinMode, PinType
 
 if TYPE_CHECKING:
-    from keys.peer_id import PeerLike, PeerMultiaddr
+    from keys.peer_id import PeerMultiaddr
 
 _T = TypeVar("_T")
 
@@ -62,15 +71,15 @@ class Cluster(BulkCalls, ContentCalls):
 
     async def pin(
         self,
-        cid: str,
+        cid: CIDLike,
         *,
         name: str = "",
         replication: int | tuple[int, int] | None = None,
-        holders: Sequence[PeerLike] = (),
+        holders: Iterable[MemberLike] | None = (),
         metadata: Mapping[str, str] | None = None,
         expire_in_s: float | None = None,
         mode: PinMode = PinMode.RECURSIVE,
-        origins: Sequence[str | PeerMultiaddr] = (),
+        origins: Iterable[str | bytes | PeerMultiaddr] | None = (),
         adopt: bool = False,
         wait: bool = False,
         timeout_s: float | None = None,
@@ -120,7 +129,7 @@ class Cluster(BulkCalls, ContentCalls):
         *,
         name: str = "",
         replication: int | tuple[int, int] | None = None,
-        holders: Sequence[PeerLike] = (),
+        holders: Iterable[MemberLike] | None = (),
         metadata: Mapping[str, str] | None = None,
         expire_in_s: float | None = None,
         cid_version: int = 0,
@@ -158,7 +167,9 @@ class Cluster(BulkCalls, ContentCalls):
             await self._wait_until_pinned(pin, deadline)
         return pin
 
-    async def unpin(self, cid: str, *, wait: bool = False, timeout_s: float | None = None) -> Pin:
+    async def unpin(
+        self, cid: CIDLike, *, wait: bool = False, timeout_s: float | None = None
+    ) -> Pin:
         """Remove the pin of a CID or IPFS path, and return it.
 
         With ``wait``, return only when each member reports that it no longer holds the content.
@@ -182,7 +193,7 @@ class Cluster(BulkCalls, ContentCalls):
         return pin
 
     async def get(
-        self, cid: str, *, local: bool = False, timeout_s: float | None = None
+        self, cid: CIDLike, *, local: bool = False, timeout_s: float | None = None
     ) -> Pin | None:
         """Return the pin of a CID, or None if the pinset has none.
 
@@ -223,7 +234,7 @@ class Cluster(BulkCalls, ContentCalls):
         name_prefix: str | None = None,
         ignore_case: bool = False,
         metadata: Mapping[str, str] | None = None,
-        holder: PeerLike | None = None,
+        holder: MemberLike | None = None,
         since: date | str | None = None,
         before: date | str | None = None,
         limit: int = DEFAULT_HITS,
@@ -269,7 +280,7 @@ class Cluster(BulkCalls, ContentCalls):
         with reading():
             return await self._read(self._search, query, self._call_s(timeout_s), is_local=local)
 
-    async def status(self, cid: str, *, timeout_s: float | None = None) -> PinStatus:
+    async def status(self, cid: CIDLike, *, timeout_s: float | None = None) -> PinStatus:
         """Ask the members what they do about a CID. It is ``unpinned`` if the pinset lacks it.
 
         Raises:
@@ -291,7 +302,7 @@ class Cluster(BulkCalls, ContentCalls):
         with reading():
             return await self._peers(self._call_s(timeout_s))
 
-    async def add_peer(self, address: PeerLike, *, timeout_s: float | None = None) -> PeerInfo:
+    async def add_peer(self, address: MemberLike, *, timeout_s: float | None = None) -> PeerInfo:
         """Add a running peer that waits for a cluster, and return when it is a voter.
 
         ``address`` is a multiaddr that ends in the peer ID, or the ID of a peer whose address the
@@ -306,7 +317,7 @@ class Cluster(BulkCalls, ContentCalls):
         text = checked_peer_id(address) if is_id else checked_address("address", address)
         return await self._add_peer(text, self._call_s(timeout_s))
 
-    async def remove_peer(self, peer_id: PeerLike, *, timeout_s: float | None = None) -> None:
+    async def remove_peer(self, peer_id: MemberLike, *, timeout_s: float | None = None) -> None:
         """Remove a member, whether it runs or not. Content that only this member stores may be lost.
 
         Raises:
@@ -317,7 +328,7 @@ class Cluster(BulkCalls, ContentCalls):
         """
         await self._remove_peer(checked_peer_id(peer_id), self._call_s(timeout_s))
 
-    async def promote_peer(self, peer_id: PeerLike, *, timeout_s: float | None = None) -> None:
+    async def promote_peer(self, peer_id: MemberLike, *, timeout_s: float | None = None) -> None:
         """Make a member a voter, once it has caught up.
 
         Raises:
@@ -328,7 +339,7 @@ class Cluster(BulkCalls, ContentCalls):
         """
         await self._set_vote(checked_peer_id(peer_id), self._call_s(timeout_s), is_voter=True)
 
-    async def demote_peer(self, peer_id: PeerLike, *, timeout_s: float | None = None) -> None:
+    async def demote_peer(self, peer_id: MemberLike, *, timeout_s: float | None = None) -> None:
         """Make a running member a non-voter. It still stores content and accepts writes.
 
         Raises:
@@ -340,7 +351,7 @@ class Cluster(BulkCalls, ContentCalls):
         await self._set_vote(checked_peer_id(peer_id), self._call_s(timeout_s), is_voter=False)
 
     async def transfer_leadership(
-        self, peer_id: PeerLike | None = None, *, timeout_s: float | None = None
+        self, peer_id: MemberLike | None = None, *, timeout_s: float | None = None
     ) -> str:
         """Make a member the leader, by default the voter with the longest log. Return its peer ID.
 
