@@ -79,3 +79,14 @@ async def test_received_data_is_returned_in_pieces_of_at_most_the_requested_size
     stream = HTTPStream(Received())  # type: ignore[arg-type]
 
     assert [b"abc", b"de", b"abcde"] == [await stream.receive_some(size) for size in (3, 3, None)]
+
+
+async def test_incomplete_response_without_a_length_resets_the_stream(tmp_path: Path) -> None:
+    async def app(_scope: Scope, _receive: Receive, send: Send) -> None:
+        await send({"type": "http.response.start", "status": 200})
+        await send({"type": "http.response.body", "body": b"half", "more_body": True})
+
+    async with _opened(app, tmp_path) as (stream, _):
+        await stream.send_all(b"GET / HTTP/1.0\r\n\r\n")
+        with pytest.raises(trio.BrokenResourceError):
+            b"".join([piece async for piece in stream])
