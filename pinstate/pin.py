@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from enum import IntEnum
 from types import UnionType
 from typing import Any, Final
 
@@ -12,38 +11,16 @@ from msgspec import Struct, structs
 from pinstate.cid import check_cid_bytes, check_multihash, cid_bytes, cid_text, decode_multibase
 from pinstate.deprecation import DataclassFields, warn_deprecated
 from pinstate.metadata import Metadata
-
-NANOSECONDS_PER_S: Final = 1_000_000_000
-ZERO_TIME_UNIX_S: Final = -62_135_596_800
-"""0001-01-01T00:00:00Z, Go's zero ``time.Time``. A pin has None for it."""
-LAST_TIME_UNIX_S: Final = 253_402_300_799
-"""9999-12-31T23:59:59Z, the last second that RFC 3339 can express in UTC."""
-
-
-class PinType(IntEnum):
-    """The kind of a pin. The numbers are those on the wire, one bit each."""
-
-    BAD = 1
-    DATA = 2
-    META = 4
-    CLUSTER_DAG = 8
-    SHARD = 16
-
-
-class PinMode(IntEnum):
-    """Whether a pin covers only its root block, or everything below it too."""
-
-    RECURSIVE = 0
-    DIRECT = 1
-
+from pinstate.pin_fields import LAST_TIME_UNIX_S as LAST_TIME_UNIX_S  # noqa: PLC0414 - a released name
+from pinstate.pin_fields import NANOSECONDS_PER_S as NANOSECONDS_PER_S  # noqa: PLC0414 - a released name
+from pinstate.pin_fields import ZERO_TIME_UNIX_S as ZERO_TIME_UNIX_S  # noqa: PLC0414 - a released name
+from pinstate.pin_fields import PinMode as PinMode  # noqa: PLC0414 - a released name
+from pinstate.pin_fields import PinType as PinType  # noqa: PLC0414 - a released name
+from pinstate.pin_fields import json_of_pin
+from pinstate.pin_fields import valid_text as valid_text  # noqa: PLC0414 - a released name
 
 DEPTH_OF_MODE: Final = {PinMode.RECURSIVE: -1, PinMode.DIRECT: 0}
 """``Pin.max_depth`` of each mode."""
-
-
-def valid_text(text: str) -> str:
-    """Replace the bytes in a pin's text that are not UTF-8 by U+FFFD, as Go's JSON encoder does."""
-    return text.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
 
 
 class Pin(Struct, frozen=True, kw_only=True, gc=False):
@@ -143,9 +120,7 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
 
     def to_json(self) -> dict[str, Any]:
         """Return the pin for :func:`json.dumps`, in the form of IPFS Cluster's REST API."""
-        from pinstate.pin_json import pin_to_json
-
-        return pin_to_json(self)
+        return json_of_pin(self)
 
     def __repr__(self) -> str:
         """Show the fields that are set, with CIDs, peer IDs, multiaddrs and times as text."""

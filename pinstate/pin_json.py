@@ -8,41 +8,28 @@ Source: the ``json`` tags of ``api.Pin`` in IPFS Cluster's ``api/types.go``.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from datetime import UTC, datetime, timedelta
-from functools import lru_cache
+from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime
 from itertools import islice
 from typing import Final
 
-from pinstate.cid import cid_text, parse_cid
+from pinstate.cid import parse_cid
 from pinstate.errors import MalformedPin
 from pinstate.limits import MAX_DIAGNOSTIC_CHARS, MAX_LIST_ITEMS
-from pinstate.origins import origin_text, parse_origin
+from pinstate.origins import parse_origin
 from pinstate.peer_ids import parse_peer
 from pinstate.peer_ids import peer_text as peer_text  # noqa: PLC0414 - a released name
 from pinstate.pin import (
-    LAST_TIME_UNIX_S,
     NANOSECONDS_PER_S,
     ZERO_TIME_UNIX_S,
     Pin,
-    PinMode,
-    PinType,
-    valid_text,
 )
+from pinstate.pin_fields import MODE_NAMES, ZERO_TIME, json_of_pin
+from pinstate.pin_fields import TYPE_NAMES as TYPE_NAMES  # noqa: PLC0414 - a released name
+from pinstate.pin_fields import time_text as time_text  # noqa: PLC0414 - a released name
 
-TYPE_NAMES: Final[dict[int, str]] = {
-    PinType.DATA: "pin",
-    PinType.META: "meta-pin",
-    PinType.CLUSTER_DAG: "clusterdag-pin",
-    PinType.SHARD: "shard-pin",
-    PinType.DATA | PinType.META | PinType.CLUSTER_DAG | PinType.SHARD: "all",
-    PinType.BAD: "bad-type",
-}
 _TYPES: Final[dict[object, int]] = {name: number for number, name in TYPE_NAMES.items()}
-_MODE_NAMES: Final[dict[int, str]] = {PinMode.RECURSIVE: "recursive", PinMode.DIRECT: "direct"}
-_MODES: Final[dict[object, int]] = {name: mode for mode, name in _MODE_NAMES.items()}
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_ZERO_TIME: Final = "0001-01-01T00:00:00Z"
+_MODES: Final[dict[object, int]] = {name: mode for mode, name in MODE_NAMES.items()}
 _TIME: Final = re.compile(
     r"(\d{4}-\d\d-\d\d)[Tt](\d\d:\d\d:\d\d)(?:[.,](\d{1,9})\d*)?([Zz]|[+-]\d\d:\d\d)\Z", re.ASCII
 )
@@ -55,24 +42,7 @@ def pin_to_json(pin: Pin) -> dict[str, object]:
         ValueError: an origin is not a multiaddr.
 
     """
-    return {
-        "replication_factor_min": pin.replication_factor_min,
-        "replication_factor_max": pin.replication_factor_max,
-        "name": valid_text(pin.name),
-        "mode": _MODE_NAMES.get(pin.mode, "recursive"),
-        "shard_size": pin.shard_size,
-        "user_allocations": _texts(pin.user_allocations, peer_text),
-        "expire_at": time_text(pin.expire_at),
-        "metadata": _metadata_object(pin.metadata),
-        "pin_update": _cid_text(pin.pin_update),
-        "origins": _texts(pin.origins, origin_text),
-        "cid": _cid_text(pin.cid),
-        "type": TYPE_NAMES.get(pin.type, "bad-type"),
-        "allocations": _texts(pin.allocations, peer_text),
-        "max_depth": pin.max_depth,
-        "reference": _cid_text(pin.reference),
-        "timestamp": time_text(pin.timestamp),
-    }
+    return json_of_pin(pin)
 
 
 def pin_from_json(fields: object) -> Pin:
@@ -100,41 +70,6 @@ def pin_from_json(fields: object) -> Pin:
     return Pin(**found)  # type: ignore[arg-type]
 
 
-def _texts(items: Sequence[bytes] | None, text_of: Callable[[bytes], str]) -> list[str] | None:
-    return None if items is None else [text_of(item) for item in items]
-
-
-def _metadata_object(metadata: Mapping[str, str] | None) -> dict[str, str] | None:
-    if metadata is None:
-        return None
-    return {valid_text(key): valid_text(metadata[key]) for key in sorted(metadata)}
-
-
-def _cid_text(cid: bytes | None) -> str | None:
-    return cid_text(cid) if cid else None
-
-
-def time_text(nanoseconds: int | None) -> str:
-    """Return nanoseconds since 1970 UTC in RFC 3339, or Go's zero time for None.
-
-    A Go peer can commit a time outside the years 1 to 9999, which RFC 3339 cannot express. The text
-    then has the first or the last second of these years, so that the pin can be listed and exported.
-    """
-    if nanoseconds is None:
-        return _ZERO_TIME
-    seconds, nanos = divmod(nanoseconds, NANOSECONDS_PER_S)
-    if not ZERO_TIME_UNIX_S <= seconds <= LAST_TIME_UNIX_S:
-        # The zero time itself would mean "never".
-        seconds, nanos = LAST_TIME_UNIX_S if seconds > 0 else ZERO_TIME_UNIX_S + 1, 0
-    return _second_text(seconds) + (f".{nanos:09d}".rstrip("0") if nanos else "") + "Z"
-
-
-@lru_cache(maxsize=4)
-def _second_text(seconds: int) -> str:
-    # strftime would not pad the year 1 to four digits.
-    return (_EPOCH + timedelta(seconds=seconds)).replace(tzinfo=None).isoformat()
-
-
 def parse_time(value: object) -> int | None:
     """Return a time in RFC 3339 as nanoseconds since 1970 UTC, or None for Go's zero time.
 
@@ -142,7 +77,7 @@ def parse_time(value: object) -> int | None:
         ValueError: ``value`` is not such a text.
 
     """
-    if value == _ZERO_TIME:
+    if value == ZERO_TIME:
         return None
     match = _TIME.match(_read_text(value))
     if match is None:

@@ -9,11 +9,11 @@ import pickle
 import pkgutil
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from types import SimpleNamespace
 from typing import Any, get_args
 
 import pytest
 
-import node.api
 from keys.peer_id import PeerID
 from node.api import events
 from node.api.errors import InvalidRequest
@@ -33,9 +33,13 @@ PIN = Pin.of(CID, name="a\x1b\u202e", allocations=[PEER], metadata={"a": "b"}).r
 STATUS = PinStatus(cid=CID, peers={str(PEER): PeerStatus(status="pinned")})
 HIT = SearchHit(pin=PIN, created=datetime(2026, 1, 2, tzinfo=UTC), holders={str(PEER): "ann"})
 EXAMPLES = {"Pin": PIN, "PinStatus": STATUS, "int": 3, "float": 1.5, "datetime": HIT.created}
+EXAMPLES["Migration"] = SimpleNamespace(journal="journal", command="migrate")
 
-for module in pkgutil.iter_modules(node.api.__path__, "node.api."):
-    pkgutil.resolve_name(module.name)
+
+def import_all(package: str) -> None:
+    for module in pkgutil.walk_packages(pkgutil.resolve_name(package).__path__, f"{package}."):
+        if not module.name.endswith("__main__"):
+            pkgutil.resolve_name(module.name)
 
 
 def kinds_of(base: type) -> Iterator[type]:
@@ -66,7 +70,10 @@ def copies_of(value: object) -> list[Any]:
     return [pickle.loads(pickle.dumps(value)), copy.copy(value), copy.deepcopy(value)]  # noqa: S301
 
 
+@pytest.mark.slow
 def test_each_error_keeps_its_text_and_attributes_in_a_copy() -> None:
+    import_all("node")
+    import_all("raft_over_libp2p")
     for kind in [*kinds_of(NodeError), *kinds_of(RaftError)]:
         error = example_of(kind)
         for other in copies_of(error):
@@ -75,6 +82,7 @@ def test_each_error_keeps_its_text_and_attributes_in_a_copy() -> None:
 
 
 def test_each_result_and_event_can_be_copied_and_converted_to_json() -> None:
+    import_all("node.api")
     kinds = [*kinds_of(Result), *get_args(events.Event)]
     for value in [PIN, STATUS, HIT, *map(example_of, kinds)]:
         assert [value] * 3 == copies_of(value)
