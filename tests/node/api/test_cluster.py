@@ -182,7 +182,9 @@ async def test_read_that_gets_no_answer_is_unavailable() -> None:
 
 def test_blocking_class_has_each_method_with_its_parameters_and_docstring() -> None:
     def described(kind: type) -> dict[str, object]:
-        methods = {name: each for name, each in vars(kind).items() if not name.startswith("_")}
+        methods = {
+            name: each for name, each in inspect.getmembers(kind) if not name.startswith("_")
+        }
         return {name: (inspect.signature(m).parameters, m.__doc__) for name, m in methods.items()}
 
     assert described(Cluster) == described(BlockingCluster)
