@@ -877,6 +877,114 @@ paths:
           description: There is no leader, or the peer in `to` is no voter or did not become the leader.
         "504": {$ref: "#/components/responses/Unknown"}
         default: {$ref: "#/components/responses/Other"}
+  /ipfs/{path}:
+    get:
+      operationId: readContent
+      tags: [Pins]
+      summary: Read content that lies below a root in the pinset
+      description: >-
+        Python only. `HEAD` works, too. Each block is checked against its hash. A failure after the first
+        byte breaks the connection. A file supports one `Range`, and `If-Range`. Every form supports
+        `If-None-Match`. A symbolic link is not followed, and its body is its target.
+      parameters:
+        - {name: path, in: path, required: true, schema: {type: string}, description: "`CID` or `CID/a/b`. Names are percent-encoded bytes."}
+        - name: format
+          in: query
+          description: "`json` describes the item, `car` is its DAG, and `tar` is its tree. By default, a file is sent as it is, and a folder as JSON."
+          schema: {enum: [json, car, tar]}
+        - {name: filename, in: query, schema: {type: string}, description: The name under which a browser saves the content.}
+      responses:
+        "200":
+          description: >-
+            The content. JSON has `cid`, `kind`, `size` (null for a folder) and `entries`. An entry has `name`,
+            `cid`, `kind` and `size`, and a symbolic link has `target`. A byte of a name that is not UTF-8
+            becomes a lone surrogate, from U+DC80 to U+DCFF.
+          headers: &contentHeaders
+            ETag: {schema: {type: string}, description: The CID of the item and the format.}
+            X-Ipfs-Kind: {schema: {type: string}, description: "`file`, `folder`, `symlink`, or `other` if the block is not UnixFS."}
+            Content-Disposition: {schema: {type: string}, description: "`attachment` with a name, except for JSON."}
+            Accept-Ranges: {schema: {type: string}, description: "`bytes` for a file."}
+            Content-Range: {schema: {type: string}, description: The range that a response with the status 206 has.}
+            X-Content-Type-Options: &nosniff {schema: {type: string}, description: "`nosniff`"}
+            Content-Security-Policy: &sandbox {schema: {type: string}, description: "`sandbox`"}
+            Cross-Origin-Resource-Policy: &sameOrigin {schema: {type: string}, description: "`same-origin`"}
+            Cache-Control: &noCache {schema: {type: string}, description: "`private, no-cache`"}
+          content:
+            application/octet-stream: {}
+            application/json: {}
+            application/vnd.ipld.car: {}
+            application/x-tar: {}
+        "206":
+          description: A range of a file.
+          headers: *contentHeaders
+          content:
+            application/octet-stream: {}
+        "304":
+          description: The client has this content.
+          headers: *contentHeaders
+        "400":
+          description: The path or the format is malformed.
+          headers:
+            X-Content-Type-Options: *nosniff
+            Content-Security-Policy: *sandbox
+            Cross-Origin-Resource-Policy: *sameOrigin
+            Cache-Control: *noCache
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Error"}
+        "404":
+          description: The CID is not in the pinset, or a name does not exist.
+          headers:
+            X-Content-Type-Options: *nosniff
+            Content-Security-Policy: *sandbox
+            Cross-Origin-Resource-Policy: *sameOrigin
+            Cache-Control: *noCache
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Error"}
+        "416":
+          description: The range lies outside of the file.
+          headers:
+            Content-Range: {schema: {type: string}, description: The size of the file.}
+            X-Content-Type-Options: *nosniff
+            Content-Security-Policy: *sandbox
+            Cross-Origin-Resource-Policy: *sameOrigin
+            Cache-Control: *noCache
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Error"}
+        "422":
+          description: The DAG is malformed or too deep, expands without end, or is not UnixFS.
+          headers:
+            X-Content-Type-Options: *nosniff
+            Content-Security-Policy: *sandbox
+            Cross-Origin-Resource-Policy: *sameOrigin
+            Cache-Control: *noCache
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Error"}
+        "502":
+          description: No holder has a good copy of a block.
+          headers:
+            X-Content-Type-Options: *nosniff
+            Content-Security-Policy: *sandbox
+            Cross-Origin-Resource-Policy: *sameOrigin
+            Cache-Control: *noCache
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Error"}
+        "503":
+          description: No holder answers, or too many reads run.
+          headers:
+            Retry-After: {$ref: "#/components/headers/Retry-After"}
+            X-Content-Type-Options: *nosniff
+            Content-Security-Policy: *sandbox
+            Cross-Origin-Resource-Policy: *sameOrigin
+            Cache-Control: *noCache
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Error"}
+        default: {$ref: "#/components/responses/Other"}
   /raft/snapshot:
     get:
       operationId: saveSnapshot

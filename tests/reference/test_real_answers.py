@@ -220,6 +220,10 @@ def _uploads(rest: Caller) -> None:
     _, failure = rest("POST /add", **refused)
     assert {"X-Stream-Error": failure["message"]} == _trailers(rest.http, "POST", "/add", **refused)
     assert {"X-Stream-Error": ""} == _trailers(rest.http, "GET", "/allocations")
+    rest("GET /ipfs/{path}", added["cid"], params={"filename": "a.txt"})
+    rest("GET /ipfs/{path}", added["cid"], params={"format": "json"})
+    rest("GET /ipfs/{path}", added["cid"], headers={"range": "bytes=999999-"}, status=416)
+    rest("GET /ipfs/{path}", f"{added['cid']}/a", status=404)
     rest("DELETE /pins/{cid}", added["cid"])
 
 
