@@ -6,7 +6,6 @@ import io
 import json
 import tarfile
 from contextlib import suppress
-from functools import partial
 
 import trio
 
@@ -64,6 +63,6 @@ def _export_seeds() -> list[bytes]:
 
 
 TARGETS = (
-    Target("unixfs", partial(trio.run, _unixfs), _nodes, _REFUSALS),
-    Target("car_export", partial(trio.run, _export), _export_seeds, _REFUSALS),
+    Target("unixfs", lambda data: trio.run(_unixfs, data), _nodes, _REFUSALS),
+    Target("car_export", lambda data: trio.run(_export, data), _export_seeds, _REFUSALS),
 )
