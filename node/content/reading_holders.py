@@ -22,7 +22,7 @@ from keys.peer_id import PeerID
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.hashes import can_check, is_intact
-from node.rpc.blocks import FULL_REPLY_BYTES
+from node.rpc.blocks import FULL_REPLY_BYTES, BlocksRequest
 from node.tracker.block_sources import (
     CALL_S,
     READ_FAILED,
@@ -171,15 +171,14 @@ class HolderSearch:
         return reason
 
     async def _read(self, member: PeerID, cids: Sequence[bytes]) -> list[bytes] | str:
-        if is_own := member == self._own:  # ``read_own`` checks the hashes.
-            answers = (await read_own(self._sources.ipfs, cids)).blocks
+        if member == self._own:
+            request = BlocksRequest(list(cids), is_streamed=True)
+            answers = (await read_own(self._sources.ipfs, request)).blocks
         else:
-            answers = await self._sources.members.read(member, cids)
+            answers = await self._sources.members.read(member, cids, is_streamed=True)
         blocks = []
         for cid, data in zip(cids, answers, strict=False):
-            if not (
-                isinstance(data, bytes) and (can_check(cid) if is_own else is_intact(cid, data))
-            ):
+            if not (isinstance(data, bytes) and is_intact(cid, data)):
                 break
             blocks.append(data)
         return blocks or ("cannot read it" if answers[0] is True else _LACKS)

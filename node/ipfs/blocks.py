@@ -13,7 +13,7 @@ from collections.abc import (
 )
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
-from itertools import groupby
+from itertools import groupby, takewhile
 from typing import Any, Final
 
 import trio
@@ -170,6 +170,14 @@ class BlockCommands(Commands):
         """Return the data of a block. A missing one is an error."""
         query = {"arg": cid_text(cid), "offline": "true"}
         return await self._http.read("block/get", query, timeout_s=self._request_timeout_s)
+
+    async def get_blocks(self, cids: Sequence[bytes], *, max_bytes: int) -> list[bytes]:
+        """Request all blocks at once. Return those before the first error, and within about ``max_bytes``."""
+        queries = [{"arg": text, "offline": "true"} for text in cid_texts(cids)]
+        bodies = await self._http.read_each(
+            "block/get", queries, timeout_s=self._request_timeout_s, max_bytes=max_bytes
+        )
+        return [*filter(None, takewhile(bool, bodies))]
 
     async def remove_block(self, cid: bytes) -> None:
         """Remove a block. It is an error if a pin covers it, or if the daemon lacks it."""

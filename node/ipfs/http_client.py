@@ -296,7 +296,9 @@ class Exchange:
                 self._parse()
                 self._check()
                 if self._is_complete:
-                    return bytes(self._body[:-1])  # on_message_complete appended a line end.
+                    return bytes(
+                        memoryview(self._body)[:-1]
+                    )  # on_message_complete appended a line end.
                 is_long = len(self._body) > _READ_BYTES
                 await self._receive(_LONG_READ_BYTES if is_long else _READ_BYTES)
         finally:
@@ -322,7 +324,7 @@ class Exchange:
 
     def _parse(self) -> None:
         if self._unparsed:
-            data, self._unparsed = bytes(self._unparsed), bytearray()
+            data, self._unparsed = self._unparsed, bytearray()
             with _reported():
                 self._parser.feed_data(data)
 
@@ -356,7 +358,7 @@ class Exchange:
             self._stream_error if is_ok else _error_message(self._status, self._body)
         )
         if self._bodies is not None:
-            self._bodies.append(None if self._errors[-1] else bytes(self._body[:-1]))
+            self._bodies.append(None if self._errors[-1] else bytes(memoryview(self._body)[:-1]))
         self._is_complete = len(self._errors) >= self._requests
         if not self._is_complete:
             self._body, self._stream_error = bytearray(), ""

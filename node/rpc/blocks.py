@@ -26,6 +26,9 @@ class BlocksRequest(Struct, frozen=True):
     """The blocks to read. The member uses no network for them."""
 
     cids: Annotated[list[bytes], Meta(min_length=1, max_length=MAX_READ_BLOCKS)]
+    is_streamed: bool = False
+    """Whether the caller reads a whole file. The member then reads the blocks together, and may leave the
+    check of their hashes to the caller."""
 
 
 class BlocksReply(Struct, frozen=True):

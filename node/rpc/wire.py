@@ -242,6 +242,6 @@ class ObjectReader:
             raise MalformedMessage(f"not a msgpack object: {error}") from error
         length = self._unpacker.tell() - self._taken_bytes
         self._taken_bytes += length
-        whole = bytes(self._buffer[:length])
+        whole = bytes(memoryview(self._buffer)[:length])
         del self._buffer[:length]
         return whole

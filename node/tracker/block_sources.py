@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Final
 
 import trio
@@ -49,19 +49,25 @@ def block_methods(ipfs: IPFSDaemon) -> dict[str, Method]:
     places = trio.Semaphore(_SERVED_AT_ONCE)
 
     async def serve(_caller: PeerID, argument: bytes) -> bytes:
-        cids = decode_blocks_request(argument).cids
+        request = decode_blocks_request(argument)
         if not ipfs.is_configured:
-            return encode_blocks(BlocksReply([False] * len(cids)))
+            return encode_blocks(BlocksReply([False] * len(request.cids)))
         with trio.move_on_after(SERVED_S):
             async with places:
-                return encode_blocks(await read_own(ipfs, cids))
+                return encode_blocks(await read_own(ipfs, request))
         raise IPFSUnavailable("the IPFS daemon does not answer in time")
 
     return {} if ipfs.is_store and not ipfs.has_daemon else {str(READ_BLOCKS): serve}
 
 
-async def read_own(ipfs: IPFSDaemon, cids: Sequence[bytes]) -> BlocksReply:
-    """Read the first of ``cids`` from ``ipfs``, and check their hashes. Raises ``IPFSUnavailable``."""
+async def read_own(ipfs: IPFSDaemon, request: BlocksRequest) -> BlocksReply:
+    """Answer ``request`` with the blocks of ``ipfs``. Raises ``IPFSUnavailable``."""
+    cids = request.cids
+    if request.is_streamed and len(cids) > 1:
+        # A proxy may refuse pipelined requests. The loop below also finds the reason of an error.
+        with suppress(IPFSError), trio.move_on_after(_FULL_REPLY_S):
+            if found := await ipfs.get_blocks(cids, max_bytes=2 * FULL_REPLY_BYTES):
+                return BlocksReply([*found])
     blocks: list[bytes | bool] = []
     size_bytes, until = 0, trio.current_time() + _FULL_REPLY_S
     for cid in cids:
@@ -109,12 +115,14 @@ class BlockSources:
         }
         return dict(sorted(holds.items(), key=lambda item: not item[1]))
 
-    async def read(self, member: PeerID, cids: Sequence[bytes]) -> list[bytes | bool]:
+    async def read(
+        self, member: PeerID, cids: Sequence[bytes], *, is_streamed: bool = False
+    ) -> list[bytes | bool]:
         """Return ``BlocksReply.blocks``. Raises ``READ_FAILED``."""
         reply = await self._rpc.call(
             member,
             READ_BLOCKS,
-            encode_blocks(BlocksRequest(list(cids[:MAX_READ_BLOCKS]))),
+            encode_blocks(BlocksRequest(list(cids[:MAX_READ_BLOCKS]), is_streamed)),
             timeout_s=CALL_S,
             max_reply_bytes=MAX_BLOCKS_REPLY_BYTES,
         )
