@@ -273,6 +273,7 @@ class Member:
             | self._intake.methods()
             | self._overview.methods()
             | self._census.methods()
+            | self._pins.sizes.methods()
             | digests_method(backend.consensus)
             | (self.founders.methods() if self.founders else {})
         )

@@ -54,6 +54,8 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 
 _LINEARIZABLE: Final = {"consistency": "linearizable"}
+_MIN_SIZED_STATUS_S: Final = 2.0
+"""A peer waits up to a second for the size of a pin."""
 
 logger = logging.getLogger(__name__)
 
@@ -289,13 +291,20 @@ class Cluster(BulkCalls, ContentCalls):
         """
         cid, deadline = checked_cid(cid), self._now() + self._call_s(timeout_s)
         with reading():
-            status = await self._status(cid, self._call_s(timeout_s))
+            status = await self._status_in_time(cid, self._call_s(timeout_s))
             states = {peer.status for peer in status.peers.values()} - {"cluster_error"}
             if states != {"unpinned"}:
                 return status
             # A peer that has just started, or that lags, may not know the pin yet.
             pin = await self._find(cid, self._left_s(deadline), is_local=False)
-            return status if pin is None else await self._status(cid, self._left_s(deadline))
+            return (
+                status if pin is None else await self._status_in_time(cid, self._left_s(deadline))
+            )
+
+    async def _status_in_time(self, cid: str, timeout_s: float) -> PinStatus:
+        """Ask for the size only if the wait for it cannot use up ``timeout_s``."""
+        ask = self._sized_status if timeout_s >= _MIN_SIZED_STATUS_S else self._status
+        return await ask(cid, timeout_s)
 
     async def peers(self, *, timeout_s: float | None = None) -> list[PeerInfo]:
         """Return all members. A member that does not answer has an ``error``."""
@@ -485,6 +494,10 @@ class Cluster(BulkCalls, ContentCalls):
     @abstractmethod
     async def _status(self, cid: str, timeout_s: float) -> PinStatus:
         """``GET /pins/<cid>``."""
+
+    async def _sized_status(self, cid: str, timeout_s: float) -> PinStatus:
+        """``GET /pins/<cid>?size=true``. By default the size is unknown."""
+        return await self._status(cid, timeout_s)
 
     @abstractmethod
     def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:

@@ -14,6 +14,7 @@ from node.api.results import PeerStatus
 from node.api.waiting import FAILED, reason_of
 from node.cli.console import warn
 from node.cli.options import Options, api_options
+from node.cli.sizes import size_text
 from node.cli.waiting import status_of, survey
 from node.client.daemons import pin_path
 from node.escaping import escape_controls, json_text
@@ -37,13 +38,17 @@ def status_command(
     """Show which peers hold the content of each CID, or of all pins.
 
     Peers to which the content is not allocated are only in the output of --json.
+    A given CID also gets its size: the length of a file, or the size of all blocks of a folder.
     """
     if cids and statuses:
         warn("--filter has no effect if CIDs are given")
     params = {"local": "true"} if local else {}
     with options.client() as client:
         if cids:
-            found: Iterable[dict[str, Any]] = (client.get(_cid_path(cid), params) for cid in cids)
+            found: Iterable[dict[str, Any]] = (
+                {"size": None} | client.get(_cid_path(cid), params | {"size": "true"})
+                for cid in cids
+            )
         else:
             found = survey(client, "/pins", params | ({"filter": statuses} if statuses else {}))
         _print(
@@ -101,6 +106,9 @@ def _text(fields: dict[str, Any]) -> str:
     name = escape_controls(status.name)
     holders = sorted(status.holders.items(), key=lambda item: (item[1].peername, item[0]))
     title = click.style(status.cid, bold=True) + (f"  {name}" if name else "")
+    if "size" in fields and any(peer.status != "unpinned" for peer in status.peers.values()):
+        size = "size unknown" if status.size_bytes is None else size_text(status.size_bytes)
+        title += f"  (folder, {size})" if fields.get("kind") == "folder" else f"  ({size})"
     return "\n".join([title, *starmap(_holder_line, holders)])
 
 

@@ -115,6 +115,10 @@ class HTTPCluster(HTTPContent, Cluster):
     async def _status(self, cid: str, timeout_s: float) -> PinStatus:
         return await self._daemons.fetch(_call("GET", pin_path(cid), {}, timeout_s), _status_of)
 
+    async def _sized_status(self, cid: str, timeout_s: float) -> PinStatus:
+        call = _call("GET", pin_path(cid), {"size": "true"}, timeout_s)
+        return await self._daemons.fetch(call, _status_of)
+
     def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:
         call = replace(_call("GET", "/pins", {"filter": wanted}, timeout_s), pause_s=timeout_s)
         return self._daemons.stream(call, lambda answer: answer.objects(_status_of))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -16,6 +17,7 @@ from node.content.copies import FETCHING, as_holder_of, is_without_ipfs, with_fa
 from node.content.holders import Holders, Inquiry
 from node.content.member_trackers import MemberTrackers, has_no_tracker
 from node.content.orphans import Orphans
+from node.content.pin_sizes import PinSizes
 from node.content.pin_survey import (
     CALL_FAILED,
     GlobalPinInfo,
@@ -32,6 +34,7 @@ from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
+from raft_over_libp2p.raft.single_error import single_error
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -63,6 +66,7 @@ class ClusterStatus:
         self._clock = clock
         self.trackers = MemberTrackers(consensus.peer_id, tracker, client)
         self.holders = Holders(consensus, self.trackers)
+        self.sizes = PinSizes(consensus, client, ipfs)
         self.surveyor = Surveyor(consensus, directory, client, tracker, folder=scratch, clock=clock)
 
     @property
@@ -89,6 +93,19 @@ class ClusterStatus:
         to answer, and are not asked.
         """
         return await self._ask_holders(cid, self.trackers.status, is_local, failures)
+
+    async def sized_status(self, cid: bytes, *, is_local: bool = False) -> GlobalPinInfo:
+        """Return :meth:`status` with the size of the pin. Both are asked for at the same time."""
+        infos: list[GlobalPinInfo] = []
+
+        async def ask() -> None:
+            infos.append(await self.status(cid, is_local=is_local))
+
+        with single_error():
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(ask)
+                size = await self.sizes.of(self.find(cid), is_local=is_local)
+        return replace(infos[0], size=size)
 
     async def recover(self, cid: bytes, *, is_local: bool = False) -> GlobalPinInfo:
         """Have the members that hold ``cid`` retry failed operations, and return the new status."""

@@ -65,7 +65,12 @@ async def pin_statuses(found: PinSurvey) -> AsyncGenerator[list[PinStatus]]:
 
 def pin_status_of(info: GlobalPinInfo) -> PinStatus:
     """Return what an HTTP client would read for ``info``."""
-    return PinStatus(cid=cid_text(info.cid), name=info.pin.name, peers=_peer_statuses(info.peers))
+    return PinStatus(
+        cid=cid_text(info.cid),
+        name=info.pin.name,
+        peers=_peer_statuses(info.peers),
+        size_bytes=info.size.size_bytes if info.size else None,
+    )
 
 
 def _peer_statuses(peers: Mapping[PeerID, PinInfo]) -> dict[str, PeerStatus]:

@@ -22,6 +22,7 @@ from node.content.orphans import Orphans
 from node.content.status_table import Reports, StatusTable
 from node.errors import IPFSError
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
+from node.rpc.pin_size import PinSize
 from node.rpc.wire import ErrorType
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from pinstate.pin import Pin, PinType
@@ -55,6 +56,8 @@ class GlobalPinInfo:
     pin: Pin
     """The pin in the cluster's pinset; ``Pin()`` if the CID is not in it."""
     peers: Mapping[PeerID, PinInfo]
+    size: PinSize | None = None
+    """None unless the caller asked for it."""
 
 
 @dataclass(slots=True, kw_only=True)

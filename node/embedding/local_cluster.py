@@ -172,6 +172,10 @@ class LocalCluster(LocalContent, Cluster):
         with limited(timeout_s):
             return pin_status_of(await self._backend.pins.status(parse_cid(cid)))
 
+    async def _sized_status(self, cid: str, timeout_s: float) -> PinStatus:
+        with limited(timeout_s):
+            return pin_status_of(await self._backend.pins.sized_status(parse_cid(cid)))
+
     async def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:
         with limited(timeout_s):
             infos = self._backend.pins.status_all(wanted_statuses(wanted))

@@ -125,9 +125,13 @@ class Directory:
         )
 
     def unnamed(self) -> list[PeerID]:
-        """Return the other members that have not told their names yet."""
-        own = self._consensus.peer_id
-        return [peer for peer in self._consensus.peers() if peer != own and peer not in self._names]
+        """Return the other members that have not told their names yet.
+
+        A peer that joins knows its leader before it knows the members.
+        """
+        own, leader = self._consensus.peer_id, self._consensus.raft.leader()
+        peers = {*self._consensus.peers(), *([PeerID.parse(leader)] if leader else [])}
+        return sorted(peer for peer in peers if peer != own and peer not in self._names)
 
     def names(self) -> dict[str, str]:
         """Return the known names of the other members, by their IDs."""

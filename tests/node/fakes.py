@@ -37,6 +37,7 @@ from node.monitoring.write_history import WriteHistory
 from node.pinset.scanning import ScanningIndex
 from node.rpc.client import CallNotSent
 from node.rpc.peer_description import IPFSDescription, PeerDescription
+from node.rpc.pin_size import PinSize
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import parse_cid
 from pinstate.log_op import LogOp, OpCodec
@@ -373,6 +374,9 @@ class FakeClusterPins:
         members = [self.consensus.peer_id] if is_local else self.consensus.peers()
         peers = {peer: self._status_at(peer, cid, pin) for peer in members}
         return GlobalPinInfo(cid, pin, peers)
+
+    async def sized_status(self, cid: bytes, *, is_local: bool = False) -> GlobalPinInfo:
+        return replace(await self.status(cid, is_local=is_local), size=PinSize())
 
     def _status_at(self, peer: PeerID, cid: bytes, pin: Pin) -> PinInfo:
         if not pin.cid:

@@ -3,7 +3,7 @@
 import { Charts } from "./charts.js";
 import { element, replace } from "./elements.js";
 import { get, refusal } from "./requests.js";
-import { suggestHolders } from "./search.js";
+import { showNewest, suggestHolders } from "./search.js";
 import * as sections from "./sections.js";
 import { clock } from "./text.js";
 
@@ -36,6 +36,7 @@ async function poll() {
 function showAnswer() {
   for (const name of SECTIONS) replace(name, sections[name](answer));
   suggestHolders(answer);
+  showNewest(answer);
   replace("commits", charts.commits());
   replace("latency", charts.latency());
   document.getElementById("content").hidden = false;

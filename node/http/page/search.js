@@ -1,11 +1,15 @@
 // The search box: shows pages of `GET /raft/search`, and then the status of each hit at its holders.
+// Without a search, it shows the newest pins.
 // Only the answers to the latest request are shown. All text is added as text nodes.
 
 import { element, replace } from "./elements.js";
 import { get, getText, refusal } from "./requests.js";
-import { count, visible } from "./text.js";
+import { count, size, visible } from "./text.js";
 
 const PAGE_HITS = 20;
+const NEWEST_HITS = 5;
+const NEWEST_MS = 15_000; // The time between two refreshes, if no write commits and all pins are stored.
+const META_PIN = 4; // The type of the root of a sharded file.
 const FAILED = ["cluster_error", "pin_error", "unpin_error", "unexpectedly_unpinned"];
 
 const form = document.getElementById("search");
@@ -14,6 +18,36 @@ let conditions = [];
 let cursors = []; // Of each page after the first, up to the one that is shown.
 let nextCursor = null;
 let latest = 0; // The number of the latest request.
+let isSearching = false;
+let newest = { reports: new Map(), dueAt: 0, committed: null, isLoading: false };
+
+/** Show the newest pins, unless a search is shown. One refresh runs at a time. */
+export async function showNewest(overview) {
+  const [state, request] = [newest, latest];
+  const committed = overview?.writes.committed ?? null;
+  if (isSearching || state.isLoading || (committed === state.committed && performance.now() < state.dueAt)) return;
+  state.isLoading = true;
+  try {
+    const { hits } = await get("raft/search", { limit: NEWEST_HITS });
+    const show = () => {
+      if (request !== latest) return;
+      replace("found", [hits.length ? "Newest pins" : "There are no pins yet."]);
+      replace("hits", hits.map((hit) => hitItem(hit, state.reports.get(hit.pin.cid))));
+    };
+    show();
+    state.reports = await statusesOf(hits);
+    show();
+    const isBusy = [...state.reports.values()].some(({ peer_map: peers = {} }) =>
+      Object.values(peers).some(({ status }) => ["pinning", "pin_queued", "unpinned"].includes(status)));
+    [state.committed, state.dueAt] = [committed, isBusy ? 0 : performance.now() + NEWEST_MS];
+  } catch (error) {
+    const reason = refusal(error) || "the peer does not respond";
+    if (request === latest) clear(element("span", { class: "error" }, `The newest pins are not known: ${reason}.`));
+    state.dueAt = 0;
+  } finally {
+    state.isLoading = false;
+  }
+}
 
 /** Offer the names of the members as holders. */
 export function suggestHolders({ members }) {
@@ -52,7 +86,7 @@ async function showPage(path) {
   next.disabled = !nextCursor;
   if (!page.hits.length) return;
   const statuses = await statusesOf(page.hits);
-  if (request === latest) replace("hits", page.hits.map((hit) => hitItem(hit, statuses.get(hit.pin.cid) ?? {})));
+  if (request === latest) replace("hits", page.hits.map((hit) => hitItem(hit, statuses.get(hit.pin.cid))));
 }
 
 function clear(...message) {
@@ -68,19 +102,35 @@ function summary(first, { hits, cursor }) {
   return `Pins ${count(first + 1)} to ${last}${cursor ? "; more match." : ` of ${last}.`}`;
 }
 
-/** Return what each member reports, by CID. After a failure it is empty, and all statuses are unknown. */
+/** Return the status and the size of each hit, by CID. After a failure, each status is empty. */
 async function statusesOf(hits) {
+  const unknown = hits.map(({ pin }) => [pin.cid, {}]);
+  if (!hits.length) return new Map();
   try {
-    const lines = await getText("pins", { cids: hits.map(({ pin }) => pin.cid).join(",") });
+    const lines = await getText("pins", { cids: hits.map(({ pin }) => pin.cid).join(","), size: true });
     const statuses = lines.split("\n").filter(Boolean).map((line) => JSON.parse(line));
-    return new Map(statuses.map(({ cid, peer_map: peers }) => [cid, peers]));
+    return new Map([...unknown, ...statuses.map((status) => [status.cid, status])]);
   } catch {
-    return new Map();
+    return new Map(unknown);
   }
 }
 
-/** Return a hit. `reports` is undefined until the members have answered. */
-function hitItem({ pin, created, holders }, reports) {
+/** Return the size of a pin, and the link to its content. */
+function content(pin, { size: bytes = null, kind }) {
+  const text = bytes === null ? "size unknown" : size(bytes);
+  const [label, format] = { folder: ["Download tar", "tar"], symlink: ["Download tar", "tar"], other: ["Download CAR", "car"] }[kind] ?? ["Download"];
+  const name = pin.name.split("/").findLast(Boolean) ?? pin.cid;
+  const query = new URLSearchParams(format ? { format, filename: `${name}.${format}` } : { filename: name });
+  // A direct pin of unknown size may lack the blocks below its root. The parts of a sharded file are no files.
+  const isWhole = pin.max_depth < 0 || bytes !== null || pin.type === META_PIN;
+  return element("p", { class: "content" },
+    element("span", { class: bytes === null ? "quiet" : undefined }, kind === "folder" ? `folder, ${text}` : text), " ",
+    isWhole ? element("a", { href: `ipfs/${pin.cid}?${query}`, "aria-label": `${label}: ${visible(name)}` }, label) : undefined);
+}
+
+/** Return a hit. `status` is undefined until the members have answered. */
+function hitItem({ pin, created, holders }, status) {
+  const reports = status && (status.peer_map ?? {});
   const sorted = Object.entries(holders).sort(([, a], [, b]) => a.localeCompare(b));
   const metadata = Object.entries(pin.metadata ?? {}).map(([key, value]) => `${key}=${value}`);
   return element("li", {},
@@ -90,7 +140,8 @@ function hitItem({ pin, created, holders }, reports) {
       element("code", {}, pin.cid),
       element("p", { class: "quiet metadata" }, ...metadata.map((pair) => element("bdi", {}, visible(pair))))),
     element("ul", { class: "holders", "aria-label": "Holders" },
-      ...sorted.map(([id, name]) => holderItem(id, name, reports))));
+      ...sorted.map(([id, name]) => holderItem(id, name, reports))),
+    status ? content(pin, status) : element("p", { class: "content quiet" }, "…"));
 }
 
 function holderItem(id, name, reports) {
@@ -103,6 +154,7 @@ function holderItem(id, name, reports) {
 
 form.addEventListener("submit", (event) => {
   event.preventDefault();
+  isSearching = true;
   conditions = readForm();
   clear();
   showPage([]);
@@ -110,6 +162,9 @@ form.addEventListener("submit", (event) => {
 form.addEventListener("reset", () => {
   latest += 1;
   clear();
+  isSearching = false;
+  newest = { ...newest, dueAt: 0, isLoading: false };
+  showNewest();
 });
 previous.addEventListener("click", () => showPage(cursors.slice(0, -1)));
 next.addEventListener("click", () => showPage([...cursors, nextCursor]));

@@ -2,7 +2,7 @@
 // All text is added as text nodes, so names of pins and peers cannot add elements.
 
 import { element } from "./elements.js";
-import { clock, count, counted, duration, shortened, visible } from "./text.js";
+import { clock, count, counted, duration, shortened, size, visible } from "./text.js";
 
 /** Return whether writes work, in one sentence. */
 export function headline(overview) {
@@ -117,7 +117,7 @@ export function tolerance({ members, voters, quorum, may_fail: mayFail }) {
 
 /** Return the table of members. */
 export function members({ members: all }) {
-  const titles = ["Member", "State", "Lag", "Disk", "IPFS", "Pinset", "Version", "Last problem"];
+  const titles = ["Member", "State", "Lag", "Disk", "IPFS", "Pinset", "Version", "Used", "Free", "Last problem"];
   return [table("members-title", titles, all.map(memberRow))];
 }
 
@@ -169,8 +169,14 @@ function memberRow(member) {
     cell("IPFS", member.ipfs, ["down", "full"].includes(member.ipfs) ? "error" : undefined),
     cell("Pinset", member.pinset?.verdict ?? "not compared", PINSET_LEVELS[member.pinset?.verdict ?? "none"]),
     cell("Version", member.implementation === "go" ? `Go ${member.version}` : member.version),
+    cell("Used", space(member.used_bytes)),
+    cell("Free", space(member.free_bytes)),
     problem(member),
   );
+}
+
+function space(bytes) {
+  return typeof bytes === "number" ? size(bytes) : undefined;
 }
 
 const PINSET_LEVELS = { differs: "error", none: "quiet" };

@@ -13,6 +13,17 @@ export function counted(value, singular, plural = `${singular}s`) {
   return `${count(value)} ${value === 1 ? singular : plural}`;
 }
 
+/** Return a size in decimal units, such as "5 B" or "1.2 MB". `node/cli/sizes.py` has the same rule. */
+export function size(bytes) {
+  let [text, value] = [`${bytes} B`, bytes];
+  for (const unit of ["kB", "MB", "GB", "TB", "PB", "EB"]) {
+    if (Number(value.toFixed(1)) < 1000) break;
+    value /= 1000;
+    text = `${value.toFixed(1)}\u00a0${unit}`;
+  }
+  return text;
+}
+
 /** Return a rate with up to three digits. */
 export function rate(value) {
   return value < 100 ? value.toFixed(1).replace(/\.0$/, "") : count(Math.round(value));

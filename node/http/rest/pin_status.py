@@ -13,6 +13,7 @@ from starlette.routing import Route
 
 from node import limits
 from node.content.copies import FAILED
+from node.content.pin_survey import GlobalPinInfo
 from node.http.backend import Backend
 from node.http.concurrent import call_each
 from node.http.errors import APIError
@@ -67,7 +68,7 @@ class PinStatusHandlers:
     async def _get(self, request: Request) -> Response:
         cid = cid_of(request.path_params["cid"])
         headers = await self._sync_headers()
-        info = await self._pins.status(cid, is_local=asks_only_this_peer(request.query_params))
+        info = await self._status(request.query_params, cid)
         return json_response(pin_info_to_json(info), headers)
 
     async def _list(self, request: Request) -> StreamResponse:
@@ -75,19 +76,22 @@ class PinStatusHandlers:
         headers = await self._sync_headers(is_list=not query.get("cids"))
         if cids := query.get("cids"):
             # As in IPFS Cluster, the filter has no effect then.
-            each = self._get_each(
-                [cid_of(cid) for cid in cids.split(",")], is_local=asks_only_this_peer(query)
-            )
+            each = self._get_each([cid_of(cid) for cid in cids.split(",")], query)
             return StreamResponse(each, headers)
         wanted = wanted_statuses(query.get("filter", ""))
         found = self._pins.status_all(wanted, is_local=asks_only_this_peer(query))
         return StreamResponse(status_lines(found), headers)
 
+    async def _status(self, query: QueryParams, cid: bytes) -> GlobalPinInfo:
+        """Only ``?size=true`` asks for the size, so that clients that poll the status do not pay for it."""
+        ask = self._pins.sized_status if query.get("size") == "true" else self._pins.status
+        return await ask(cid, is_local=asks_only_this_peer(query))
+
     async def _get_each(
-        self, cids: list[bytes], *, is_local: bool
+        self, cids: list[bytes], query: QueryParams
     ) -> AsyncGenerator[list[JSONObject]]:
         for batch in in_batches(cids, limits.MAX_CONCURRENT_STATUSES):
-            found = await call_each(partial(self._pins.status, is_local=is_local), batch)
+            found = await call_each(partial(self._status, query), batch)
             yield [pin_info_to_json(info) for info in found]
 
     async def _recover(self, request: Request) -> Response:

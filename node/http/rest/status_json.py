@@ -59,6 +59,7 @@ def pin_info_to_json(info: GlobalPinInfo) -> JSONObject:
         "created": pin["timestamp"],
         "metadata": pin["metadata"],
         "peer_map": _peer_map(info.peers),
+        **({"size": info.size.size_bytes, "kind": info.size.kind} if info.size else {}),
     }
 
 

@@ -41,7 +41,8 @@ async def test_log_waits_for_name_of_new_member_and_events_keep_it_after_removal
         await trio.sleep(0.5 if str(peer) == B else 60)
         return encode_description(PeerDescription(id=str(peer), peername="twin"))
 
-    consensus = SimpleNamespace(peer_id=members[0], peers=lambda: members)
+    raft = SimpleNamespace(leader=lambda: None)
+    consensus = SimpleNamespace(peer_id=members[0], peers=lambda: members, raft=raft)
     events = Events()
     events.names = Directory(
         consensus, None, SimpleNamespace(call=call), None, peername="twin", version="1"
