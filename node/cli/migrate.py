@@ -70,6 +70,7 @@ def _migrate(
     from node.config import Folder
     from node.errors import FolderError
     from node.migration.from_go import migrate_from_go, plan_from_go
+    from node.migration.go_settings import check_variables_for_go
     from node.migration.peer_folder import read_peer_folder
     from node.migration.steps import find_unfinished, resume
     from node.migration.to_go import migrate_to_go
@@ -99,6 +100,7 @@ def _migrate(
         peer = read_peer_folder(folder, os.environ)
         stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         if direction == "to-go":
+            check_variables_for_go(os.environ)
             summary, migration = migrate_to_go(fs, peer, target, stamp, is_rehearsal=dry_run)
         elif dry_run:
             summary, migration = plan_from_go(fs, peer, target, stamp)

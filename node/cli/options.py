@@ -74,7 +74,7 @@ class Options:
             hosts, trust = api.listen_multiaddrs[0], _trust(api)
             for anywhere, here in (("/ip4/0.0.0.0/", "/ip4/127.0.0.1/"), ("/ip6/::/", "/ip6/::1/")):
                 hosts = hosts.replace(anywhere, here)
-            credentials = credentials or next(iter((api.basic_auth or {}).items()), None)
+            credentials = credentials or _highest_user(api)
         urls, timeout_s = _urls(hosts, is_list=self.host is not None), self._timeout_s()
         if is_local and len(urls) > 1:
             raise click.UsageError("--host: this command concerns one peer; give one address")
@@ -178,7 +178,11 @@ _API = (
         help="HTTP API of the peer to ask: a multiaddr or URL, or several with commas, which are "
         "tried in turn [from the peer's folder]. Before `daemon`, -l means --loglevel.",
     ),
-    click.option("--basic-auth", metavar="USER:PASS", help="User and password of the HTTP API."),
+    click.option(
+        "--basic-auth",
+        metavar="USER:PASS",
+        help="User of the HTTP API, with the password or a token [the highest role in the peer's folder].",
+    ),
     click.option(
         "--timeout", "-t", metavar="TIME", help='Give up after this time, such as "5s" [30s].'
     ),
@@ -290,6 +294,12 @@ def _sync_warner() -> Callable[[Response], None]:
             warn("the peer is not in sync, so its pins may be out of date; see `raft-node status`")
 
     return check
+
+
+def _highest_user(api: APIConfig) -> tuple[str, str] | None:
+    """Return the name and the password of the first user with the highest role."""
+    name, user = max(api.users.items(), key=lambda each: each[1].role, default=("", None))
+    return (name, user.password) if user else None
 
 
 def _credentials(text: str | None) -> tuple[str, str] | None:

@@ -22,7 +22,7 @@ from node.config.unknown_keys import GUARDS, full_name, sets_a_guard
 from node.errors import ConfigError
 
 _SECRET_KEYS: Final = frozenset(
-    {"secret", "previous_secret", "private_key", "basic_auth_credentials"}
+    {"secret", "previous_secret", "private_key", "basic_auth_credentials", "api_users"}
 )
 _OTHERS_WRITE: Final = 0o022
 _OTHERS_ACCESS: Final = 0o077
@@ -99,6 +99,17 @@ def _has_secrets(value: JSONValue, depth: int = 3) -> bool:
     )
 
 
+def _has_duplicates(value: JSONValue, depth: int = 2) -> bool:
+    return (
+        bool(depth)
+        and isinstance(value, _Object)
+        and (
+            len(value.pairs) > len(value)
+            or any(_has_duplicates(below, depth - 1) for below in value.values())
+        )
+    )
+
+
 class _Folding:
     """Normalises the case of known keys, and removes duplicate keys."""
 
@@ -124,6 +135,9 @@ class _Folding:
             key = spelling.casefold() if spelling.casefold() in known else spelling
             earlier = table.get(key)
             table[key] = value
+            if key == "api_users" and _has_duplicates(value):
+                problem = "has a user, a password or a role twice; remove one of the two"
+                self._findings.refuse(self._path, full_name(place, key), problem)
             if earlier is None or earlier == value:
                 continue
             is_section = not place and key in SECTIONS

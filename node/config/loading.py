@@ -28,6 +28,8 @@ from node.config.settings import (
     TrackerConfig,
 )
 from node.config.skipped_addresses import without_covered
+from node.config.unknown_keys import shown_key
+from node.config.users import API_USERS
 from node.consensus_config import ConsensusConfig
 from node.errors import ConfigError
 from raft_over_libp2p.config import RaftConfig
@@ -179,6 +181,11 @@ def _contradictions(tables: _Tables) -> Iterator[tuple[str, str]]:
             yield "consensus.raft_node.join_multiaddresses", str(error)
     for name in ("restapi", "pinsvcapi"):
         yield from _api_contradictions(f"api.{name}", tables["api", name])
+    for name in ("restapi", "pinsvcapi", "ipfsproxy"):
+        for user in tables["api", name]["basic_auth_credentials"] or ():
+            if user in own["api_users"]:
+                other = f"api.{name}.basic_auth_credentials"
+                yield API_USERS, f"user {shown_key(user)} is also in {other}; remove one of the two"
 
 
 def _api_contradictions(name: str, api: _Values) -> Iterator[tuple[str, str]]:
@@ -267,6 +274,7 @@ def _api_config(name: str, folder: Folder, service: ServiceJSON, tables: _Tables
         "write_timeout_s": table["write_timeout"] or math.inf,
         "idle_timeout_s": table["idle_timeout"] or read_timeout_s,
         "basic_auth": table["basic_auth_credentials"],
+        "api_users": own["api_users"],
         "cors_allowed_methods": _cors_methods(table),
         "is_open": own["api_without_password"],
         "host_names": own["api_host_names"],

@@ -236,7 +236,7 @@ class SettingsReader:
                 for variable in [*variables]:
                     api = _api_of(variable)
                     is_for_it = api is component if api and key in api.keys else key not in on
-                    if is_for_it and _resembles(variable, key):
+                    if is_for_it and _resembles(variable, self._variables[variable], key):
                         variables.remove(variable)
                         problem = f"unknown variable; did you mean {component.variable(setting)}?"
                         self.findings.refuse("environment", variable, problem)
@@ -255,8 +255,10 @@ def _api_of(variable: str) -> Component | None:
     return next((each for each in apis if variable.startswith(f"{each.env_prefix}_")), None)
 
 
-def _resembles(variable: str, protection: str) -> bool:
-    """Tell whether the name of ``variable`` ends in something like ``protection``."""
+def _resembles(variable: str, text: str, protection: str) -> bool:
+    """Tell whether ``variable`` with the value ``text`` was probably meant as ``protection``."""
+    if protection == "api_users" and ":" not in text:
+        return False  # An operator's script may keep a user's name in CLUSTER_API_USER.
     words = variable.split("_", 3)
     ends = ("_".join(words[start:]) for start in range(1, len(words)))
     return any(probably_meant(end, sorted(PROTECTIONS)) == protection for end in ends)

@@ -12,6 +12,7 @@ from node.config.document import read_document
 from node.config.findings import Findings
 from node.config.reader import SettingsReader
 from node.config.schema import BALANCED, COMPONENTS, INFORMERS, Component, JSONValue
+from node.config.sections.consensus import RAFT_NODE
 from node.config.sections.proxy import IPFSPROXY
 from node.config.unknown_keys import probably_meant
 from node.config.values import check
@@ -113,8 +114,11 @@ class ServiceJSON:
 
     def keep_api_access(self, earlier: ServiceJSON) -> None:
         """Take the passwords of the APIs from ``earlier``, and keep off what was off there."""
-        if earlier.table(IPFSPROXY.path).get("basic_auth_credentials"):
-            self._object_at(IPFSPROXY.path).update(earlier.table(IPFSPROXY.path))
+        if users := earlier.table(RAFT_NODE.path).get("api_users"):
+            self.set(RAFT_NODE.path, "api_users", users)
+        proxy = earlier.table(IPFSPROXY.path)
+        if proxy.get("basic_auth_credentials") or (users and earlier.has(IPFSPROXY.path)):
+            self._object_at(IPFSPROXY.path).update(proxy)
         for name in list(self.table(("api",))):
             path = ("api", name)
             old = earlier.table(path)

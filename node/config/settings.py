@@ -10,6 +10,7 @@ from typing import Final
 from node.config.deprecated import DeprecatedSettings
 from node.config.folder import Folder
 from node.config.sections.proxy import ProxyTarget
+from node.config.users import Role, User
 from node.consensus_config import ConsensusConfig
 
 NON_VOTER: Final = "consensus.raft_node.non_voter"
@@ -159,6 +160,14 @@ class APIConfig:
     """False if the section is absent. The API then has no addresses, and is not served over libp2p."""
     listen_key: str = "http_listen_multiaddress"
     """The key of the listen addresses in this API's section, for error messages."""
+    api_users: Mapping[str, User] = field(default_factory=dict, repr=False)
+    """The users that all APIs share."""
+
+    @property
+    def users(self) -> dict[str, User]:
+        """All users of this API by their names. Without users, the API needs no password."""
+        admins = (self.basic_auth or {}).items()
+        return {**{name: User(password, Role.ADMIN) for name, password in admins}, **self.api_users}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -207,10 +216,10 @@ class NodeConfig(DeprecatedSettings):
     def password_warning(self) -> str:
         """Return a warning if one API has a password and another listens without one, else ""."""
         apis = (self.api, self.pinning_service, self.proxy)
-        guarded = next((api for api in apis if api.basic_auth and api.is_enabled), None)
+        guarded = next((api for api in apis if api.users and api.is_enabled), None)
         return ". ".join(
             f"{guarded.section} has a password, but {other.section} changes pins without one. Set "
             f"{other.section}.basic_auth_credentials, or remove that section"
             for other in apis
-            if guarded and other.listen_multiaddrs and not other.basic_auth
+            if guarded and other.listen_multiaddrs and not other.users
         )

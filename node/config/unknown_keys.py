@@ -17,7 +17,7 @@ from node.config.schema import JSONValue
 PROTECTIONS: Final = frozenset(
     {
         "secret", "basic_auth_credentials", "ssl_cert_file", "ssl_key_file", "follower_mode",
-        "unpin_disable", "founders",
+        "unpin_disable", "founders", "api_users",
     }
 )  # fmt: skip
 """The security and safety settings that are off by default. One in the wrong section is an error."""
@@ -87,6 +87,8 @@ def protections_in(key: str, value: JSONValue, depth: int = 2) -> Iterator[str]:
     """Yield the ``PROTECTIONS`` that the unknown ``key``, or a key nested in it, probably misspells."""
     if value and (meant := probably_meant(key, sorted(PROTECTIONS))):
         yield meant
+    if isinstance(value, dict) and {"password", "role"} <= value.keys():
+        yield "api_users"
     if depth and isinstance(value, dict):
         for name, below in value.items():
             yield from protections_in(name, below, depth - 1)

@@ -11,10 +11,11 @@ from keys.peer_id import PeerID
 from node.config.durations import parse_duration
 from node.config.endpoint import parse_endpoint
 from node.config.schema import JSONValue, Kind, Setting
+from node.config.users import User, users_from_text, users_of
 from pinstate.multiaddr_check import parse_multiaddr
 
 _HEX_SECRET: Final = re.compile(r"[0-9a-fA-F]{64}")
-_SECRETS: Final = frozenset({Kind.SECRET, Kind.PRIVATE_KEY, Kind.CREDENTIALS})
+_SECRETS: Final = frozenset({Kind.SECRET, Kind.PRIVATE_KEY, Kind.CREDENTIALS, Kind.USERS})
 _HEADER_NAME: Final = re.compile(r"[0-9A-Za-z!#$%&'*+.^_`|~-]+")
 _HEADER_VALUE: Final = re.compile(r"[\t\x20-\x7e\x80-\xff]*")
 _ZERO_DURATION: Final = re.compile(r"[-+]?(0|([0.]+[nuµμm]?[smh])+)")
@@ -108,6 +109,7 @@ _FROM_ENVIRONMENT: Final[dict[Kind, Callable[[str], JSONValue]]] = {
     Kind.PEER_IDS: _list_from_text,
     Kind.OPTIONAL_PEER_IDS: _list_from_text,
     Kind.CREDENTIALS: _pairs_from_text,
+    Kind.USERS: users_from_text,
     Kind.HEADERS: _pairs_from_text,
 }
 
@@ -253,6 +255,15 @@ def _credentials(setting: Setting, value: JSONValue) -> dict[str, str] | None:
     return credentials
 
 
+def _users(setting: Setting, value: JSONValue) -> dict[str, User]:
+    if value is None:
+        return {}
+    # An empty object could mean that nobody may use the APIs, or that everybody may.
+    if not isinstance(value, dict) or not value:
+        raise _not_allowed(setting, value)
+    return users_of(value)
+
+
 def _headers(setting: Setting, value: JSONValue) -> dict[str, tuple[str, ...]]:
     if value is None:
         return {}
@@ -280,6 +291,7 @@ _CHECKS: Final[dict[Kind, Callable[[Setting, JSONValue], object]]] = {
     Kind.NUMBER: _number,
     Kind.DURATION: _duration,
     Kind.CREDENTIALS: _credentials,
+    Kind.USERS: _users,
     Kind.HEADERS: _headers,
     Kind.OBJECT: _check_type,
     Kind.TAGS: _tags,

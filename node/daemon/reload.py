@@ -91,6 +91,12 @@ class Reloader:
         self._events.add(
             "info", "config", f"reloaded; changed settings: {', '.join(changed) or 'none'}"
         )
+        for api in self._apis:
+            latest = api.config_in(config)
+            if latest.is_enabled and api.config_in(self._current).users and not latest.users:
+                self._events.add(
+                    "warning", "config", f"{latest.section} needs no password any more"
+                )
         if warning := config.password_warning():
             self._events.add("warning", "config", warning)
         if waiting := _having(Effect.RESTART, self._at_start.changed(config)):

@@ -207,8 +207,8 @@ def _reloader(daemon: Daemon, running: RunningPeer) -> Reloader:
     backend = running.backend
 
     def build(service: Service, config: NodeConfig) -> ASGIApp:
-        if config.api.basic_auth != running.servers[REST_API].config.basic_auth:
-            backend.watches.close_all()  # Their passwords were checked only at their start.
+        if config.api.users and not running.servers[REST_API].config.users:
+            backend.watches.close_all()  # They began without a password.
         # A change of the proxy's target needs a restart.
         at_start = running.stored.config.proxy_target
         return service.build(backend, replace(config, proxy_target=at_start))

@@ -11,23 +11,31 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from node.config.settings import APIConfig
-from node.http.credentials import Credentials
+from node.http.credentials import issue_token
 from node.http.errors import EXPECTED_ERRORS, ErrorResponse, Failure
 from node.http.middleware import middleware_for
+from node.http.roles import REST_ROLES, RouteRoles, guard
 
 
 def build_application(
-    routes: Sequence[Route], config: APIConfig, error_response: ErrorResponse = Failure.response
+    routes: Sequence[Route],
+    config: APIConfig,
+    error_response: ErrorResponse = Failure.response,
+    *,
+    roles: RouteRoles = REST_ROLES,
 ) -> Starlette:
     """Return an ASGI application with ``routes``, which answers failures with ``error_response``."""
-    credentials = Credentials(config.basic_auth or {})
+    common = (
+        Route("/token", issue_token, methods=["POST"]),
+        Route("/health", _health, methods=["GET"]),
+    )
 
     async def answer_error(_: Request, error: Exception) -> Response:
         return error_response(Failure.of(error))
 
     return Starlette(
-        routes=[*routes, credentials.token_route(), Route("/health", _health, methods=["GET"])],
-        middleware=middleware_for(config, credentials, error_response),
+        routes=[guard(route, roles) for route in (*routes, *common)],
+        middleware=middleware_for(config, error_response),
         exception_handlers=dict.fromkeys((*EXPECTED_ERRORS, HTTPException), answer_error),
     )
 

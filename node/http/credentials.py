@@ -1,8 +1,12 @@
-"""The users of an HTTP API, and ``POST /token``.
+"""Finds the user of a request, and answers ``POST /token``.
 
-Clients send a user's name and password, or a token, which is enough for clients such as ``ipfs pin
-remote`` that send only one text. A token is a JSON Web Token with the user's name, signed with the
-password (HS256). IPFS Cluster creates the same one, so it is valid at all peers with the same users.
+Clients send a user's name and password, or a token (:mod:`node.http.tokens`).
+
+Invariants:
+
+1. A token has the role that its user has now.
+2. A token yields no token that expires later than itself.
+3. The time of a check reveals nothing about the passwords.
 """
 
 from __future__ import annotations
@@ -10,38 +14,45 @@ from __future__ import annotations
 import base64
 import binascii
 import hmac
-import json
+import math
+import re
+import time
 from collections.abc import Mapping
+from typing import Final
 
+from starlette.datastructures import QueryParams
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route
 
-from node.http.errors import APIError
+from node.config.durations import parse_duration
+from node.config.users import User
+from node.http.errors import APIError, bad_request
 from node.http.json_objects import json_response
+from node.http.roles import Login, login_of
+from node.http.tokens import bearer_token, parse_token
+from pinstate.pin import LAST_TIME_UNIX_S, NANOSECONDS_PER_S
+from pinstate.pin_json import time_text
+
+_EXPIRE_IN: Final = "expire-in"
+_LIKE_AN_EXPIRY: Final = re.compile("exp|ttl", re.IGNORECASE)
+_NOT_STORED: Final = {"Cache-Control": "no-store"}
 
 
 class Credentials:
     """Checks the ``Authorization`` header of requests."""
 
-    def __init__(self, passwords: Mapping[str, str]) -> None:
-        """``passwords`` maps the names of users to their passwords."""
-        self._tokens = {user: bearer_token(user, text) for user, text in passwords.items()}
-        self._accepted = [
-            (secret.encode(), user)
-            for user, password in passwords.items()
-            for secret in (f"{user}:{password}", self._tokens[user])
+    def __init__(self, users: Mapping[str, User]) -> None:
+        self._users = users
+        self._passwords = [
+            (f"{name}:{user.password}".encode(), Login(name, user)) for name, user in users.items()
         ]
 
-    def token_route(self) -> Route:
-        """Return the route of ``POST /token``."""
-        return Route("/token", self._get_token, methods=["POST"])
-
-    def user_of(self, authorization: bytes) -> str | None:
+    def login(self, authorization: bytes) -> Login | None:
         """Return the user whose password or token is in the header, or None.
 
-        ``Bearer <user>:<password>`` is accepted, too, so that a user needs no token for ``ipfs pin
-        remote``. The time of this call reveals nothing about the passwords.
+        Both schemes take ``<user>:<password>``, ``<user>:<token>`` and a token alone. So ``ipfs pin
+        remote``, which sends one text, needs no token, and a client that knows only passwords can use one.
+        The caller checks the expiry.
         """
         scheme, _, given = authorization.partition(b" ")
         if scheme.lower() == b"basic":
@@ -51,26 +62,47 @@ class Credentials:
                 return None
         elif scheme.lower() != b"bearer":
             return None
-        matches = [user for secret, user in self._accepted if hmac.compare_digest(given, secret)]
-        return matches[0] if matches else None
+        matches = [login for secret, login in self._passwords if hmac.compare_digest(given, secret)]
+        return matches[0] if matches else self._login_by_token(given)
 
-    async def _get_token(self, request: Request) -> Response:
-        user = self.user_of(request.headers.get("authorization", "").encode("latin-1"))
-        if user is None:
-            raise APIError(401, "unauthorized: this API has no users")
-        return json_response({"token": self._tokens[user]})
-
-
-def bearer_token(user: str, password: str) -> str:
-    """Return the token of ``user``."""
-    parts = [_encoded({"alg": "HS256", "typ": "JWT"}), _encoded({"iss": user})]
-    signature = hmac.digest(password.encode(), ".".join(parts).encode(), "sha256")
-    return ".".join([*parts, _base64url(signature)])
-
-
-def _encoded(claims: Mapping[str, str]) -> str:
-    return _base64url(json.dumps(claims, separators=(",", ":"), ensure_ascii=False).encode())
+    def _login_by_token(self, given: bytes) -> Login | None:
+        name, _, text = given.rpartition(b":")
+        try:
+            token = parse_token(text)
+        except ValueError:
+            return None
+        user = self._users.get(token.user)
+        # The token of an unknown user takes the same time.
+        is_signed = token.is_signed_with(user.password if user else "")
+        if not (user and is_signed) or name not in {b"", token.user.encode()}:
+            return None
+        return (
+            Login(token.user, user, token.expires_s) if token.not_before_s <= time.time() else None
+        )
 
 
-def _base64url(data: bytes) -> str:
-    return base64.urlsafe_b64encode(data).rstrip(b"=").decode("ascii")
+async def issue_token(request: Request) -> Response:
+    """Answer ``POST /token``."""
+    login = login_of(request.scope)
+    if login is None:
+        raise APIError(401, "unauthorized: this API has no users")
+    latest_s = min(login.expires_s, math.ceil(time.time()) + _lifetime_s(request.query_params))
+    expires_s = None if latest_s == math.inf else int(min(latest_s, LAST_TIME_UNIX_S))
+    body = {"token": bearer_token(login.name, login.user.password, expires_s)}
+    if expires_s is not None:
+        body["expire_at"] = time_text(expires_s * NANOSECONDS_PER_S)
+    return json_response(body, _NOT_STORED)
+
+
+def _lifetime_s(query: QueryParams) -> float:
+    """Return the lifetime that the client asks for. A misspelled option must not give an endless one."""
+    for name in query:
+        if name != _EXPIRE_IN and _LIKE_AN_EXPIRY.search(name):
+            raise APIError(400, f"unknown option {name[:40]!r}; write, for example, expire-in=24h")
+    if _EXPIRE_IN not in query:
+        return math.inf
+    with bad_request("error parsing expire-in"):
+        seconds = parse_duration(query[_EXPIRE_IN])
+    if seconds < 1:
+        raise APIError(400, "error parsing expire-in: it must be at least 1s")
+    return seconds

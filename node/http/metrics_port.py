@@ -21,7 +21,6 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from node.config.settings import APIConfig, NodeConfig
 from node.http.backend import Backend
-from node.http.credentials import Credentials
 from node.http.errors import Failure
 from node.http.middleware import middleware_for
 from node.http.rest.metrics import MetricsHandlers, metrics_response
@@ -51,6 +50,7 @@ def server_config(config: NodeConfig) -> APIConfig:
         idle_timeout_s=300.0,
         max_header_bytes=4096,
         basic_auth=None,
+        api_users={},
         is_open=True,
         headers={},
         cors_allowed_origins=(),
@@ -66,7 +66,7 @@ def build(backend: Backend, config: NodeConfig) -> ASGIApp:
         return metrics_response(of_api.text() + of_ipfs.encode())
 
     routes = [Route("/metrics", metrics, methods=["GET"])]
-    guards = middleware_for(server_config(config), Credentials({}), Failure.response)
+    guards = middleware_for(server_config(config), Failure.response)
     guarded, public = Starlette(routes=routes, middleware=guards), Starlette(routes=routes)
 
     async def answer(scope: Scope, receive: Receive, send: Send) -> None:

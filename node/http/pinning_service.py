@@ -35,6 +35,7 @@ from node.http.errors import APIError, Failure, bad_request
 from node.http.json_objects import JSONObject, json_response, parse_object
 from node.http.pin_options import cid_of, pin_of_json, pin_options
 from node.http.pinning_list import NANOSECONDS_PER_MS, ListFilter, PinLister
+from node.http.roles import PINNING_SERVICE_ROLES
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import cid_text
 from pinstate.pin import Pin
@@ -48,7 +49,7 @@ _ALLOCATED: Final = FETCHING | TrackerStatus.PINNED | TrackerStatus.SHARDED | FA
 def build_pinning_service(pins: ClusterPins, config: APIConfig) -> Starlette:
     """Return the ASGI application."""
     return build_application(
-        _Handlers(pins, config).routes(), config, error_response=_error_response
+        _Handlers(pins, config).routes(), config, _error_response, roles=PINNING_SERVICE_ROLES
     )
 
 

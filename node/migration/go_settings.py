@@ -11,8 +11,11 @@ from node.config import ServiceJSON
 from node.config.document import decode_text, parse_document
 from node.config.findings import Findings
 from node.config.sections.api import PINSVCAPI, RESTAPI
+from node.config.sections.consensus import RAFT_NODE
 from node.config.sections.content import DISK, IPFSHTTP
 from node.config.sections.proxy import IPFSPROXY
+from node.config.users import API_USERS, Role, User, users_of
+from node.errors import ConfigError
 from node.migration.peer_folder import PeerFolder, text_of
 from node.migration.steps import read_file, replace_file
 from raft_over_libp2p.storage.filesystem import FileSystem
@@ -74,7 +77,10 @@ def _change_for_go(service: ServiceJSON) -> Iterator[str]:
             "service.json has no informer, and ipfs-cluster-service does not start without one. Its "
             "default (disk, freespace) is added."
         )
-    yield from _change_proxy_for_go(service)
+    given = service.table(RAFT_NODE.path).get("api_users")
+    users = users_of(given) if isinstance(given, dict) else {}
+    yield from _change_proxy_for_go(service, has_users=bool(users))
+    yield from _move_admins(service, users)
     for api, key in _LISTEN_KEYS:
         table = service.table(api.path)
         if not table.get(key, True) and not table.get("basic_auth_credentials"):
@@ -83,11 +89,63 @@ def _change_for_go(service: ServiceJSON) -> Iterator[str]:
                 f"{api.name} has no address, so ipfs-cluster-service would serve it on the default "
                 "port, without a password. The section is removed from service.json."
             )
+    if users:
+        yield from _close_apis_without_admin(service)
 
 
-def _change_proxy_for_go(service: ServiceJSON) -> Iterator[str]:
+def _move_admins(service: ServiceJSON, users: Mapping[str, User]) -> Iterator[str]:
+    """Give Go the admins. The other users stay in ``api_users``, which Go keeps and ignores."""
+    admins = {name: user.password for name, user in users.items() if user.role is Role.ADMIN}
+    apis = [api for api in (RESTAPI, PINSVCAPI) if service.has(api.path)]
+    if admins and apis:
+        for api in apis:
+            known = service.table((*api.path, "basic_auth_credentials"))
+            service.set(api.path, "basic_auth_credentials", {**known, **admins})
+        entries = service.table((*RAFT_NODE.path, "api_users"))
+        others = {name: entry for name, entry in entries.items() if name not in admins}
+        service.set(RAFT_NODE.path, "api_users", others or None)
+        yield f"The admins of {API_USERS} move to basic_auth_credentials: {', '.join(admins)}."
+    if limited := [name for name in users if name not in admins]:
+        yield f"Go knows no roles, so these users cannot use this peer: {', '.join(limited)}."
+
+
+def _close_apis_without_admin(service: ServiceJSON) -> Iterator[str]:
+    """Keep Go from serving an API to everybody that only ``api_users`` protects."""
+    rest, pinning = (
+        service.has(api.path) and not service.table(api.path).get("basic_auth_credentials")
+        for api in (RESTAPI, PINSVCAPI)
+    )
+    if rest:
+        raise ConfigError(
+            service.path,
+            API_USERS,
+            "has no admin, so Go would serve api.restapi without a password. Nothing was changed. Add a "
+            "user with the role admin, or set api.restapi.basic_auth_credentials",
+        )
+    if pinning:
+        del service.table(("api",))["pinsvcapi"]
+        yield (
+            "api.pinsvcapi has no admin, so ipfs-cluster-service would serve it without a password. The "
+            "section is removed from service.json."
+        )
+
+
+def check_variables_for_go(environ: Mapping[str, str]) -> None:
+    """Raise ConfigError if a variable that Go ignores protects an API."""
+    for name in ("CLUSTER_RAFTNODE_APIUSERS", "CLUSTER_IPFSPROXY_BASICAUTHCREDENTIALS"):
+        if environ.get(name):
+            raise ConfigError(
+                "environment",
+                name,
+                "Go ignores this variable, and would ask for no password. Nothing was changed. Write "
+                "the users into service.json, and unset the variable",
+            )
+
+
+def _change_proxy_for_go(service: ServiceJSON, *, has_users: bool) -> Iterator[str]:
     table, address = service.table(IPFSPROXY.path), service.table(IPFSHTTP.path).get(_NODE)
-    if table.get("basic_auth_credentials") or table.get("ssl_cert_file"):
+    is_guarded = has_users or table.get("basic_auth_credentials") or table.get("ssl_cert_file")
+    if is_guarded and service.has(IPFSPROXY.path):
         del service.table(("api",))["ipfsproxy"]
         yield (
             "ipfs-cluster-service would serve api.ipfsproxy without a password and without HTTPS. The "

@@ -199,6 +199,33 @@ def test_peer_continues_in_another_folder_at_another_address(
 
 
 @follows("Without a quorum", "Settings", "Wide networks", "The HTTP API")
+@follows("Roles")
+def test_users_are_reloaded_and_a_lower_role_ends_a_watch(cluster: Cluster) -> None:
+    member = cluster.members[0]
+    daemon, bob = member.daemon, ("--basic-auth", "bob:b")
+
+    def reload(role: str | None) -> None:
+        reloads = daemon.said().count("reloaded; changed")
+        users = {"ann": {"password": "a", "role": "read"}, "bob": {"password": "b", "role": role}}
+        with daemon.settings() as service:
+            service["consensus"]["raft_node"]["api_users"] = users if role else None
+        daemon.process.send_signal(signal.SIGHUP)
+        cluster.wait_until(lambda: daemon.said().count("reloaded; changed") > reloads, "a reload")
+
+    reload("write")
+    try:
+        run(member, "status", "--basic-auth", "ann:a")
+        assert "needs the role admin" in run(member, "pin", "repair", code=2)  # It acts as bob.
+        assert "needs the role admin" in member.ctl(*bob, "ipfs", "gc").stderr
+        assert 0 == member.ctl(*bob, "pin", "ls").returncode
+        with daemon.http() as http, http.stream("GET", "/raft/watch", auth=("bob", "b")) as watch:
+            reload("read")
+            with pytest.raises(httpx.RemoteProtocolError):
+                watch.read()
+    finally:
+        reload(None)
+
+
 @follows("Switching an API off", "Who may change the cluster")
 def test_voters_return_with_other_settings(cluster: Cluster) -> None:
     first, *others = cluster.members

@@ -34,6 +34,7 @@ _OTHER_VALUES: Final[dict[Kind, JSONValue]] = {
     Kind.PEER_IDS: [PEER_IDS[0]],
     Kind.OPTIONAL_PEER_IDS: [PEER_IDS[0]],
     Kind.CREDENTIALS: {"ann": "secret"},
+    Kind.USERS: {"ann": {"password": "secret", "role": "read"}},
     Kind.HEADERS: {"Server": ["other"]},
     Kind.OBJECT: {},
     Kind.TAGS: {"region": "north"},

@@ -29,7 +29,8 @@ def _http_api(name: str, port: int, meaning: str) -> Component:
                 Kind.HTTP_ADDRESSES,
                 [f"/ip4/127.0.0.1/tcp/{port}"],
                 "Where the API listens: TCP ports, or Unix sockets such as `/unix/run/api.sock`. A TCP "
-                "address other than loopback needs `basic_auth_credentials` or `api_without_password`.",
+                "address other than loopback needs `basic_auth_credentials`, `api_users` or "
+                "`api_without_password`.",
             ),
             *with_effect(
                 Effect.RELOADED,
@@ -37,8 +38,8 @@ def _http_api(name: str, port: int, meaning: str) -> Component:
                     "basic_auth_credentials",
                     Kind.CREDENTIALS,
                     None,
-                    'The users and their passwords, such as `{"admin": "..."}`. With `null`, the API '
-                    "needs no password.",
+                    'Users with the role `admin` and their passwords, such as `{"admin": "..."}`. With '
+                    "`null`, the API needs no password, unless `api_users` is set.",
                 ),
                 optional_text(
                     "ssl_cert_file",
@@ -90,7 +91,8 @@ def _http_api(name: str, port: int, meaning: str) -> Component:
                     "cors_allowed_origins",
                     Kind.TEXTS,
                     [],
-                    "Origins of web pages that may use the API. `*` matches any text.",
+                    "Origins of web pages that may use the API. `*` matches any text. The origin `*` "
+                    "does not apply to `/ipfs/...`.",
                 ),
                 Setting(
                     "cors_allowed_methods",

@@ -206,6 +206,15 @@ RAFT_NODE: Final = Component(
                 "Names by which clients may call the HTTP APIs, besides IP addresses and `localhost`. "
                 "Requests with a valid password, and the health probes, may use any name.",
             ),
+            Setting(
+                "api_users",
+                Kind.USERS,
+                None,
+                "The users of all three HTTP APIs, with their [roles](../access.md#roles), such as "
+                '`{"ann": {"password": "...", "role": "read"}}`. All three then need a password. In '
+                "the variable, write `NAME:ROLE:PASSWORD`, with commas between users.",
+                is_optional=True,
+            ),
             flag(
                 "api_without_password",
                 "Whether other machines may use an HTTP API that has no password.",

@@ -28,6 +28,10 @@ class Kind(Enum):
     NUMBER = "a whole number"
     DURATION = 'a duration such as "15s", "500ms" or "2m0s"'
     CREDENTIALS = "null, or an object of user names and passwords with at least one entry"
+    USERS = (
+        'null, or at least one user, as in {"ann": {"password": "...", "role": "read"}}; in a '
+        "variable, NAME:ROLE:PASSWORD with commas between users"
+    )
     HEADERS = "an object of header names and lists of strings"
     OBJECT = "an object"
     TAGS = "an object of names and strings"

@@ -18,9 +18,9 @@ from node import limits
 from node.config.endpoint import parse_endpoint
 from node.config.sections.proxy import ProxyTarget
 from node.config.settings import APIConfig
+from node.config.users import Role
 from node.errors import IPFSUnavailable
 from node.http.backend import Backend
-from node.http.credentials import Credentials
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.middleware import middleware_for
 from node.http.proxy.command import Command, command_in, plain_path
@@ -29,6 +29,7 @@ from node.http.proxy.replies import error_response
 from node.http.proxy.repo import RepoCommands
 from node.http.proxy.uploads import UploadCommands
 from node.http.proxy.upstream import Headers, Upstream
+from node.http.roles import require_role
 from node.ipfs.dialer import Dialer
 
 _Handler: TypeAlias = Callable[[Command, Request], Awaitable[ASGIApp]]
@@ -42,9 +43,9 @@ def build_proxy(
     backend: Backend, config: APIConfig, target: ProxyTarget, upstream: Upstream | None = None
 ) -> ASGIApp:
     """Return the ASGI application. ``upstream`` replaces the IPFS daemon that ``target`` names."""
-    upstream = upstream or _upstream_of(target, has_password=bool(config.basic_auth))
+    upstream = upstream or _upstream_of(target, has_password=bool(config.users))
     app: ASGIApp = _Proxy(replace(backend, config=config), upstream, target)
-    middleware = middleware_for(config, Credentials(config.basic_auth or {}), error_response)
+    middleware = middleware_for(config, error_response)
     for layer, arguments, keywords in reversed(middleware):
         app = layer(app, *arguments, **keywords)
     return app
@@ -90,6 +91,7 @@ class _Proxy:
         if response := _without_password(request):
             await response(scope, request.receive, send)
             return
+        require_role(scope, Role.ADMIN, "the IPFS proxy")
         path = plain_path(scope["raw_path"])
         command = command_in(path, query, self._handlers)
         if command is None:

@@ -7,9 +7,11 @@ from typing import Final
 from starlette.requests import Request
 from starlette.routing import Route
 
+from node.config.users import Role
 from node.http.backend import Backend
 from node.http.body import BodyStream
 from node.http.json_objects import ArrayResponse, StreamResponse
+from node.http.roles import require_role
 from node.http.upload.request import upload_request
 from node.http.upload.uploader import Uploader, with_failure
 
@@ -28,6 +30,8 @@ class AddHandlers:
 
     async def _add(self, request: Request) -> ArrayResponse | StreamResponse:
         upload = upload_request(request.query_params, self._config)
+        if upload.importing.is_nocopy:  # Kubo then reads the files or URLs that the client names.
+            require_role(request.scope, Role.ADMIN, "an upload with nocopy")
         content_type = request.headers.get("content-type", "")
         lines = with_failure(self._uploader.store(upload, content_type, BodyStream(request)))
         if upload.is_streamed:

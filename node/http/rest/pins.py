@@ -27,6 +27,7 @@ from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import StreamResponse, json_response, marked_if_broken
 from node.http.pin_options import cid_of, pin_options, timeout_of, wanted_types
+from node.http.roles import REST_ROLES, require_role, role_of
 from pinstate.pin import Pin
 from pinstate.pin_json import pin_to_json
 from pinstate.pin_lines import json_lines
@@ -65,11 +66,13 @@ class PinHandlers:
 
         Starlette's routing would take a fifth of the time of this most frequent request.
         """
+        role = role_of(REST_ROLES, "POST", "/pins/{path:path}")
 
         async def serve(scope: Scope, receive: Receive, send: Send) -> None:
             handler = app
             if scope["method"] == "POST" and (cid := _PIN_PATH.fullmatch(scope["path"])):
                 try:
+                    require_role(scope, role)
                     handler = await self._pin(cid[1], scope["query_string"])
                 except EXPECTED_ERRORS as error:
                     handler = Failure.of(error).response()

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node.http.credentials import bearer_token
+from node.http.tokens import bearer_token
 from tests.node.fakes import CID_V0, A, FakeConsensus, api_client
 
 _PIN = f"/pins/{CID_V0}"

@@ -5,13 +5,17 @@ from __future__ import annotations
 import base64
 import posixpath
 import random
+from pathlib import Path
 from urllib.parse import parse_qs, unquote
 
 import pytest
 
+from node.config.sections.proxy import ProxyTarget
+from node.config.users import Role, User
 from node.http.errors import APIError
+from node.http.proxy.app import build_proxy
 from node.http.proxy.command import command_in, plain_path
-from tests.node.fakes import CID_V0
+from tests.node.fakes import CID_V0, FakeConsensus, api_config, client_of, fake_backend
 from tests.node.http.proxy.rig import Rig, lines_of
 
 _PASSWORD = f"Authorization: Basic {base64.b64encode(b'admin:sesame').decode()}\r\n"
@@ -151,3 +155,26 @@ async def test_ambiguous_pin_is_refused(rig: Rig, query: str) -> None:
     answer = await rig.upload(f"block/put?{query}")
 
     assert (400, [], []) == (answer.status, rig.received, rig.member.uploads)
+
+
+@pytest.mark.parametrize("command", [f"pin/add?arg={CID_V0}", "pin/ls", "repo/gc", "add", "id"])
+@pytest.mark.parametrize("role", [Role.READ, Role.WRITE])
+async def test_only_admins_may_use_the_proxy(tmp_path: Path, command: str, role: Role) -> None:
+    users = {"ann": User("a", role), "root": User("b", Role.ADMIN)}
+    config = api_config(tmp_path, api_users=users)
+    target = ProxyTarget(
+        node_multiaddr="",
+        setting="",
+        extract_headers_extra=(),
+        extract_headers_path="/",
+        extract_headers_ttl_s=0,
+    )
+    async with client_of(
+        build_proxy(fake_backend(FakeConsensus(), config), config, target)
+    ) as http:
+        answers = [
+            await http.post(f"/api/v0/{command}", auth=auth) for auth in (None, ("ann", "a"))
+        ]
+        answers.append(await http.post("/api/v0/id", auth=("root", "b")))
+
+    assert [401, 403, 502] == [answer.status_code for answer in answers]  # No IPFS daemon runs.
