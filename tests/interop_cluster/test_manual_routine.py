@@ -202,7 +202,7 @@ def test_peer_continues_in_another_folder_at_another_address(
 @follows("Roles")
 def test_users_are_reloaded_and_a_lower_role_ends_a_watch(cluster: Cluster) -> None:
     member = cluster.members[0]
-    daemon, bob = member.daemon, ("--basic-auth", "bob:b")
+    daemon, bob = member.daemon, ("--force-http", "--basic-auth", "bob:b")
 
     def reload(role: str | None) -> None:
         reloads = daemon.said().count("reloaded; changed")
@@ -216,7 +216,7 @@ def test_users_are_reloaded_and_a_lower_role_ends_a_watch(cluster: Cluster) -> N
     try:
         run(member, "status", "--basic-auth", "ann:a")
         assert "needs the role admin" in run(member, "pin", "repair", code=2)  # It acts as bob.
-        assert "needs the role admin" in member.ctl(*bob, "ipfs", "gc").stderr
+        assert "needs the role admin" in member.ctl(*bob, "ipfs", "gc").stdout
         assert 0 == member.ctl(*bob, "pin", "ls").returncode
         with daemon.http() as http, http.stream("GET", "/raft/watch", auth=("bob", "b")) as watch:
             reload("read")
