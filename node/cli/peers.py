@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import click
 
 from node.api.errors import ClusterError, OutcomeUnknown
+from node.api.rounds import Line
 from node.cli.console import new_console, print_answer, print_json, print_table, warn
 from node.cli.options import Options, api_options
-from node.cli.rounds import STALL_TIMEOUT, Progress, count_of, read_round, run_rounds
+from node.cli.rounds import STALL_TIMEOUT, count_of, read_round, run_rounds
 from node.cli.status import find_overview, get_status
 from node.errors import ExitCode, NodeError
 from node.escaping import escape_controls
@@ -217,11 +218,11 @@ def peers_rm(options: Options, *, peer: str) -> None:
         )
 
 
-def _count_pins_without(client: JSONClient, peer: str) -> Progress:
+def _count_pins_without(client: JSONClient, peer: str) -> Line:
     """Count the pins that no member but ``peer`` stores, as far as that is possible in time."""
     limit_s = min(COUNT_S, client.timeout_s)
     deadline = time.monotonic() + limit_s
-    counted: Progress = {}
+    counted: Line = {}
     steps = read_round(client, "GET", f"/raft/drain/{peer}", timeout_s=limit_s)
     with suppress(NodeError), closing(steps):
         while time.monotonic() < deadline and not counted.get("is_complete"):

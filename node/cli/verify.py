@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from node.api.rounds import VERIFIED_CIDS
 from node.cli.console import print_fields, print_json, progress_bar
 from node.cli.list_options import dialect_of, dialect_options
 from node.cli.options import Options, api_options
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
 
 MAX_NAMED_UNCHECKED: Final = 10
 """For each member. One that is down, or a Go member, leaves all its copies unchecked."""
-_REQUEST_CIDS: Final = 256
 _COLOURS: Final = {
     "whole": "green",
     "healed": "green",
@@ -99,7 +99,7 @@ def _bodies(cids: Iterable[str] | None) -> Iterator[bytes | None]:
         yield None
         return
     rest = iter(cids)
-    while batch := list(islice(rest, _REQUEST_CIDS)):
+    while batch := list(islice(rest, VERIFIED_CIDS)):
         yield json.dumps({"cids": batch}).encode()
 
 

@@ -68,7 +68,7 @@ class ListRequests:
             if wanted := await self._with_stored_options(pin) if is_merged else pin:
                 path, query, time_s = pin_path(pin["cid"]), query_of(wanted), self.timeout_s
                 call = Call(self.method, path, query, timeout_s=time_s, daemon_s=time_s)
-                await self.daemons.fetch(call, _object_of)
+                await self.daemons.fetch(call, object_of)
         except Unreachable:
             raise
         except ClusterError as error:
@@ -103,7 +103,7 @@ async def find_pin(
     path = f"/allocations/{quote(cid, safe='')}"
     try:
         call = Call("GET", path, query or {}, timeout_s=timeout_s, daemon_s=daemon_s)
-        return await daemons.fetch(call, _object_of)
+        return await daemons.fetch(call, object_of)
     except ClusterError as error:
         if error.status != HTTPStatus.NOT_FOUND:
             raise
@@ -115,7 +115,7 @@ async def _errors_in(
 ) -> AsyncGenerator[ClusterError | None, None]:
     """Yield the error of each pin. The answer ends at a line that is no result."""
     count, lacks_leader = 0, False
-    async with aclosing(answer.objects(_object_of)) as lines:
+    async with aclosing(answer.objects(object_of)) as lines:
         async for line in lines:
             error = failure_in_list(line)
             if count == len(pins) or "error" not in line:
@@ -131,7 +131,8 @@ async def _errors_in(
         raise Unavailable(f"the daemon at {answer.url} has no leader")
 
 
-def _object_of(value: object) -> PinFields:
+def object_of(value: object) -> PinFields:
+    """Return ``value`` if it is a JSON object."""
     if not isinstance(value, dict):
         raise ValueError("expected an object")  # noqa: TRY004 - a bad value, not a bad call
     return value

@@ -11,7 +11,7 @@ Each line of a round is a :class:`node.content.progress.Progress` with the count
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
 from dataclasses import asdict
 
@@ -19,6 +19,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from keys.peer_id import PeerID
 from node.content.drain import Drain
 from node.content.progress import Progress
 from node.content.repair import Repair
@@ -51,24 +52,40 @@ class MoveHandlers:
             return StreamResponse(
                 _lines(self._drain.count(peer, timeout_s=timeout_s), _count_to_json)
             )
-        steps = self._drain.run_round(peer, retries=_retries(request), timeout_s=timeout_s)
-        return StreamResponse(_lines(steps, _to_json))
+        return StreamResponse(self.drain(peer, request.query_params, timeout_s))
 
     async def _cancel_drain(self, request: Request) -> Response:
-        await self._drain.cancel(parse_peer_id(request.path_params["peer"]))
+        await self.cancel_drain(parse_peer_id(request.path_params["peer"]))
         return Response(status_code=204, media_type="application/json")
 
     async def _repair_round(self, request: Request) -> StreamResponse:
+        query, is_dry_run = request.query_params, request.method != "POST"
+        timeout_s = timeout_of(query, self._timeout_s)
+        return StreamResponse(self.repair(query, timeout_s, is_dry_run=is_dry_run))
+
+    def drain(
+        self, peer: PeerID, query: Mapping[str, str], timeout_s: float
+    ) -> AsyncGenerator[list[JSONObject]]:
+        """Return the lines of one round of a drain."""
+        steps = self._drain.run_round(peer, retries=_retries(query), timeout_s=timeout_s)
+        return _lines(steps, _to_json)
+
+    async def cancel_drain(self, peer: PeerID) -> None:
+        """Let ``peer`` take new pins again."""
+        await self._drain.cancel(peer)
+
+    def repair(
+        self, query: Mapping[str, str], timeout_s: float, *, is_dry_run: bool
+    ) -> AsyncGenerator[list[JSONObject]]:
+        """Return the lines of one round of a repair."""
         steps = self._repair.run_round(
-            is_dry_run=request.method != "POST",
-            retries=_retries(request),
-            timeout_s=timeout_of(request.query_params, self._timeout_s),
+            is_dry_run=is_dry_run, retries=_retries(query), timeout_s=timeout_s
         )
-        return StreamResponse(_lines(steps, _to_json))
+        return _lines(steps, _to_json)
 
 
-def _retries(request: Request) -> bool:
-    return request.query_params.get("retry") != "false"
+def _retries(query: Mapping[str, str]) -> bool:
+    return query.get("retry") != "false"
 
 
 async def _lines(

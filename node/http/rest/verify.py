@@ -40,14 +40,17 @@ class VerifyHandlers:
     async def _verify(self, request: Request) -> StreamResponse:
         backend, body = self._backend, await read_body(request)
         timeout_s = timeout_of(request.query_params, backend.config.operation_timeout_s)
-        heals = request.method == "POST"
-        verifying = VerifyRound(backend.consensus, backend.pins, backend.ipfs, heals=heals)
-        lines = self._lines(verifying, _named(body) if body else None, timeout_s)
+        lines = self.lines(
+            _named(body) if body else None, timeout_s, heals=request.method == "POST"
+        )
         return StreamResponse(with_error_line(lines, _failure_line))
 
-    async def _lines(
-        self, verifying: VerifyRound, cids: list[bytes] | None, timeout_s: float
+    async def lines(
+        self, cids: list[bytes] | None, timeout_s: float, *, heals: bool
     ) -> AsyncGenerator[list[JSONObject]]:
+        """Verify ``cids``, or all pins, and yield the lines of the response."""
+        backend = self._backend
+        verifying = VerifyRound(backend.consensus, backend.pins, backend.ipfs, heals=heals)
         async with aclosing(verifying.run(cids, timeout_s=timeout_s)) as steps:
             async for results in steps:
                 yield [*map(self._pin_line, results), _counts(verifying, is_complete=False)]

@@ -8,7 +8,7 @@ from dataclasses import asdict
 import pytest
 
 from node import limits
-from node.cli import rounds
+from node.api import rounds
 from node.content.progress import Progress, Unfinished
 from tests.node.cli_runner import Run
 from tests.node.fake_daemon import Answer, FakeDaemon, ndjson

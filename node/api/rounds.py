@@ -1,0 +1,103 @@
+"""Repeats the rounds of a drain or a repair until they are done, or make no progress."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from contextlib import aclosing
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from node import limits
+from node.api.errors import ClusterError
+from node.api.pin_lists import RETRIED, failure_in_list
+
+Line: TypeAlias = dict[str, Any]
+"""One line of a round. In a drain or a repair, it has the fields of ``node.content.progress.Progress``."""
+
+STALL_S: Final = 600.0
+"""How long a drain or a repair waits by default while no pin finishes."""
+BATCH_S: Final = 300.0
+"""For the daemon to check one batch of pins, with members that do not answer."""
+PIN_S: Final = 0.002
+"""For the daemon to go through one pin of its pinset."""
+VERIFIED_CIDS: Final = 256
+"""In one request of a verification."""
+FIRST_PAUSE_S: Final = 0.25
+"""Between the first two rounds. Each further pause is twice as long."""
+MAX_PAUSE_S: Final = 5.0
+"""A round asks the holders about every pin, so rounds must not follow each other closely."""
+
+
+class Step(NamedTuple):
+    """The counts within a round, or at its end. ``changed`` is that of all rounds."""
+
+    line: Line
+    has_advanced: bool = False
+    """The round has left fewer pins unfinished than any earlier one."""
+    stalled_s: float = 0.0
+    is_last: bool = False
+
+
+async def checked_lines(lines: AsyncGenerator[Line, None]) -> AsyncGenerator[Line, None]:
+    """Yield the lines of one round. Raises ``ClusterError`` unless the round is completed."""
+    line: Line = {}
+    async with aclosing(lines):
+        async for line in lines:
+            if failure := failure_in_list(line):
+                raise failure
+            yield line
+    if not line.get("is_complete"):
+        raise ClusterError("the daemon's answer is incomplete; try again")
+
+
+@dataclass(frozen=True, slots=True)
+class Rounds:
+    """The rounds of one drain or repair."""
+
+    read: Callable[[Mapping[str, str]], AsyncGenerator[Line, None]]
+    """Runs one round with this query."""
+    timeout_s: float
+    """How long a round is started again while there is no leader."""
+    now: Callable[[], float]
+    sleep: Callable[[float], Awaitable[None]]
+
+    async def run(self, stall_s: float) -> AsyncGenerator[Step, None]:
+        """Run rounds until no pin is waiting, or none has finished for ``stall_s``."""
+        fewest, since, pause_s, changed = math.inf, self.now(), FIRST_PAUSE_S, 0
+        query: dict[str, str] = {}
+        while True:
+            async with aclosing(self._round(query)) as lines:
+                async for line in lines:
+                    total = line | {"changed": changed + line["changed"]}
+                    if not total["is_complete"]:
+                        yield Step(total)
+            query = {"retry": "false"}  # Another retry could interrupt a slow fetch.
+            changed, has_advanced = total["changed"], total["unfinished"] < fewest
+            if has_advanced:
+                fewest, since = total["unfinished"], self.now()
+            stalled_s = self.now() - since
+            is_last = not total["waiting"] or stalled_s >= stall_s
+            yield Step(total, has_advanced, stalled_s, is_last)
+            if is_last:
+                return
+            await self.sleep(pause_s)
+            pause_s = min(2 * pause_s, MAX_PAUSE_S)
+
+    async def _round(self, query: Mapping[str, str]) -> AsyncGenerator[Line, None]:
+        """Start the round again after a change of the leader, which is harmless."""
+        deadline, furthest = math.inf, 0
+        while True:
+            try:
+                async with aclosing(checked_lines(self.read(query))) as lines:
+                    async for line in lines:
+                        if line["checked"] > furthest:  # A long round may see several elections.
+                            deadline, furthest = math.inf, line["checked"]
+                        yield line
+            except ClusterError as error:
+                deadline = min(deadline, self.now() + self.timeout_s)
+                if error.exit_code not in RETRIED or self.now() >= deadline:
+                    raise
+                await self.sleep(limits.CLIENT_RETRY_S)
+            else:
+                return

@@ -1,0 +1,95 @@
+"""The progress and the results of ``drain``, ``repair`` and ``verify``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import field
+
+from node.api.errors import ClusterError
+from node.api.results import Result
+
+
+class UnfinishedPins(Result, frozen=True, kw_only=True):
+    """The pins that are unfinished for the same reason."""
+
+    count: int
+    examples: Mapping[str, str]
+    """Some of their CIDs, each with the status on the holders that lack the content."""
+
+
+class MoveProgress(Result, frozen=True, kw_only=True):
+    """Numbers of pins in the latest round of a drain or a repair."""
+
+    total: int
+    checked: int
+    changed: int
+    """Got other holders in any round, or would get them in a dry run."""
+    unfinished: int
+    """Are waiting, stuck, or both."""
+    waiting: int
+    """Are allocated to members that do not store them yet."""
+    stuck: int
+    """Cannot finish without the operator."""
+    without_copy: int
+    """No holder confirms them. A member that is drained does not count."""
+    reasons: Mapping[str, UnfinishedPins] = field(default_factory=dict)
+    """Why pins are unfinished."""
+    warning: str = ""
+    """For example, that a drained Go member still takes new pins."""
+    is_complete: bool
+    """The round has ended."""
+    is_done: bool
+    """The round has ended, and no pin is unfinished."""
+
+
+class Unfinished(ClusterError):
+    """A drain or a repair has stopped before its end. Its moves stay, and the same call continues it."""
+
+    def __init__(self, message: str, progress: MoveProgress) -> None:
+        self.progress = progress
+        """The latest counts, with the reasons."""
+        super().__init__(message)
+
+
+class VerifiedCopy(Result, frozen=True, kw_only=True):
+    """What one holder found."""
+
+    peer: str
+    """The holder's peer ID. It is empty if the condition concerns the whole pin."""
+    peername: str
+    condition: str
+    """``whole``, ``healed``, ``damaged``, ``missing``, ``not_checked`` or ``not_pinned``."""
+    reason: str
+
+
+class VerifiedPin(Result, frozen=True, kw_only=True):
+    """A pin of which some copy was not whole."""
+
+    cid: str
+    name: str
+    copies: tuple[VerifiedCopy, ...]
+
+
+class Verification(Result, frozen=True, kw_only=True):
+    """``total``, ``checked`` and ``not_pinned`` count pins, and the other numbers count copies."""
+
+    total: int = 0
+    """It grows while named CIDs are read, and with the parts of sharded files."""
+    checked: int = 0
+    whole: int = 0
+    healed: int = 0
+    damaged: int = 0
+    missing: int = 0
+    not_checked: int = 0
+    """For example on a member that is down, or on a Go member."""
+    not_pinned: int = 0
+    findings: tuple[VerifiedPin, ...] = ()
+    """In the result, the first 1000. In a progress, all since the previous one."""
+    is_complete: bool = False
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether each copy of each pin was checked, and is whole now."""
+        doubts = self.damaged + self.missing + self.not_checked + self.not_pinned
+        return self.is_complete and not doubts
