@@ -29,6 +29,12 @@ from .api.results import SearchHit as SearchHit
 from .api.results import SearchPage as SearchPage
 from .api.store import AsyncContentStore as AsyncContentStore
 from .api.store import ContentStore as ContentStore
+from .api.upkeep_results import MoveProgress as MoveProgress
+from .api.upkeep_results import Unfinished as Unfinished
+from .api.upkeep_results import UnfinishedPins as UnfinishedPins
+from .api.upkeep_results import Verification as Verification
+from .api.upkeep_results import VerifiedCopy as VerifiedCopy
+from .api.upkeep_results import VerifiedPin as VerifiedPin
 from .client.clients import AsyncClusterClient as AsyncClusterClient
 from .client.clients import ClusterClient as ClusterClient
 from .consensus import Consensus as Consensus

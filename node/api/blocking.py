@@ -58,6 +58,7 @@ class BlockingCluster(ABC):
     open_file = _blocking(Cluster.open_file)
     download = _blocking(Cluster.download)
     ls = _blocking(Cluster.ls)
+    search_all = _iterating(Cluster.search_all)
     status = _blocking(Cluster.status)
     peers = _blocking(Cluster.peers)
     add_peer = _blocking(Cluster.add_peer)
@@ -65,6 +66,10 @@ class BlockingCluster(ABC):
     promote_peer = _blocking(Cluster.promote_peer)
     demote_peer = _blocking(Cluster.demote_peer)
     transfer_leadership = _blocking(Cluster.transfer_leadership)
+    drain = _blocking(Cluster.drain)
+    cancel_drain = _blocking(Cluster.cancel_drain)
+    repair = _blocking(Cluster.repair)
+    verify = _blocking(Cluster.verify)
     watch = _iterating(Cluster.watch)
 
     @abstractmethod

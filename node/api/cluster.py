@@ -40,8 +40,9 @@ from node.api.pin_query import (
     checked_peer_id,
     checked_query,
 )
-from node.api.results import PeerInfo, PinStatus, SearchPage
-from node.api.search_query import DEFAULT_HITS, search_query
+from node.api.results import PeerInfo, PinStatus, SearchHit, SearchPage
+from node.api.search_query import DEFAULT_HITS, MAX_HITS, search_query
+from node.api.upkeep import UpkeepCalls
 from node.api.upload import Upload, parts_of
 from node.api.upload_stream import Streamed
 from node.api.waiting import FIRST_POLL_S, LAG_S, PART_TYPES, Waiter
@@ -60,7 +61,7 @@ _MIN_SIZED_STATUS_S: Final = 2.0
 logger = logging.getLogger(__name__)
 
 
-class Cluster(BulkCalls, ContentCalls):
+class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
     """The pins and members of a cluster. CIDs and peer IDs are ``str``.
 
     A call raises :class:`NotDone` if it changed nothing, :class:`OutcomeUnknown` if the change may
@@ -281,6 +282,41 @@ class Cluster(BulkCalls, ContentCalls):
         )
         with reading():
             return await self._read(self._search, query, self._call_s(timeout_s), is_local=local)
+
+    async def search_all(
+        self,
+        *,
+        name: str | None = None,
+        name_prefix: str | None = None,
+        ignore_case: bool = False,
+        metadata: Mapping[str, str] | None = None,
+        holder: MemberLike | None = None,
+        since: date | str | None = None,
+        before: date | str | None = None,
+        page_size: int = MAX_HITS,
+        local: bool = False,
+        timeout_s: float | None = None,
+    ) -> AsyncGenerator[SearchHit, None]:
+        """Yield the hits of all pages of :meth:`search`. ``timeout_s`` applies to each page."""
+        cursor = None
+        while True:
+            page = await self.search(
+                name=name,
+                name_prefix=name_prefix,
+                ignore_case=ignore_case,
+                metadata=metadata,
+                holder=holder,
+                since=since,
+                before=before,
+                limit=page_size,
+                cursor=cursor,
+                local=local,
+                timeout_s=timeout_s,
+            )
+            for hit in page.hits:
+                yield hit
+            if (cursor := page.cursor) is None:
+                return
 
     async def status(self, cid: CIDLike, *, timeout_s: float | None = None) -> PinStatus:
         """Ask the members what they do about a CID. It is ``unpinned`` if the pinset lacks it.

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from node.api.pin_lists import failure_in_list
+from node.api.rounds import BATCH_S
 from node.cli.console import print_answer, print_json
 from node.cli.options import Options, api_options
-from node.cli.rounds import BATCH_S, count_of
-from node.client.answers import failure_in_list
+from node.cli.rounds import count_of
 from node.errors import ExitCode, NodeError
 from node.escaping import escape_controls
 

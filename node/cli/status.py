@@ -12,6 +12,7 @@ import click
 
 from node import limits
 from node.api.errors import ClusterError
+from node.api.rounds import PIN_S
 from node.cli.console import print_fields, print_json, print_table, warn
 from node.cli.options import Options, api_options
 from node.cli.overview import members_with_pinset, print_overview
@@ -31,8 +32,6 @@ _STANDINGS: Final = {
     "waiting": "; not in a cluster yet",
     "removed": "; removed from the cluster",
 }
-PIN_S: Final = 0.002
-"""What each pin adds to the time for an answer for which the daemon goes through the whole pinset."""
 _NOT_FOUND: Final = 404
 _MIB: Final = 1024 * 1024
 

@@ -179,13 +179,6 @@ def _outcome(status: int, body: Mapping[str, Any]) -> str:
     return "unknown" if has_failed else "not-done"
 
 
-def failure_in_list(result: Mapping[str, Any]) -> ClusterError | None:
-    """Return the error of one line in the answer to a list of pins; None if that pin was changed."""
-    if not result.get("error"):
-        return None
-    return error_of(HTTPStatus.OK, _outcome(HTTPStatus.OK, result), str(result["error"]))
-
-
 def reason(error: BaseException) -> str:
     """Return the text of an error, or else of its cause. Some errors of httpx have none."""
     cause: BaseException | None = error

@@ -31,6 +31,7 @@ from node.client.answers import Answer
 from node.client.daemons import Call, Daemons, pin_path
 from node.client.event_stream import watch
 from node.client.http_content import HTTPContent
+from node.client.http_upkeep import HTTPUpkeep
 from node.client.pin_lists import ListRequests
 from node.client.transport import Transport
 from pinstate.pin import Pin
@@ -45,7 +46,7 @@ _status_of = partial(result_from_json, kind=PinStatus)
 _peer_of = partial(result_from_json, kind=PeerInfo)
 
 
-class HTTPCluster(HTTPContent, Cluster):
+class HTTPCluster(HTTPContent, HTTPUpkeep, Cluster):
     """A cluster behind the HTTP APIs of some of its members."""
 
     def __init__(

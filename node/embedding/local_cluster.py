@@ -29,6 +29,7 @@ from node.content.pin_status import pin_status_of, pin_statuses
 from node.embedding.local_content import LocalContent
 from node.embedding.local_errors import as_cluster_error, limited
 from node.embedding.local_lists import LocalLists, needs_of
+from node.embedding.local_upkeep import LocalUpkeep
 from node.http.backend import Backend
 from node.http.pin_options import pin_options, wanted_types
 from node.http.rest.adopt import AdoptHandlers
@@ -50,7 +51,7 @@ METRICS_S: Final = 20.0
 _METRICS_POLL_S: Final = 0.1
 
 
-class LocalCluster(LocalContent, Cluster):
+class LocalCluster(LocalContent, LocalUpkeep, Cluster):
     """The cluster as one member in this process sees it."""
 
     def __init__(self, backend: Backend, *, has_allocator: bool = False) -> None:

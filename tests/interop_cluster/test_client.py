@@ -50,12 +50,18 @@ def test_clients_work_at_python_and_go_daemons_and_fail_over(
             _change_and_read_pins(cluster, client, member, tmp_path / f"files-{member.name}")
             _upload_streams(client, member)
             _adopt_own_copy(client, member, tmp_path / f"own-{member.name}")
+            _change_many_pins(client, member)
 
     with ClusterClient(go.daemon.url) as client:
         for call in (
             client.transfer_leadership,
             lambda: client.add_peer(third.daemon.multiaddr),
             lambda: next(client.watch()),
+            lambda: next(client.search_all()),
+            lambda: client.drain(python.peer_id),
+            lambda: client.cancel_drain(python.peer_id),
+            client.repair,
+            client.verify,
         ):
             with pytest.raises(Unsupported, match="Go peer"):
                 call()
@@ -73,6 +79,20 @@ def test_clients_work_at_python_and_go_daemons_and_fail_over(
         next(event for event in events if isinstance(event, EventsMissed))
         members = next(e.peer_ids for e in events if isinstance(e, MembersChanged))
         assert {python.peer_id, third.peer_id} == set(members)
+
+
+def _change_many_pins(client: ClusterClient, member: Member) -> None:
+    pins = [client.add(f"{member.name} {number}".encode()) for number in range(2)]
+
+    items = [pins[0].replace(name="own"), "no CID", pins[1].cid_text]
+    added = [outcome.outcome for outcome in client.pin_many(items, name="common")]
+    names = ["own", "common"]
+    member.daemon.wait_until(lambda _: names == [client.get(pin.cid_text).name for pin in pins])
+    removed = [outcome.outcome for outcome in client.unpin_many(pins)]
+    member.daemon.wait_until(lambda _: not any(client.get(pin.cid_text) for pin in pins))
+
+    assert (["done", "not-done", "done"], ["done", "done"]) == (added, removed)
+    assert [NotFound] == [type(outcome.error) for outcome in client.unpin_many(pins[:1])]
 
 
 def _change_and_read_pins(

@@ -47,6 +47,8 @@ class World:
     applied: list[bytes] = field(default_factory=list)
     """The body of each change that was applied."""
     open_responses: int = 0
+    answer: Callable[[httpx.Request, bytes], bytes] = lambda request, _: _success(request)
+    """Applies a request with this body, and returns the body of its success."""
 
     def __call__(self, *, verify: object) -> World:
         return self
@@ -70,6 +72,7 @@ class World:
         )
         if is_applied and request.method != "GET":
             self.applied.append(body)
+        success = self.answer(request, body) if is_applied else b""
         if fault == "reset":
             raise self.dice.choice([httpx.ReadError, httpx.RemoteProtocolError, OSError])("reset")
         takes_s = 1e9 if fault == "hangs" else 0.0
@@ -79,7 +82,7 @@ class World:
         if takes_s > timeouts["read"]:
             raise httpx.ReadTimeout("")
         status, error = _ERRORS.get(fault, (200, None))
-        data = json.dumps(error).encode() if error else _success(request)
+        data = json.dumps(error).encode() if error else success
         headers = {"X-Raft-In-Sync": "false"} if fault == "out_of_sync" else {}
         self.open_responses += 1
         try:

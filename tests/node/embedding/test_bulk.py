@@ -6,6 +6,7 @@ import itertools
 import json
 import pickle
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import closing
 
@@ -17,6 +18,7 @@ from node import (
     ClusterClient,
     InvalidRequest,
     NotFound,
+    Unfinished,
     limits,
 )
 from pinstate.pin import Pin, PinMode, PinType
@@ -115,3 +117,50 @@ def test_endless_generator_is_read_outside_of_the_peers_thread_and_only_as_neede
 
     assert "raft" not in {thread.name for thread in readers}
     assert 15 <= len(readers) == len(list(cluster.pins())) < 25
+
+
+def test_search_all_yields_the_hits_of_all_pages(cluster: BlockingCluster) -> None:
+    list(cluster.pin_many(Pin.of(cid(n), name=f"{'ab'[n % 2]}{n}") for n in range(10)))
+
+    hits = cluster.search_all(name_prefix="a", page_size=2)
+
+    assert ["a0", "a2", "a4", "a6", "a8"] == [hit.pin.name for hit in hits]
+
+
+def test_repair_reports_its_progress_until_the_content_is_stored(cluster: BlockingCluster) -> None:
+    list(cluster.pin_many([cid(1), cid(2)], replication=1))
+    seen = []
+
+    last = cluster.repair(wait=True, on_progress=seen.append)
+
+    assert (2, True, last) == (last.total, last.is_done, seen[-1])
+    assert 0 == cluster.repair(dry_run=True).changed
+
+
+def test_verify_names_a_cid_that_is_not_pinned(cluster: BlockingCluster) -> None:
+    seen = []
+
+    result = cluster.verify([cid(1)], on_progress=seen.append)
+
+    assert (1, 1, False) == (result.checked, result.not_pinned, result.is_whole)
+    assert [cid(1)] == [pin.cid for pin in result.findings]
+    assert result.findings == tuple(pin for progress in seen for pin in progress.findings)
+    assert cluster.verify(dry_run=True).is_whole
+
+
+def test_drain_of_the_only_member_is_unfinished_and_can_be_cancelled(
+    cluster: BlockingCluster, peer: BlockingClusterPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "MAX_CLIENT_LIST_PINS", 1)
+    cluster.pin(cid(1), replication=1, wait=True)
+
+    with pytest.raises(Unfinished, match="do not remove the member yet") as raised:
+        cluster.drain(peer.peer_id, stall_timeout_s=0.1)
+    [refused] = cluster.pin_many([cid(2)], replication=1, timeout_s=0.2)
+    cluster.cancel_drain(peer.peer_id)
+    deadline = time.monotonic() + 30  # The member publishes its metrics again in the background.
+    for accepted in cluster.pin_many(itertools.repeat(cid(2)), replication=1):
+        if accepted.is_done or time.monotonic() > deadline:
+            break
+
+    assert (1, False, True) == (raised.value.progress.stuck, refused.is_done, accepted.is_done)
