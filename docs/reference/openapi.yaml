@@ -16,7 +16,7 @@ info:
     ```
 
     - **Passwords.** If the API has users, send `Authorization: Basic ...`, `Bearer USER:PASSWORD` or `Bearer TOKEN`.
-      Only `/health`, `/health/live` and `/health/ready` need no password.
+      Only `/health`, `/health/live` and `/health/ready` need no password. Each route needs a [role](../access.md#roles).
     - **Errors.** The body of an error is an [Error](#error), whose `outcome` tells whether anything was changed. The
       tables list the usual statuses of each route. [Errors](errors.md#http-statuses) lists all, such as 401 and 403.
     - **Lines.** A body of "lines" has one JSON object on each line, with the content type `application/json`. An error
@@ -1271,7 +1271,12 @@ paths:
       operationId: getToken
       tags: [Access]
       summary: Exchange a password for a token
-      description: The token does not expire. It is valid at every daemon that has this user with this password.
+      description: The token has its user's role. It is valid at every daemon that has this user with this password.
+      parameters:
+        - name: expire-in
+          in: query
+          description: The lifetime, such as `24h`; by default endless. A token yields none that lives longer. Go ignores this option, and refuses a token that was made with it.
+          schema: {type: string}
       responses:
         "200":
           description: The token of the user who sent the request.
@@ -2335,3 +2340,4 @@ components:
       required: [token]
       properties:
         token: {type: string, description: A JSON Web Token with the name of the user.}
+        expire_at: {type: string, description: The time at which the token expires. Absent if it never does.}

@@ -58,9 +58,9 @@ def _warnings(config: NodeConfig) -> Iterator[str]:
     if config.without_effect:
         yield f"no effect on this peer: {', '.join(config.without_effect)}"
     api, pinning = config.api, config.pinning_service
-    if api.is_open and api.is_enabled and not api.basic_auth:
+    if api.is_open and api.is_enabled and not api.users:
         yield "the HTTP API has no password: whoever can connect to it may change the cluster"
-    if pinning.is_open and pinning.listen_multiaddrs and not pinning.basic_auth:
+    if pinning.is_open and pinning.listen_multiaddrs and not pinning.users:
         yield "the pinning service has no password: whoever can connect to it may change pins"
     yield from _proxy_warnings(config)
     if warning := config.password_warning():
@@ -69,7 +69,7 @@ def _warnings(config: NodeConfig) -> Iterator[str]:
 
 def _proxy_warnings(config: NodeConfig) -> Iterator[str]:
     proxy, target = config.proxy, config.proxy_target.node_multiaddr
-    if proxy.is_open and proxy.listen_multiaddrs and not proxy.basic_auth:
+    if proxy.is_open and proxy.listen_multiaddrs and not proxy.users:
         yield (
             "the IPFS proxy has no password: whoever can connect to it may change pins, and controls "
             "the IPFS daemon"

@@ -15,6 +15,7 @@ from tests.fuzz import (
     startup_targets,
     storage_targets,
     swarm_targets,
+    token_targets,
     upload_targets,
     wire_targets,
 )
@@ -34,6 +35,7 @@ TARGETS: dict[str, Target] = {
         list_targets,
         monitoring_targets,
         swarm_targets,
+        token_targets,
         content_targets,
         endpoint_targets,
         upload_targets,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import socket
 import struct
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import Final, Literal, TypeAlias
 
@@ -14,7 +14,9 @@ from starlette.types import ASGIApp, Message
 
 from node import limits
 from node.config.settings import APIConfig
+from node.config.users import User
 from node.http.errors import APIError, Failure
+from node.http.roles import login_of
 from node.http.server.binding import Address
 from node.http.server.request import IncomingRequest
 from node.http.server.response import ResponseWriter
@@ -60,6 +62,12 @@ class Connection:
             self._client.drop()
         else:
             self._request.keeps_alive = False
+
+    def drop_if_revoked(self, users: Mapping[str, User]) -> None:
+        """Close the connection now if ``users`` revoke the access of the current request."""
+        login = login_of(self._request.scope) if self._request else None
+        if login and login.is_revoked_by(users):
+            self._client.drop()
 
     async def _answer_next(self, idle_s: float) -> bool:
         """Answer one request. Return whether another one may follow."""

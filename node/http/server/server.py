@@ -76,7 +76,8 @@ class APIServer:
         """Check new settings. The returned function makes them and an application for them effective.
 
         The addresses stay the same. Open connections keep their encryption and their time limits, but
-        their next requests go to the new application, which checks the new passwords.
+        their next requests go to the new application, which checks the new passwords. A running request
+        loses its connection if its user has lost the password or the role.
 
         Raises:
             ConfigError: as :meth:`bind` does.
@@ -90,6 +91,9 @@ class APIServer:
             listening = self.config.listen_multiaddrs
             self.config, self.tls = replace(config, listen_multiaddrs=listening), tls
             self._app = app
+            users = config.users
+            for connection in self._connections:
+                connection.drop_if_revoked(users)
 
         return use
 
@@ -183,14 +187,14 @@ def _check_access(config: APIConfig, multiaddr: str, bound: Binding) -> None:
     if isinstance(endpoint, TCPEndpoint) and endpoint.tls_name and config.ssl_cert_file is None:
         problem = f"{multiaddr} asks for TLS, but there is no certificate for this port"
         raise ConfigError(config.section, config.listen_key, problem)
-    if config.basic_auth or config.is_open or is_local(bound.address):
+    if config.users or config.is_open or is_local(bound.address):
         return
     raise ConfigError(
         config.section,
         multiaddr,
         "other machines could change the cluster without a password. Set "
-        f"{config.section}.basic_auth_credentials in service.json, or allow this with "
-        "consensus.raft_node.api_without_password.",
+        f"{config.section}.basic_auth_credentials or consensus.raft_node.api_users in service.json, or "
+        "allow this with consensus.raft_node.api_without_password.",
     )
 
 
