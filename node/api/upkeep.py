@@ -203,7 +203,8 @@ class UpkeepCalls(Calls):
     async def _report(self, callback: Callable[[_ResultT], object] | None, value: _ResultT) -> None:
         """Call ``callback``. A plain function may block, so it must not run in a peer's event loop."""
         if callback is not None:
-            result = await self._run_blocking(lambda: callback(value))
+            # Trio refuses a coroutine as the result of a worker thread, so it comes in a list.
+            [result] = await self._run_blocking(lambda: [callback(value)])
             if inspect.isawaitable(result):
                 await result
 

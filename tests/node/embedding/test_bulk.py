@@ -11,8 +11,10 @@ from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
+import trio
 
 from node import (
+    AsyncClusterClient,
     BlockingCluster,
     BlockingClusterPeer,
     ClusterClient,
@@ -135,6 +137,20 @@ def test_repair_reports_its_progress_until_the_content_is_stored(cluster: Blocki
 
     assert (2, True, last) == (last.total, last.is_done, seen[-1])
     assert 0 == cluster.repair(dry_run=True).changed
+
+
+def test_async_callback_is_awaited_under_trio(peer: BlockingClusterPeer) -> None:
+    seen = []
+
+    async def note(progress: object) -> None:
+        await trio.lowlevel.checkpoint()
+        seen.append(progress)
+
+    async def repair() -> object:
+        async with AsyncClusterClient(peer.api_url) as client:
+            return await client.repair(dry_run=True, on_progress=note)
+
+    assert trio.run(repair) == seen[-1]
 
 
 def test_verify_names_a_cid_that_is_not_pinned(cluster: BlockingCluster) -> None:
