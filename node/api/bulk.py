@@ -84,9 +84,10 @@ class BulkCalls(Calls):
         failure is in the outcome of an item.
 
         The options are those of :meth:`pin`, and ``timeout_s`` applies to each item. A CID that is pinned
-        already keeps the options that are not given. An item that is a ``Pin`` has its own name and
-        metadata. Its replication factors, expiry and origins apply unless the call has that option, and a
-        direct pin stays direct.
+        already keeps the options that are not given, but ``mode`` always applies. A path replaces all
+        options, as in :meth:`pin`. An item that is a ``Pin`` has its own name and metadata. Its
+        replication factors, expiry and origins apply unless the call has that option, and a direct
+        ``Pin`` stays direct.
         """
         given = checked_fields(name, replication, holders, metadata, expire_in_s, origins)
         if mode not in tuple(PinMode):

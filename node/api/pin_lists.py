@@ -3,7 +3,8 @@
 Invariants:
 
 1. A pin is done only if a peer said so. It is not done only if none of its attempts may have been applied.
-2. A pin is sent again only if a peer answered that it lost its leader or has none. That is harmless.
+2. A pin is sent again only if there was no leader, or its own outcome is unknown. A second attempt for a
+   CID is harmless. An IPNS name may stand for another CID by then, so its unknown outcome is final.
 3. The changes of one CID keep their order, because a group ends before the next one is sent.
 """
 
@@ -107,7 +108,7 @@ async def change_group(
         retried = []
         for index, answer in zip(pending, answers, strict=True):
             errors[index] = _after(errors[index], answer)
-            if answer is not None and answer.exit_code in RETRIED:
+            if answer is not None and _may_resend(group[index], answer):
                 retried.append(index)
         if failure or not retried:
             return Sent(errors, failure)
@@ -115,6 +116,11 @@ async def change_group(
             return Sent(errors, errors[retried[0]])
         await sleep(limits.CLIENT_RETRY_S)
         pending = retried
+
+
+def _may_resend(pin: PinFields, error: ClusterError) -> bool:
+    may_resolve_anew = str(pin["cid"]).startswith("/ipns/")
+    return error.exit_code in RETRIED and (isinstance(error, NotDone) or not may_resolve_anew)
 
 
 async def _send_once(send: Sender, pins: Sequence[PinFields]) -> Sent:
@@ -135,4 +141,10 @@ def _after(earlier: ClusterError | None, latest: ClusterError | None) -> Cluster
         return latest
     if is_not_pinned(latest):
         return None  # The pin is gone, as the earlier attempt asked.
-    return OutcomeUnknown(f"{latest}; an earlier attempt may have been done", status=latest.status)
+    return after_unknown(latest)
+
+
+def after_unknown(latest: NotDone, exit_code: ExitCode | None = None) -> OutcomeUnknown:
+    """Return the error of a change whose earlier attempt has an unknown outcome."""
+    message = f"{latest}; an earlier attempt may have been done"
+    return OutcomeUnknown(message, exit_code, status=latest.status)

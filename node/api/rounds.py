@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from node import limits
-from node.api.errors import ClusterError
-from node.api.pin_lists import RETRIED, failure_in_list
+from node.api.errors import ClusterError, NotDone, OutcomeUnknown
+from node.api.pin_lists import RETRIED, after_unknown, failure_in_list
 
 Line: TypeAlias = dict[str, Any]
 """One line of a round. In a drain or a repair, it has the fields of ``node.content.progress.Progress``."""
@@ -86,7 +86,7 @@ class Rounds:
 
     async def _round(self, query: Mapping[str, str]) -> AsyncGenerator[Line, None]:
         """Start the round again after a change of the leader, which is harmless."""
-        deadline, furthest = math.inf, 0
+        deadline, furthest, may_be_done = math.inf, 0, False
         while True:
             try:
                 async with aclosing(checked_lines(self.read(query))) as lines:
@@ -96,7 +96,10 @@ class Rounds:
                         yield line
             except ClusterError as error:
                 deadline = min(deadline, self.now() + self.timeout_s)
+                may_be_done |= isinstance(error, OutcomeUnknown)
                 if error.exit_code not in RETRIED or self.now() >= deadline:
+                    if may_be_done and isinstance(error, NotDone):
+                        raise after_unknown(error, error.exit_code) from error
                     raise
                 await self.sleep(limits.CLIENT_RETRY_S)
             else:

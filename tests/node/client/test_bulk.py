@@ -10,7 +10,7 @@ from dataclasses import asdict, dataclass, field
 import httpx
 import pytest
 
-from node import ClusterError, InvalidRequest, Unfinished, limits
+from node import ClusterError, InvalidRequest, OutcomeUnknown, Unfinished, limits
 from node.api import pin_lists
 from node.client.transport import iterate_now, run_now
 from node.content.progress import Progress
@@ -116,6 +116,30 @@ def test_list_goes_on_at_the_next_daemon_if_one_has_no_leader() -> None:
     [outcome] = iterate_now(client_of(world).pin_many(CIDS[:1]))
 
     assert (True, ["a", "b"]) == (outcome.is_done, [host for host, _ in world.attempts])
+
+
+@pytest.mark.parametrize(
+    ("path", "expected"),
+    [(f"/ipfs/{CIDS[0]}/a", ("done", 2)), ("/ipns/example.org", ("unknown", 1))],
+)
+def test_unpin_with_an_unknown_outcome_is_repeated_unless_its_name_may_change(
+    path: str, expected: tuple[str, int]
+) -> None:
+    faults = iter(["reset", ""])
+    world = World(random.Random(0), lambda _: next(faults))
+
+    [outcome] = iterate_now(client_of(world, "a").unpin_many([path]))
+
+    assert expected == (outcome.outcome, len(world.attempts))
+
+
+@pytest.mark.parametrize("last_fault", ["refused", "no_leader"])
+def test_drain_that_may_have_begun_is_never_reported_as_not_done(last_fault: str) -> None:
+    faults = iter(["", "reset"])  # A round first asks for the number of pins.
+    world = World(random.Random(0), lambda _: next(faults, last_fault))
+
+    with pytest.raises(OutcomeUnknown, match="an earlier attempt may have been done"):
+        run_now(client_of(world, "a").drain(C, timeout_s=5))
 
 
 @pytest.mark.parametrize("is_async", [False, True])
