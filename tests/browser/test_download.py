@@ -1,17 +1,29 @@
-"""A user with a password downloads a file from the page of a real peer."""
+"""Downloads from the page, in a real browser."""
 
 from __future__ import annotations
 
+import tarfile
+from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
 
 from node import ClusterPeer
+from node.http.rest.content import ContentHandlers
+from node.http.rest.pin_status import PinStatusHandlers
+from node.http.rest.search import SearchHandlers
+from pinstate import PinState
 from pinstate.cid import cid_text, raw_sha256_cid
 from tests.browser.chromium import BINARY, chromium
+from tests.browser.fake_peer import serving
+from tests.node.dags import MemoryBlocks
 from tests.node.embedding.peers import SETTINGS
 from tests.node.fake_ipfs import FakeIPFS
+from tests.node.fakes import FakeClusterPins, FakeConsensus, api_config, fake_backend
+from tests.node.searched_pins import pin_on
 from tests.system.daemons import free_ports
 
 pytestmark = [
@@ -31,13 +43,13 @@ async def test_html_file_is_downloaded_and_its_script_does_not_run(
     kubo.data[cid] = HTML
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     await nursery.start(trio.serve_listeners, kubo._serve, listeners)
-    users = {"ann": "secret"}
+    users = {"ann": {"password": "secret", "role": "read"}}
     opening = ClusterPeer.open(
         tmp_path / "peer",
         listen=f"{LOOPBACK}/0",
         api=f"{LOOPBACK}/{port}",
         ipfs=f"{LOOPBACK}/{listeners[0].socket.getsockname()[1]}",
-        settings=SETTINGS | {"api.restapi.basic_auth_credentials": users},
+        settings=SETTINGS | {"consensus.raft_node.api_users": users},
     )
     target = tmp_path / "downloads" / "a & b.html"
     async with opening as peer, chromium() as browser:
@@ -61,3 +73,31 @@ async def test_html_file_is_downloaded_and_its_script_does_not_run(
 
     assert not has_run
     assert (target.read_bytes(), size_bytes) == (HTML, len(HTML))
+
+
+async def test_folder_is_downloaded_as_tar_if_no_holder_tells_its_kind(tmp_path: Path) -> None:
+    blocks, target = MemoryBlocks(), tmp_path / "downloads" / "site.tar"
+    root = blocks.folder([(b"index.html", blocks.put(HTML))])
+    consensus = FakeConsensus(PinState([pin_on(1, "site").replace(cid=root)]))
+    backend = replace(
+        fake_backend(consensus, api_config(tmp_path), pins=FakeClusterPins(consensus, {})),
+        held_blocks=SimpleNamespace(below=lambda _root: nullcontext(blocks)),
+    )
+    handlers = SearchHandlers(backend), PinStatusHandlers(backend), ContentHandlers(backend)
+    routes = [route for each in handlers for route in each.routes()]
+    async with serving(tmp_path, routes) as peer, chromium() as browser:
+        await browser.devtools(
+            "Browser.setDownloadBehavior", behavior="allow", downloadPath=str(target.parent)
+        )
+        await browser.open(peer.url)
+        await browser.until("document.querySelector('#hits a')")
+        assert await browser.text("#hits .content") == "size unknown Download"
+
+        await browser.evaluate("document.querySelector('#hits a').click()")
+
+        with trio.fail_after(60):
+            while not target.exists():  # noqa: ASYNC110 - Chromium writes the file
+                await trio.sleep(0.1)
+
+    with tarfile.open(target) as archive:
+        assert archive.getnames() == [cid_text(root), f"{cid_text(root)}/index.html"]

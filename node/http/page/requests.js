@@ -1,13 +1,24 @@
 // Requests to the peer that serves the page.
 
 const ANSWER_MS = 10_000;
+const BLOCK_MS = 100_000; // The peer may search the network for a block.
 
-/** Return the text of the answer. Throw an error with the peer's message if it refuses. */
-export async function getText(path, parameters = []) {
+function send(path, parameters, method, waitMs) {
   // Without a user and password, which the page's own URL may contain, and fetch() refuses.
   const url = new URL(path, location.origin + location.pathname);
   url.search = new URLSearchParams(parameters);
-  const response = await fetch(url, { cache: "no-store", signal: AbortSignal.timeout(ANSWER_MS) });
+  return fetch(url, { method, cache: "no-store", signal: AbortSignal.timeout(waitMs) });
+}
+
+/** Return the kind of a pin's content, such as "folder". Return null if the peer cannot read its root block. */
+export async function kindOf(cid) {
+  const response = await send(`ipfs/${cid}`, { format: "car" }, "HEAD", BLOCK_MS);
+  return response.headers.get("x-ipfs-kind");
+}
+
+/** Return the text of the answer. Throw an error with the peer's message if it refuses. */
+export async function getText(path, parameters = []) {
+  const response = await send(path, parameters, "GET", ANSWER_MS);
   const text = await response.text();
   if (!response.ok) throw new Error(JSON.parse(text).message);
   return text;

@@ -3,13 +3,15 @@
 // Only the answers to the latest request are shown. All text is added as text nodes.
 
 import { element, replace } from "./elements.js";
-import { get, getText, refusal } from "./requests.js";
+import { get, getText, kindOf, refusal } from "./requests.js";
 import { count, size, visible } from "./text.js";
 
 const PAGE_HITS = 20;
 const NEWEST_HITS = 5;
 const NEWEST_MS = 15_000; // The time between two refreshes, if no write commits and all pins are stored.
 const META_PIN = 4; // The type of the root of a sharded file.
+const ARCHIVES = { folder: "tar", symlink: "tar", other: "car" }; // The format for each kind that is no file.
+const LABELS = { tar: "Download tar", car: "Download CAR" };
 const FAILED = ["cluster_error", "pin_error", "unpin_error", "unexpectedly_unpinned"];
 
 const form = document.getElementById("search");
@@ -118,14 +120,28 @@ async function statusesOf(hits) {
 /** Return the size of a pin, and the link to its content. */
 function content(pin, { size: bytes = null, kind }) {
   const text = bytes === null ? "size unknown" : size(bytes);
-  const [label, format] = { folder: ["Download tar", "tar"], symlink: ["Download tar", "tar"], other: ["Download CAR", "car"] }[kind] ?? ["Download"];
+  const label = LABELS[ARCHIVES[kind]] ?? "Download";
   const name = pin.name.split("/").findLast(Boolean) ?? pin.cid;
-  const query = new URLSearchParams(format ? { format, filename: `${name}.${format}` } : { filename: name });
+  const unknown = kind ? {} : { "data-cid": pin.cid, "data-name": name };
   // A direct pin of unknown size may lack the blocks below its root. The parts of a sharded file are no files.
   const isWhole = pin.max_depth < 0 || bytes !== null || pin.type === META_PIN;
   return element("p", { class: "content" },
     element("span", { class: bytes === null ? "quiet" : undefined }, kind === "folder" ? `folder, ${text}` : text), " ",
-    isWhole ? element("a", { href: `ipfs/${pin.cid}?${query}`, "aria-label": `${label}: ${visible(name)}` }, label) : undefined);
+    isWhole ? element("a", { href: address(pin.cid, name, kind), "aria-label": `${label}: ${visible(name)}`, ...unknown }, label) : undefined);
+}
+
+function address(cid, name, kind) {
+  const format = ARCHIVES[kind];
+  return `ipfs/${cid}?${new URLSearchParams(format ? { format, filename: `${name}.${format}` } : { filename: name })}`;
+}
+
+/** Download content whose kind no holder has told. Go members never tell it. */
+async function downloadUnknown(event) {
+  const { cid, name } = event.target.dataset;
+  if (!cid) return;
+  event.preventDefault();
+  // If the kind stays unknown, the browser shows why the peer cannot read the content.
+  location.assign(address(cid, name, await kindOf(cid).catch(() => null)));
 }
 
 /** Return a hit. `status` is undefined until the members have answered. */
@@ -166,5 +182,6 @@ form.addEventListener("reset", () => {
   newest = { ...newest, dueAt: 0, isLoading: false };
   showNewest();
 });
+document.getElementById("hits").addEventListener("click", downloadUnknown);
 previous.addEventListener("click", () => showPage(cursors.slice(0, -1)));
 next.addEventListener("click", () => showPage([...cursors, nextCursor]));
