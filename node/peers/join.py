@@ -207,7 +207,7 @@ class Joiner:
         if self._status().has_lost_state:
             raise AttemptFailed("this peer has lost its Raft state")
         if str(self._own_id) in description.cluster_peers:
-            self.report(f"this peer is already a member, says {peer}")
+            self.report(f"this peer is already a member, says {description.peername or peer}")
             await self._connect_to_all(description)  # A Go leader may not find this peer otherwise.
             return
         await self._confirm(description)
@@ -228,7 +228,7 @@ class Joiner:
 
     async def _ask_to_add(self, peer: PeerID, description: PeerDescription, own: str) -> None:
         """Ask ``peer`` to add this peer at the address ``own``, or over an open connection if it is ""."""
-        self.report(f"asking {peer} to add {own}/p2p/{self._own_id}")
+        self.report(f"asking {description.peername or peer} to add {own}/p2p/{self._own_id}")
         if self._is_non_voter:
             await self._ask_as_non_voter(peer, description, own)
         elif not await self._ask_python_member(peer, LOG_ADD_PEER, own):

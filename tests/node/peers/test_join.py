@@ -80,6 +80,7 @@ def serve(world: World, peer: PeerID, *others: dict[str, Method], lacks: str = "
         return encode_description(
             PeerDescription(
                 id=str(peer),
+                peername="node-b" if peer == B else "",
                 addresses=(line(peer),),
                 cluster_peers=tuple(map(str, members)),
                 cluster_peers_addresses=tuple(line(m) for m in members if m != peer),
@@ -153,7 +154,7 @@ async def test_joining_peer_becomes_a_voter_and_its_address_is_logged(
 
         assert C in world.peers[A].peers()
         assert Multiaddr(line(C)).to_bytes() == world.addresses[A].known(C)
-        assert told[0] == f"asking {B} to add {line(C)}"
+        assert told[0] == f"asking node-b to add {line(C)}"
         assert told[-1].startswith("votes after ")
 
 
