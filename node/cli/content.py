@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+import errno
 import os
 import signal
 import stat
@@ -39,9 +40,12 @@ def cat_command(options: Options, *, path: str) -> None:
     code is 0. --timeout limits the time without progress.
     """
     place, output = ContentPath.of(path), _Output()
-    with options.client() as client, _progress(is_shown=output.is_file) as progress:
-        run_now(_Content(client).copy(place, output.write, progress))
-    output.write(b"")
+    try:
+        with options.client() as client, _progress(is_shown=output.is_file) as progress:
+            run_now(_Content(client).copy(place, output.write, progress))
+        output.write(b"")
+    except BrokenPipeError:  # The reader has all that it wants, as in `cat PATH | head`.
+        sys.stdout = None  # Python would report the unwritten bytes at exit.
 
 
 @click.command("ls")
@@ -89,7 +93,13 @@ def get_command(options: Options, *, path: str, target: str | None, force: bool)
         raise click.UsageError("use `raft-node cat` for standard output, or -o ./- for that name")
     if target is None:
         target = path.rstrip("/").rpartition("/")[2]
-    with options.client() as client, _stopping_on_signals(), _progress() as progress:
+    with options.client() as client, _stopping_on_signals() as ignore_signals, _progress() as show:
+
+        def progress(done_bytes: int, total_bytes: int | None) -> None:
+            show(done_bytes, total_bytes)
+            if done_bytes == total_bytes:  # An abort could now leave a folder half replaced.
+                ignore_signals()
+
         timeout_s = client.timeout_s if options.timeout else None
         download = _Content(client).download(
             path, target, force=force, progress=progress, timeout_s=timeout_s
@@ -149,14 +159,20 @@ class _Output:
             cells = (map(escape_controls, line.split("\t")) for line in lines)
             data = "\n".join(map("\t".join, cells)).encode()
         try:
-            self._stream.write(data)
-            self._stream.flush()
+            self._write_all(memoryview(data))
         except BrokenPipeError:
             raise
         except OSError as error:
             sys.stdout = None  # Python would report the unwritten bytes once more at exit.
             message = f"cannot write to standard output: {error.strerror}"
             raise NodeError(message, ExitCode.DURABILITY_LOST) from error
+
+    def _write_all(self, rest: memoryview) -> None:
+        while rest:  # With PYTHONUNBUFFERED, a write may take only a part, or return None.
+            if not (count := self._stream.write(rest)):
+                raise OSError(errno.EAGAIN, os.strerror(errno.EAGAIN))
+            rest = rest[count:]
+        self._stream.flush()
 
 
 @contextmanager
@@ -177,15 +193,23 @@ def _progress(*, is_shown: bool = True) -> Iterator[Callable[[int, int | None], 
 
 
 @contextmanager
-def _stopping_on_signals() -> Iterator[None]:
-    """Treat SIGTERM and SIGHUP as Ctrl-C, so that a download removes its hidden folder."""
+def _stopping_on_signals() -> Iterator[Callable[[], None]]:
+    """Treat SIGTERM and SIGHUP as Ctrl-C, so that a download removes its hidden folder.
+
+    Yields a function after whose call all three are ignored.
+    """
+    is_ignoring = threading.Event()
+
+    def stop(_number: int, _frame: object) -> None:
+        if not is_ignoring.is_set():
+            raise KeyboardInterrupt
+
     with ExitStack() as stack:
-        for number in (signal.SIGTERM, signal.SIGHUP):
-            is_default = signal.getsignal(number) == signal.SIG_DFL
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            is_default = signal.getsignal(number) in {signal.SIG_DFL, signal.default_int_handler}
             if is_default and threading.current_thread() is threading.main_thread():
-                signal.signal(number, signal.default_int_handler)
-                stack.callback(signal.signal, number, signal.SIG_DFL)
-        yield
+                stack.callback(signal.signal, number, signal.signal(number, stop))
+        yield is_ignoring.set
 
 
 def _row(entry: Entry) -> list[str]:
