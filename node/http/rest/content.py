@@ -4,18 +4,22 @@ Invariants:
 
 1. The status is sent with the first chunk, so an earlier failure is an error response with its reason.
 2. After a later failure the response is not completed, and the server breaks the connection.
-3. No browser runs or renders content: it would have the origin, and so the password, of the API.
+3. A client cannot tell why a response broke, and goes on with a range. So a DAG that was refused after the
+   first chunk is then refused before it, for a while. Otherwise an endless file would be read for ever.
+4. No browser runs or renders content: it would have the origin, and so the password, of the API.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 import re
-from collections.abc import AsyncIterator, Sequence
-from contextlib import aclosing, asynccontextmanager
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import aclosing, asynccontextmanager, contextmanager
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
+import trio
 from starlette.datastructures import Headers
 from starlette.requests import Request
 from starlette.routing import Route
@@ -27,6 +31,7 @@ from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
 from node.http.read_places import ReadPlaces
 from node.unixfs.content import Content, Form, open_content
+from node.unixfs.dag import fingerprint
 from node.unixfs.errors import BadDag, NoSuchPath
 from pinstate.cid import cid_text, parse_cid
 from raft_over_libp2p.raft.single_error import single_error
@@ -55,6 +60,8 @@ _MEDIA_TYPES: Final = {
 _RANGE: Final = re.compile(r"bytes=[ \t]*([0-9]{0,30})-([0-9]{0,30})", re.IGNORECASE)
 _UNSAFE_IN_NAME: Final = re.compile(r'[/\\:*?"<>|%]')
 _MAX_NAME_CHARS: Final = 200
+_MAX_REFUSALS: Final = 256
+_REFUSAL_S: Final = 120.0
 
 
 class _Head(NamedTuple):
@@ -69,6 +76,7 @@ class ContentHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._places = ReadPlaces()
+        self._refusals = _Refusals()
 
     def routes(self) -> list[Route]:
         route = Route("/ipfs/{path:path}", self, methods=["GET"])
@@ -104,7 +112,9 @@ class ContentHandlers:
             root, names = _parse_path(scope["raw_path"])
             form = _parse_format(request.query_params.get("format"))
             async with self._places.place(max_connections), self.open(root, names, form) as content:
-                await reply.send(content, _head(request, content), has_body=request.method == "GET")
+                head = _head(request, content)
+                with self._refusals.remembering(content, head):
+                    await reply.send(content, head, has_body=request.method == "GET")
         except EXPECTED_ERRORS as error:
             if reply.is_started:
                 path, reason = escape_controls(scope["path"][:200]), escape_controls(str(error))
@@ -113,6 +123,28 @@ class ContentHandlers:
             response = Failure.of(error).response()
             response.headers.update(_SECURITY_HEADERS)
             await response(scope, receive, send)
+
+
+class _Refusals:
+    """The latest reads that have met a bad DAG, by their item, their form and their end."""
+
+    def __init__(self) -> None:
+        self._known: dict[object, tuple[float, str]] = {}
+
+    @contextmanager
+    def remembering(self, content: Content, head: _Head) -> Iterator[None]:
+        """Repeat the refusal of such a read. Otherwise run the block, and note its ``BadDag``."""
+        key = fingerprint(content.cid), content.form, head.span[1] or content.length_bytes
+        until, reason = self._known.get(key, (-math.inf, ""))
+        if trio.current_time() < until:
+            raise APIError(422, reason)
+        try:
+            yield
+        except BadDag as error:
+            self._known[key] = trio.current_time() + _REFUSAL_S, str(error)
+            if len(self._known) > _MAX_REFUSALS:
+                del self._known[next(iter(self._known))]
+            raise
 
 
 class _Reply:

@@ -15,12 +15,14 @@ import pytest
 import trio
 import trio.testing
 
+from node import AsyncClusterClient, NotDone
 from node.http import read_places
 from node.http.application import build_application
 from node.http.backend import Backend
 from node.http.errors import APIError
 from node.http.rest.content import ContentHandlers
 from node.http.server.server import APIServer
+from node.unixfs import files
 from pinstate.cid import cid_text
 from tests.node.dags import MemoryBlocks
 from tests.node.fakes import api_config
@@ -106,6 +108,19 @@ async def test_failed_read_resets_a_connection_of_http_1_0(tmp_path: Path) -> No
             await stream.send_all(b"GET %b?format=car HTTP/1.0\r\n\r\n" % url.raw_path)
             with pytest.raises(trio.BrokenResourceError):
                 _ = [piece async for piece in stream]
+
+
+async def test_client_that_resumes_an_endless_file_gets_the_refusal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(files, "_SAMPLE_BLOCKS", 100)
+    site = _Site(tmp_path)
+    site.root = site.doubled(bytes(2**14), 32)
+    async with site.client() as client:
+        async with AsyncClusterClient(str(client.base_url.join("/"))) as reader:
+            with trio.fail_after(20), pytest.raises(NotDone, match="expands to more than"):
+                await reader.read(cid_text(site.root), max_bytes=2**46)
+        assert (await client.get("", headers={"range": "bytes=0-9"})).content == bytes(10)
 
 
 @pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
