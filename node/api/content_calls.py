@@ -216,8 +216,12 @@ def check_is_file(path: ContentPath, kind: str) -> None:
 
 
 def _path_of(path: object) -> ContentPath:
+    if not isinstance(path, Entry):
+        return ContentPath.of(path)
+    if not path.name or "/" in path.name:  # Its path would lead to another entry, or to its folder.
+        raise InvalidRequest(f"no path leads to an entry with the name {path.name!r:.200}")
     # The CID of an entry is not in the pinset, but the CID in its path is.
-    return ContentPath.of(path.path if isinstance(path, Entry) else path)
+    return ContentPath.of(path.path)
 
 
 def _listing(body: bytes, path: ContentPath) -> list[Entry]:

@@ -12,6 +12,8 @@ from node.api.pin_query import checked_cid, text_of_cid
 FILE: Final = "file"
 FOLDER: Final = "folder"
 SYMLINK: Final = "symlink"
+TOO_MANY_READS: Final = "too many reads of content at once: try again"
+"""The message of a daemon that has no place for a read. A client repeats that request."""
 _NO_NAMES: Final = (b"", b".", b"..")
 
 

@@ -4,9 +4,10 @@ Invariants:
 
 1. The caller gets one head, and each byte once. An answer that is short or has no sure end is an error.
 2. A daemon's answer counts as begun with its first new byte. Until then, ``Daemons`` tries the other
-   addresses. So each round delivers something or ends the read.
+   addresses. So each round delivers something or ends the read, except as in 4.
 3. A file goes on with a ``Range``. Any other answer is read again from its start, and its known part is
    skipped only if it is the same.
+4. A daemon without a free place is asked again, until the time for a head has passed without progress.
 """
 
 from __future__ import annotations
@@ -18,8 +19,16 @@ from contextlib import aclosing
 from http import HTTPStatus
 from typing import Final
 
+from node import limits
 from node.api.content_calls import ContentCalls
-from node.api.content_request import FILE, FOLDER, SYMLINK, ContentHead, ContentRequest
+from node.api.content_request import (
+    FILE,
+    FOLDER,
+    SYMLINK,
+    TOO_MANY_READS,
+    ContentHead,
+    ContentRequest,
+)
 from node.api.errors import Unavailable, Unsupported
 from node.client.answers import CONNECTION_ERRORS, Answer, reason
 from node.client.daemons import Call, Daemons
@@ -37,23 +46,28 @@ class HTTPContent(ContentCalls):
     ) -> AsyncGenerator[ContentHead | bytes, None]:
         transfer, breach = _Transfer(request), None
         query = {"format": request.format} if request.format else {}
+        left_s = head_s
         while True:
             call = Call(
                 "GET",
                 request.path.in_url,
                 query,
                 headers=transfer.headers(),
-                timeout_s=head_s,
+                timeout_s=left_s,
                 pause_s=pause_s,
             )
-            before_bytes = transfer.done_bytes
+            before_bytes, deadline = transfer.done_bytes, self._now() + left_s
             try:
                 async with aclosing(self._daemons.stream(call, transfer.read)) as items:
                     async for item in items:
                         yield item
             except (Unavailable, Unsupported) as error:
+                left_s = deadline - self._now() - limits.CLIENT_RETRY_S
                 if transfer.done_bytes > before_bytes:
+                    breach, left_s = error, head_s
+                elif TOO_MANY_READS in str(error) and left_s > 0:
                     breach = error
+                    await self._sleep(limits.CLIENT_RETRY_S)
                 elif breach is None:
                     raise
                 else:
@@ -116,7 +130,9 @@ class _Transfer:
             yield head
 
     def _short(self, answer: Answer, why: str) -> Exception:
-        return answer.broken(f"{answer.url} broke off after {self.done_bytes} bytes ({why})")
+        return answer.broken(
+            f"{answer.url} broke off after {self.done_bytes} bytes ({why}); its log may tell why"
+        )
 
     def _checked_head(self, answer: Answer) -> ContentHead:
         """Return the head of the whole read, if ``answer`` fits the request and the earlier answers."""

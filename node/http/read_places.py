@@ -18,6 +18,7 @@ from typing import Final
 
 import trio
 
+from node.api.content_request import TOO_MANY_READS
 from node.http.errors import RETRY_SOON, APIError
 
 MAX_READS: Final = 16
@@ -67,7 +68,7 @@ class ReadPlaces:
                     return
             finally:
                 self._count_waiting(-1)
-        raise APIError(503, "too many reads of content at once: try again", headers=RETRY_SOON)
+        raise APIError(503, TOO_MANY_READS, headers=RETRY_SOON)
 
     def _count_waiting(self, change: int) -> None:
         self._waiting += change

@@ -20,7 +20,9 @@ from node import (
     NotFound,
     Unavailable,
     Unsupported,
+    limits,
 )
+from node.api.content_request import TOO_MANY_READS
 from tests.node.client.content_daemon import CID, ROUTE, serve_file, serve_tree
 from tests.node.fake_daemon import Answer
 
@@ -50,6 +52,28 @@ def test_read_goes_on_at_the_next_daemon_with_a_range(connect, daemon, other) ->
 
     assert DATA == connect(daemon.url, other.url).read(f"/ipfs/{CID}")
     assert ["bytes=1000-299999"] == [request.headers["range"] for request in other.requests]
+
+
+def test_read_waits_for_a_daemon_without_a_free_place(connect, daemon, monkeypatch) -> None:
+    monkeypatch.setattr(limits, "CLIENT_RETRY_S", 0.01)
+    busy = Answer(b'{"message":"%b","outcome":"not-done"}' % TOO_MANY_READS.encode(), 503)
+    serve_file(daemon, DATA)
+    serve = daemon.answers[ROUTE]
+    daemon.answers[ROUTE] = lambda request: busy if len(daemon.requests) < 3 else serve(request)
+    assert DATA == connect(daemon.url).read(CID)
+
+    daemon.answers[ROUTE] = busy
+    with pytest.raises(Unavailable):
+        connect(daemon.url).read(CID, timeout_s=0.05)
+
+
+def test_entry_with_a_slash_in_its_name_is_not_taken_for_another(connect, daemon) -> None:
+    serve_tree(daemon, ("a/b", b"slash"), ("", b"nameless"))
+    client = connect(daemon.url)
+    slash, nameless = client.ls(CID)
+    for entry in (slash, nameless):
+        with pytest.raises(InvalidRequest, match="no path leads"):
+            client.ls(entry)
 
 
 def test_short_file_is_an_error_and_keeps_the_old_target(connect, daemon, tmp_path) -> None:
