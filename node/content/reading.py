@@ -41,6 +41,7 @@ _MAX_READS: Final = 128
 _TURN_S: Final = 60.0
 """For one of these to end."""
 _SYNC_S: Final = 5.0
+_KEPT_FREE_BYTES: Final = 16 * 1024 * 1024
 _V0_PREFIX: Final = b"\x12\x20"
 _V1_DAG_PB: Final = bytes([1, DAG_PB])
 
@@ -75,6 +76,7 @@ class HeldBlocks:
 
     async def run(self) -> None:
         """Run the tasks of all reads until cancelled."""
+        _keep_freed_buffers()
         async with trio.open_nursery() as self._tasks:
             self._reports = DamageReports(self._trackers, self._tasks)
             self._is_running.set()
@@ -154,6 +156,15 @@ class HeldBlocks:
                 find = pinset_of(self._consensus).get
                 shards = list(filter(None, map(find, links)))
         return shards or [meta.replace(type=PinType.SHARD, replication_factor_min=-1)]
+
+
+def _keep_freed_buffers() -> None:
+    """Have glibc reuse the memory of batches, which it would unmap and fault in again for each batch.
+
+    glibc keeps free memory of twice the largest buffer that was freed so far (mallopt(3),
+    ``M_MMAP_THRESHOLD``). The pages of this buffer are never touched.
+    """
+    bytes(_KEPT_FREE_BYTES // 2)
 
 
 def _is_direct(pin: Pin) -> bool:

@@ -197,6 +197,8 @@ class Exchange:
         self._unparsed = bytearray()
         self._body = bytearray()
         self._bodies: list[bytes | None] | None = None
+        self._pieces: list[bytes] = []
+        """The successful body that :meth:`bodies` is reading. A growing buffer would copy it often."""
         self._keep_bytes = sys.maxsize
         self._status = 0
         self._keeps_alive = True
@@ -277,15 +279,18 @@ class Exchange:
         bodies: list[bytes | None] = []
         self._bodies = bodies
         try:
-            while True:
-                max_bytes -= len(self._unparsed)
-                self._parse()
-                if self._is_complete or max_bytes < 0:
-                    return bodies
+            max_bytes -= len(self._unparsed)
+            self._parse()
+            while not self._is_complete and max_bytes >= 0:
                 await trio.sleep(_GATHER_S)
-                await self._receive(_LONG_READ_BYTES)
+                data = await self._next_data(_LONG_READ_BYTES)
+                max_bytes -= len(data)
+                with _reported():
+                    self._parser.feed_data(data)
+            return bodies
         finally:
-            self._bodies, self._body = None, bytearray()  # This object is freed late.
+            # This object is freed late.
+            self._bodies, self._pieces, self._body = None, [], bytearray()
 
     async def read(self, keep_bytes: int | None = None) -> bytes:
         """Return the body of the response, which need not be JSON, or its first ``keep_bytes``."""
@@ -306,11 +311,14 @@ class Exchange:
             self._body = bytearray()
 
     async def _receive(self, most_bytes: int = _READ_BYTES) -> None:
+        self._unparsed += await self._next_data(most_bytes)
+
+    async def _next_data(self, most_bytes: int) -> bytes | bytearray:
         with _reported(), trio.fail_after(self._timeout_s):
             data = await self._stream.receive_some(most_bytes)
             if not data:
                 raise ConnectionResetError("it closed the connection")
-            self._unparsed += data
+        return data
 
     def received(self) -> Iterator[dict[str, Any]]:
         """Yield the answers that have arrived, without waiting."""
@@ -348,7 +356,9 @@ class Exchange:
         self._keeps_alive = self._parser.should_keep_alive()
 
     def on_body(self, body: bytes) -> None:
-        if (room_bytes := self._keep_bytes - len(self._body)) > 0:
+        if self._bodies is not None and self._status == _OK:
+            self._pieces.append(body)
+        elif (room_bytes := self._keep_bytes - len(self._body)) > 0:
             self._body += body[:room_bytes]
 
     def on_message_complete(self) -> None:
@@ -358,7 +368,8 @@ class Exchange:
             self._stream_error if is_ok else _error_message(self._status, self._body)
         )
         if self._bodies is not None:
-            self._bodies.append(None if self._errors[-1] else bytes(memoryview(self._body)[:-1]))
+            self._bodies.append(None if self._errors[-1] else b"".join(self._pieces))
+            self._pieces.clear()
         self._is_complete = len(self._errors) >= self._requests
         if not self._is_complete:
             self._body, self._stream_error = bytearray(), ""

@@ -10,7 +10,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from node.rpc.wire import ServiceID, decode_bytes, encode_bytes
+from node.rpc.wire import ServiceID, decode_bytes, encode_bytes, encode_joined, view_bytes
 from pinstate.cid import check_cid_bytes
 from raft_over_libp2p.errors import MalformedMessage
 
@@ -39,13 +39,25 @@ class BlocksReply(Struct, frozen=True):
     member may have it, but cannot read it."""
 
 
+_REPLY_HEAD: Final = b"\x81\xa6blocks\xdc"
+"""A map whose only value is an array. Two bytes with the array's length follow."""
+_BIN_32: Final = b"\xc6"
 _REQUESTS: Final = msgspec.msgpack.Decoder(BlocksRequest)
 _REPLIES: Final = msgspec.msgpack.Decoder(BlocksReply)
 
 
 def encode_blocks(message: BlocksRequest | BlocksReply) -> bytes:
     """Return ``message`` as an argument or a reply."""
-    return encode_bytes(msgspec.msgpack.encode(message))
+    if isinstance(message, BlocksRequest):
+        return encode_bytes(msgspec.msgpack.encode(message))
+    # msgspec would copy the blocks again whenever its buffer grows.
+    pieces = [_REPLY_HEAD, len(message.blocks).to_bytes(2)]
+    for block in message.blocks:
+        if isinstance(block, bool):
+            pieces.append(msgspec.msgpack.encode(block))
+        else:
+            pieces += [_BIN_32, len(block).to_bytes(4), block]
+    return encode_joined(pieces)
 
 
 def decode_blocks_request(data: bytes) -> BlocksRequest:
@@ -62,6 +74,6 @@ def decode_blocks_request(data: bytes) -> BlocksRequest:
 def decode_blocks_reply(data: bytes) -> BlocksReply:
     """Return the blocks in a reply, or raise ``MalformedMessage``."""
     try:
-        return _REPLIES.decode(decode_bytes(data))
+        return _REPLIES.decode(view_bytes(data))
     except (ValueError, msgspec.DecodeError, RecursionError) as error:
         raise MalformedMessage(f"malformed reply with blocks: {error}") from error

@@ -7,7 +7,7 @@ call has its own stream. Source: go-libp2p-gorpc v0.6.0, ``client.go`` and ``ser
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
@@ -24,6 +24,11 @@ EMPTY_STRUCT: Final = b"\x80"
 """The argument of methods without arguments, and the reply of the Consensus methods."""
 NIL: Final = b"\xc0"
 """The reply that follows an error."""
+_RAW_32: Final = b"\xdb"
+_RAW_32_HEAD_BYTES: Final = 5
+_MAX_RAW_16_BYTES: Final = 0xFFFF
+_MIN_PIECE_BYTES: Final = 1024
+"""Smaller pieces of a string are joined, because each piece has an overhead in memory."""
 
 
 class ErrorType(IntEnum):
@@ -107,6 +112,27 @@ def encode_error_answer(
 def encode_bytes(data: bytes) -> bytes:
     """Return ``data``, such as a multiaddr or the multihash of a peer ID, as an argument."""
     return encode_object(data)
+
+
+def encode_joined(pieces: Sequence[bytes]) -> bytes:
+    """As :func:`encode_bytes` of the joined ``pieces``, but copy long data only once."""
+    if (size_bytes := sum(map(len, pieces))) > _MAX_RAW_16_BYTES:
+        return b"".join([_RAW_32, size_bytes.to_bytes(4), *pieces])
+    return encode_bytes(b"".join(pieces))
+
+
+def view_bytes(data: bytes) -> bytes | memoryview:
+    """As :func:`decode_bytes`, but do not copy a long string."""
+    if _long_string_bytes(data) == len(data):
+        return memoryview(data)[_RAW_32_HEAD_BYTES:]
+    return decode_bytes(data)
+
+
+def _long_string_bytes(data: bytes | bytearray) -> int | None:
+    """Return the encoded size of the long string with which ``data`` begins, if it does."""
+    if data.startswith(_RAW_32) and len(data) >= _RAW_32_HEAD_BYTES:
+        return _RAW_32_HEAD_BYTES + int.from_bytes(data[1:_RAW_32_HEAD_BYTES])
+    return None
 
 
 def decode_bytes(data: bytes) -> bytes:
@@ -200,20 +226,27 @@ class ObjectReader:
 
     def __init__(self, max_bytes: int = MAX_RPC_MESSAGE_BYTES) -> None:
         self._max_bytes = max_bytes
-        self._taken_bytes = 0
         self._buffer = bytearray()
         """Bytes that were fed and not yet taken."""
+        self._string: list[bytes] = []
+        """Replaces the buffer while a long string arrives. Growing buffers would copy it many times."""
+        self._string_bytes = 0
+        self._held_bytes = 0
+        self._restart()
+
+    def _restart(self) -> None:
+        self._taken_bytes = 0
         self._unpacker = msgpack.Unpacker(
             raw=True,
             strict_map_key=False,
-            max_buffer_size=max_bytes,
-            read_size=min(4096, max_bytes),
+            max_buffer_size=self._max_bytes,
+            read_size=min(4096, self._max_bytes),
         )
 
     @property
     def rest(self) -> bytes:
         """The bytes that were fed and not taken."""
-        return bytes(self._buffer)
+        return b"".join(self._string or [self._buffer])
 
     def feed(self, data: bytes) -> None:
         """Add received ``data``.
@@ -222,10 +255,16 @@ class ObjectReader:
             FrameTooLarge: more than ``max_bytes`` were fed and not taken.
 
         """
-        if len(self._buffer) + len(data) > self._max_bytes:
+        if self._held_bytes + len(data) > self._max_bytes:
             raise FrameTooLarge(f"an RPC message is over {self._max_bytes} bytes")
-        self._buffer += data
-        self._unpacker.feed(data)
+        self._held_bytes += len(data)
+        if not self._string:
+            self._buffer += data
+            self._unpacker.feed(data)
+        elif len(self._string[-1]) < _MIN_PIECE_BYTES:
+            self._string[-1] += data
+        else:
+            self._string.append(data)
 
     def take(self) -> bytes | None:
         """Return the next whole object, or None if more data is needed.
@@ -234,14 +273,28 @@ class ObjectReader:
             MalformedMessage: the data is not msgpack.
 
         """
+        if self._string:
+            return self._take_string()
         try:
             self._unpacker.skip()
         except msgpack.OutOfData:
+            if size_bytes := _long_string_bytes(self._buffer):
+                self._string, self._string_bytes = [bytes(self._buffer)], size_bytes
+                self._buffer.clear()
+                self._restart()
             return None
         except (ValueError, msgpack.StackError) as error:
             raise MalformedMessage(f"not a msgpack object: {error}") from error
         length = self._unpacker.tell() - self._taken_bytes
         self._taken_bytes += length
+        self._held_bytes -= length
         whole = bytes(memoryview(self._buffer)[:length])
         del self._buffer[:length]
         return whole
+
+    def _take_string(self) -> bytes | None:
+        if self._held_bytes < self._string_bytes:
+            return None
+        data, self._string, self._held_bytes = self.rest, [], 0
+        self.feed(data[self._string_bytes :])
+        return data[: self._string_bytes]

@@ -18,8 +18,10 @@ from node.rpc.wire import (
     decode_response_header,
     decode_service_id,
     encode_bytes,
+    encode_joined,
     encode_response_header,
     encode_service_id,
+    view_bytes,
 )
 from raft_over_libp2p.errors import FrameTooLarge, MalformedMessage
 
@@ -137,3 +139,28 @@ def test_an_argument_that_is_not_a_byte_string_is_refused(data: bytes) -> None:
 def test_a_map_with_a_key_that_no_dict_can_have_is_malformed(key: bytes) -> None:
     with pytest.raises(MalformedMessage, match="unhashable"):
         decode_service_id(b"\x81" + key + b"\xc0")
+
+
+@pytest.mark.parametrize("step", [7, 5000, 65540, 200_000])
+@pytest.mark.parametrize("size_bytes", [65535, 65536])
+def test_long_strings_are_read_between_other_objects(size_bytes: int, step: int) -> None:
+    text = (bytes(range(251)) * 300)[:size_bytes]
+    long = encode_joined([text[:9], text[9:]])
+    sent = [b"\x01", long, long, b"\x92\x01\x02"]
+
+    assert (encode_bytes(text), text) == (long, view_bytes(long))
+    assert sent == objects(b"".join(sent), step)
+    for wrong in (long[:-1], long + b"\x01"):
+        with pytest.raises(MalformedMessage):
+            view_bytes(wrong)
+
+
+def test_unfinished_long_string_counts_for_the_limit() -> None:
+    reader, start = ObjectReader(max_bytes=100), encode_bytes(bytes(70_000))[:100]
+    reader.feed(start[:50])
+    assert reader.take() is None
+    reader.feed(start[50:])
+
+    assert (None, start) == (reader.take(), reader.rest)
+    with pytest.raises(FrameTooLarge):
+        reader.feed(b"\x00")
