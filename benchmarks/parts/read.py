@@ -33,6 +33,7 @@ _MB: Final = 10**6
 _READERS: Final = 10
 _READERS_S: Final = 10.0
 _STALL_S: Final = 3.0
+_ADD_S: Final = 900.0
 _PIN_MANY: Final = """
 import sys, node
 with node.ClusterClient(sys.argv[1]) as client:
@@ -46,11 +47,13 @@ class _File:
 
     def __init__(self, kubo: Kubo, folder: Path, size_mb: int) -> None:
         self.size_mb = size_mb
-        self._kubo = kubo
+        self._ipfs = [str(build_ipfs()), "--api", kubo.api_multiaddr]
         self._rest = os.urandom(_MB - 8)
         with (path := folder / "file").open("wb") as file:
             file.writelines(number.to_bytes(8) + self._rest for number in range(size_mb))
-        self.cid = kubo.run("add", "-Q", str(path)).strip()
+        self.cid = subprocess.check_output(
+            [*self._ipfs, "add", "-Q", str(path)], text=True, timeout=_ADD_S
+        ).strip()
         path.unlink()
 
     def check(self, body: IO[bytes] | HTTPResponse, numbers: Sequence[int]) -> None:
@@ -66,8 +69,7 @@ class _File:
             yield http.getresponse()
 
     def cat(self) -> None:
-        command = [str(build_ipfs()), "--api", self._kubo.api_multiaddr, "cat", self.cid]
-        with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        with subprocess.Popen([*self._ipfs, "cat", self.cid], stdout=subprocess.PIPE) as process:
             if process.stdout:
                 self.check(process.stdout, range(self.size_mb))
 
