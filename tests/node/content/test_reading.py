@@ -27,8 +27,8 @@ from node.rpc.wire import ErrorType
 from node.tracker.block_sources import BlockSources
 from node.tracker.interface import TrackerStatus
 from node.tracker.verification import Finding, Verification
-from pinstate.cid import raw_sha256_cid
-from pinstate.pin import Pin, PinMode
+from pinstate.cid import parse_cid, raw_sha256_cid
+from pinstate.pin import Pin, PinMode, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoLeader
 from tests.content_simulation.kubo import KuboModel
@@ -180,6 +180,46 @@ async def test_store_reads_its_new_pin_from_a_member_that_is_no_holder(autojump_
             await read(held)
 
 
+def cbor_list(cids: list[bytes]) -> tuple[bytes, bytes]:
+    """Return the CID and the data of a DAG-CBOR block that links to ``cids``."""
+    links = (b"\xd8\x2a\x58%c\x00%b" % (len(cid) + 1, cid) for cid in cids)
+    data = b"\x98%c%b" % (len(cids), b"".join(links))
+    return b"\x01\x71" + raw_sha256_cid(data)[2:], data
+
+
+@pytest.mark.parametrize("cluster_dag", ["direct", "indirect", "lost"])
+async def test_sharded_file_is_read_from_the_holders_of_its_shards(
+    cluster_dag, autojump_clock
+) -> None:
+    world, shards = World(), []
+    for number, member in enumerate(OTHERS[:3]):
+        cids = CIDS[20 * number :][:20]
+        world.copies[member] = {cid: BLOCKS[cid] for cid in cids}
+        shard = Pin.of(cbor_list(cids)[0], replication_factor_min=1, allocations=[member])
+        shards.append(shard.replace(type=PinType.SHARD, max_depth=1))
+    nodes = [cbor_list([shard.cid for shard in shards])]
+    if cluster_dag == "indirect":
+        nodes.append(cbor_list([nodes[0][0]]))
+    if cluster_dag != "lost":
+        for copy in world.copies.values():
+            copy.update(nodes)
+    dag = Pin.of(nodes[-1][0], replication_factor_min=-1)
+    world.pins = [
+        *shards,
+        dag.replace(type=PinType.CLUSTER_DAG, max_depth=0, reference=ROOT),
+        Pin.of(ROOT).replace(type=PinType.META, max_depth=0, reference=dag.cid),
+    ]
+    async with world.running() as held:
+        assert list(BLOCKS.values()) == await read(held)
+        await trio.sleep(1)
+        assert (cluster_dag == "lost") == bool(world.verified)
+        del world.copies[OTHERS[1]][CIDS[30]]
+        with pytest.raises(IPFSError, match="lacks it") as error:
+            await read(held)
+    # The error names the members that hold no shard only if the shards are unknown.
+    assert (cluster_dag == "lost") == (str(OTHERS[3]) in str(error.value))
+
+
 async def test_only_roots_in_the_pinset_are_read(autojump_clock) -> None:
     world = World()
     async with world.running() as held:
@@ -211,4 +251,20 @@ async def test_stalled_readers_do_not_stop_another_read(autojump_clock) -> None:
 )
 def test_hashes_agree_with_the_multihash_library(name) -> None:
     cid = b"\x01\x55" + multihash.digest(b"data", multihash.Func[name]).encode()
+    assert (True, False) == (is_intact(cid, b"data"), is_intact(cid, b"other"))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "bafkrsqghhw7nqut7llqfnbtz6mhmyxfws6fscchjlsdarbfglqjr7gnzxha6atvdp3suutd4swyp2p7qxhbwzi6znqbne6hlk7nfm5tlbfwzm",
+        "bafkrwiepkty4fuhlk5y42w7wpjtit7gw53muitmruopf54zktnfolsqu74",
+        "bafkr2qaqmwwo5xwtuxseclrbq7urtp76vx4bl5n5opjx7yanhbh6fh2v6ccgf7nl4eahxgj44w4bdfrq47nzgea5sqs5ny2s4ix74polk24ck",
+        "bafkvmicgirzlkydz33j5gwnrpe2wes63qsd3njsikyeqojjhpxnv7nkxni",
+    ],
+    ids=["shake-256", "keccak-256", "keccak-512", "dbl-sha2-256"],
+)
+def test_hashes_agree_with_kubo(text) -> None:
+    """The CIDs are from ``printf data | ipfs block put --mhtype ID``."""
+    cid = parse_cid(text)
     assert (True, False) == (is_intact(cid, b"data"), is_intact(cid, b"other"))
