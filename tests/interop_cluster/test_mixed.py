@@ -6,10 +6,11 @@ import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from secrets import token_hex
 
 import pytest
 
-from tests.interop_cluster.cluster import Cluster, Member, connect, open_cluster
+from tests.interop_cluster.cluster import PATIENCE_S, Cluster, Member, connect, open_cluster
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -73,6 +74,38 @@ def test_content_is_fetched_after_the_daemon_that_it_was_added_to_is_gone(cluste
 
     assert 0 == added.returncode, added
     assert "kept by a Python peer" == fetched
+
+
+def test_content_that_only_a_go_peer_holds_is_read_and_not_pinned(cluster: Cluster) -> None:
+    reader, _, go = cluster.members
+    text = token_hex(300_000)
+    cid = go.kubo.add(text)
+    options = ["--replication", "1", "--allocations", go.peer_id]
+    assert 0 == go.ctl("pin", "add", "--wait", *options, cid).returncode
+
+    with reader.daemon.http() as http:
+        assert text == http.get(f"/ipfs/{cid}", timeout=PATIENCE_S).text
+    assert not reader.holds(cid)
+
+
+@pytest.mark.parametrize("number", [1, 2], ids=["python", "go"])
+def test_sharded_upload_of_a_go_peer_is_read(cluster: Cluster, number: int) -> None:
+    reader, _, go = cluster.members
+    text = token_hex(1500)
+    query = "shard=true&shard-size=1500&chunker=size-1000&replication=1&user-allocations="
+    with go.daemon.http() as http:
+        url = f"/add?{query}{cluster.members[number].peer_id}&name=sharded{number}"
+        http.post(url, files={"file": text.encode()}, timeout=PATIENCE_S).raise_for_status()
+    cluster.wait_until(lambda: reader.get("/allocations?filter=meta-pin"), "the file is pinned")
+    [root] = (pin["cid"] for pin in reader.get("/allocations?filter=meta-pin"))
+    assert len(reader.get("/allocations?filter=shard-pin")) > 1
+
+    with reader.daemon.http() as http:
+        found = http.get(f"/ipfs/{root}", timeout=PATIENCE_S).text
+        http.delete(f"/pins/{root}", timeout=PATIENCE_S).raise_for_status()
+    cluster.wait_until(lambda: not reader.get("/allocations?filter=meta-pin"), "it is removed")
+
+    assert text == found
 
 
 def test_expired_pins_are_removed_and_all_others_stay(cluster: Cluster) -> None:
