@@ -34,6 +34,8 @@ class Queue(Enum):
     STREAM = auto()
     """Lists and files, which last as long as their readers want."""
     WATCH = auto()
+    CONTENT = auto()
+    """Reads of content wait here before their time begins. A daemon serves only so many at once."""
 
 
 PLACES: Final = {
@@ -42,6 +44,7 @@ PLACES: Final = {
     Queue.UPLOAD: 32,
     Queue.STREAM: 100,
     Queue.WATCH: 100,
+    Queue.CONTENT: 16,
 }
 """The calls of each kind that one client runs at once."""
 
