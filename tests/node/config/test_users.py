@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.config import Folder, NodeConfig, load_config
+from node.config import Folder, NodeConfig, ServiceJSON, load_config
 from node.config.users import Role, User
 from node.errors import ConfigError
 from node.migration.go_settings import check_variables_for_go, files_for_go
@@ -70,6 +70,17 @@ def test_bad_users_are_refused_without_their_passwords(
 def test_file_with_users_must_be_private(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="has secrets"):
         _load(tmp_path, _text(_ANN), 0o644)
+
+
+def test_file_of_init_force_keeps_the_users_on_all_three_apis(tmp_path: Path) -> None:
+    path = tmp_path / "service.json"
+    new = ServiceJSON.default(path)
+
+    new.keep_api_access(ServiceJSON(path, json.loads(_text(_ANN))))
+
+    config = _load(tmp_path, json.dumps(new.document))
+    for api in (config.api, config.pinning_service, config.proxy):
+        assert (True, ["ann"]) == (api.is_enabled, list(api.users))
 
 
 def test_go_gets_only_the_admins_and_no_proxy(tmp_path: Path) -> None:

@@ -27,6 +27,7 @@ async def peer_with_port(
     arguments = local(SetStore(), api=ANY_PORT, name="name-of-the-peer")
     arguments["settings"] = arguments["settings"] | {
         "api.restapi.basic_auth_credentials": {"ann": "hunter2"},
+        "consensus.raft_node.api_users": {"bob": {"password": "hunter2", "role": "read"}},
         "observations.metrics.enable_stats": is_enabled,
         "observations.metrics.prometheus_endpoint": f"/ip4/{host}/tcp/{port}",
     }

@@ -34,7 +34,8 @@ class World:
 
     def __init__(self) -> None:
         self.consensus = FakeConsensus(raft=self)
-        self.watches = Watches(self.consensus, self, SimpleNamespace(with_names=str, unnamed=list))
+        self.directory = SimpleNamespace(with_names=str, unnamed=list)
+        self.watches = Watches(self.consensus, self, self.directory)
         self.unfinished: dict[bytes, TrackerStatus] = {}
         self.applied_index = self.consensus.history().opened_index
         self.questions = 0
@@ -116,6 +117,29 @@ async def test_watch_finds_a_pin_that_failed_before_it_began(autojump_clock) -> 
         world.unfinished[cid(1)] = TrackerStatus.PIN_ERROR
 
         assert ["pin_error"] == statuses(await read(world.watches.open()))
+
+
+@pytest.mark.parametrize(("answer_s", "name"), [(0.5, "new"), (60, "b")])
+async def test_watch_waits_briefly_for_the_name_of_a_new_leader(
+    autojump_clock, answer_s: float, name: str
+) -> None:
+    names = {str(OWN): "own"}
+
+    async def learn_names(_peers: object) -> None:
+        await trio.sleep(answer_s)
+        names["b"] = "new"
+
+    async with running() as world:
+        watch = world.watches.open()
+        await read(watch)
+        world.directory.with_names = lambda peer: names.get(peer, peer)
+        world.directory.unnamed = lambda: list({"b"} - names.keys())
+        world.directory.learn_names = learn_names
+        world.elect("b", str(OWN), "b")
+        events = await read(watch, for_s=watches.NAME_WAIT_S + 0.1)
+
+    leader, members = (event_from_json(*event_to_json(event)) for event in events)
+    assert (name, {str(OWN): "own", "b": name}) == (leader.name, members.names)
 
 
 async def test_watch_of_a_removed_peer_says_that_it_misses_events(autojump_clock) -> None:

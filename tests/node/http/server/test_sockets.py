@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from node.config import Folder, load_config
+from node.config.users import Role, User
 from node.errors import ConfigError, NodeError
 from node.http.server.server import APIServer
 from tests.node.fakes import api_config
@@ -73,7 +74,14 @@ def test_an_api_without_a_password_does_not_listen_for_other_machines(
         APIServer.bind(config)
 
 
-@pytest.mark.parametrize("allowed", [{"basic_auth": {"ann": "hunter2"}}, {"is_open": True}])
+@pytest.mark.parametrize(
+    "allowed",
+    [
+        {"basic_auth": {"ann": "hunter2"}},
+        {"api_users": {"ann": User("hunter2", Role.READ)}},
+        {"is_open": True},
+    ],
+)
 def test_api_listens_for_other_machines_with_a_password_or_explicit_permission(
     tmp_path: Path, allowed: dict[str, object]
 ) -> None:
