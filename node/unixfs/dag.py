@@ -6,6 +6,8 @@ Anybody who may pin can choose every byte of a DAG. Invariants:
 2. The links that a read has yet to follow take about ``MAX_HELD_BYTES`` at most, however deep the DAG is.
 3. At most ``MAX_READING_CURSORS`` lists of blocks are read ahead, however deep the DAG is.
 4. The walks in this package keep their own stacks, so the depth of a DAG costs no recursion.
+5. Recent small blocks are kept, within ``_KEPT_BYTES``. A DAG that expands without end repeats a few of
+   them, so it reaches its limit without thousands of requests.
 """
 
 from __future__ import annotations
@@ -34,6 +36,8 @@ MAX_LINKS: Final = 100_000
 _LINK_BYTES: Final = 300
 """The memory of a decoded link, without its name and CID."""
 _STEPS_AT_ONCE: Final = 512
+_KEPT_BYTES: Final = 512 * 1024
+_SMALL_BLOCK_BYTES: Final = 65 * 1024
 _KINDS: Final[dict[object, ItemKind]] = {
     Kind.RAW: "file",
     Kind.FILE: "file",
@@ -77,6 +81,8 @@ class Dag:
         """The cursors that read ahead. The one that began first is first."""
         self._held_bytes = 0
         self._steps = 0
+        self._kept: dict[bytes, bytes] = {}
+        self._kept_bytes = 0
 
     async def aclose(self) -> None:
         """Stop reading ahead."""
@@ -132,7 +138,11 @@ class Dag:
     async def next_block(self, cursor: Cursor) -> bytes:
         """Return the data of the next CID of ``cursor``, which must have one."""
         await trio.lowlevel.checkpoint()
+        cid = cursor.cids[cursor.position]
         if cursor not in self._reading:
+            if cid in self._kept:
+                cursor.position += 1
+                return self._kept[cid]
             if len(self._reading) == MAX_READING_CURSORS:
                 await self._reading.pop(next(iter(self._reading))).aclose()
             self._reading[cursor] = self._blocks.each(cursor.cids[cursor.position :])
@@ -140,7 +150,16 @@ class Dag:
         cursor.position += 1
         if cursor.is_at_end:
             await self._reading.pop(cursor).aclose()
+        self._keep(cid, data)
         return data
+
+    def _keep(self, cid: bytes, data: bytes) -> None:
+        size_bytes = len(cid) + len(data) + _LINK_BYTES
+        if size_bytes <= _SMALL_BLOCK_BYTES and cid not in self._kept:
+            if self._kept_bytes + size_bytes > _KEPT_BYTES:
+                self._kept, self._kept_bytes = {}, 0
+            self._kept[cid] = data
+            self._kept_bytes += size_bytes
 
     async def next_item(self, cursor: Cursor) -> Item:
         """Return the next block of ``cursor``, decoded."""

@@ -129,3 +129,10 @@ async def test_car_has_each_block_once_and_no_part_of_it_looks_whole(dag: Memory
 async def test_car_of_an_unknown_codec_fails(dag: MemoryBlocks) -> None:
     with pytest.raises(BadDag, match="codec 0x78 is unknown"):
         await dag.read(dag.folder([(b"git", dag.put(b"tree", 0x78))]), form="car")
+
+
+async def test_endless_file_is_refused_after_few_requests() -> None:
+    dag = MemoryBlocks()
+    with pytest.raises(BadDag, match="small blocks"):
+        await dag.read(dag.doubled(b"x", 40))
+    assert len(dag.fetched) <= 2 * len(dag.data)
