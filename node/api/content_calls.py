@@ -43,7 +43,8 @@ class ContentCalls(Calls):
             path: ``CID``, ``CID/a/b`` or ``/ipfs/CID/a/b``, or a result such as a ``Pin`` or an ``Entry``.
                 The CID must be in the pinset.
             max_bytes: A larger file is refused. The default is 256 MiB.
-            timeout_s: The longest time without progress. The whole call may take any time.
+            timeout_s: The longest time without progress. The whole call may take any time. By default,
+                a call may first wait 600 s behind the other reads of this peer or client.
 
         Raises:
             NotFound: the CID is not in the pinset, or nothing has that path.
@@ -159,8 +160,10 @@ class ContentCalls(Calls):
     ) -> AsyncIterator[ContentAnswer]:
         """Yield the head and the bytes of an answer. The bytes end with an error unless all have come."""
         pause_s = self._call_s(timeout_s)
+        turn_s = self._left_s(self._deadline(timeout_s, is_long=True))
+        answer = self._content(request, turn_s, head_s or pause_s, pause_s)
         with reading():
-            async with aclosing(self._content(request, head_s or pause_s, pause_s)) as items:
+            async with aclosing(answer) as items:
                 head = cast("ContentHead", await anext(items))
                 async with aclosing(_counted(head, cast("AsyncIterator[bytes]", items))) as chunks:
                     yield head, chunks
@@ -201,11 +204,22 @@ class ContentCalls(Calls):
     def _content(
         self,
         request: ContentRequest,  # noqa: ARG002
+        turn_s: float,  # noqa: ARG002
         head_s: float,  # noqa: ARG002
         pause_s: float,  # noqa: ARG002
     ) -> AsyncGenerator[ContentHead | bytes, None]:
-        """``GET /ipfs/<path>``. Yield the head within ``head_s``, then bytes within ``pause_s`` each."""
+        """``GET /ipfs/<path>``. Yield the head within ``head_s``, then bytes within ``pause_s`` each.
+
+        Before these times begin, wait up to ``turn_s`` behind other reads.
+        """
         raise Unsupported(f"{type(self).__name__} cannot read content")
+
+
+def no_turn(turn_s: float) -> Unavailable:
+    """Return the error of a read that has not left its queue."""
+    return Unavailable(
+        f"the read waited {turn_s:.3g} s behind other reads. Raise timeout_s, or make fewer calls at once"
+    )
 
 
 def check_is_file(path: ContentPath, kind: str) -> None:

@@ -20,7 +20,7 @@ from http import HTTPStatus
 from typing import Final
 
 from node import limits
-from node.api.content_calls import ContentCalls
+from node.api.content_calls import ContentCalls, no_turn
 from node.api.content_request import (
     FILE,
     FOLDER,
@@ -31,6 +31,7 @@ from node.api.content_request import (
 )
 from node.api.errors import Unavailable, Unsupported
 from node.client.answers import CONNECTION_ERRORS, Answer, reason
+from node.client.connections import Queue
 from node.client.daemons import Call, Daemons
 
 _CAR_TYPE: Final = "application/vnd.ipld.car"
@@ -42,6 +43,19 @@ class HTTPContent(ContentCalls):
     _daemons: Daemons
 
     async def _content(
+        self, request: ContentRequest, turn_s: float, head_s: float, pause_s: float
+    ) -> AsyncGenerator[ContentHead | bytes, None]:
+        free_place = await self._daemons.transport.take_place(Queue.CONTENT, turn_s)
+        if free_place is None:
+            raise no_turn(turn_s)
+        try:
+            async with aclosing(self._transfer(request, head_s, pause_s)) as items:
+                async for item in items:
+                    yield item
+        finally:
+            free_place()
+
+    async def _transfer(
         self, request: ContentRequest, head_s: float, pause_s: float
     ) -> AsyncGenerator[ContentHead | bytes, None]:
         transfer, breach = _Transfer(request), None

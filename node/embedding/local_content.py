@@ -5,10 +5,12 @@ from __future__ import annotations
 import math
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
+from functools import cached_property
+from typing import Final
 
 import trio
 
-from node.api.content_calls import ContentCalls
+from node.api.content_calls import ContentCalls, no_turn
 from node.api.content_request import ContentHead, ContentRequest
 from node.api.errors import Unavailable
 from node.embedding.local_errors import as_cluster_error
@@ -16,13 +18,33 @@ from node.http.backend import Backend
 from node.http.rest.content import ContentHandlers
 from pinstate.cid import parse_cid
 
+READS_AT_ONCE: Final = 32
+
 
 class LocalContent(ContentCalls):
     """The primitive of ``ContentCalls`` for an embedded peer."""
 
     _backend: Backend
 
+    @cached_property
+    def _content_places(self) -> trio.Semaphore:
+        return trio.Semaphore(READS_AT_ONCE)
+
     async def _content(
+        self, request: ContentRequest, turn_s: float, head_s: float, pause_s: float
+    ) -> AsyncGenerator[ContentHead | bytes, None]:
+        with trio.move_on_after(turn_s) as waiting:
+            await self._content_places.acquire()
+        if waiting.cancelled_caught:
+            raise no_turn(turn_s)
+        try:
+            async with aclosing(self._read_content(request, head_s, pause_s)) as items:
+                async for item in items:
+                    yield item
+        finally:
+            self._content_places.release()
+
+    async def _read_content(
         self, request: ContentRequest, head_s: float, pause_s: float
     ) -> AsyncGenerator[ContentHead | bytes, None]:
         path, span = request.path, request.span

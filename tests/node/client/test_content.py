@@ -10,6 +10,7 @@ import zipfile
 from pathlib import Path
 
 import anyio
+import httpx
 import pytest
 
 from node import (
@@ -65,6 +66,30 @@ def test_read_waits_for_a_daemon_without_a_free_place(connect, daemon, monkeypat
     daemon.answers[ROUTE] = busy
     with pytest.raises(Unavailable):
         connect(daemon.url).read(CID, timeout_s=0.05)
+
+
+async def test_time_of_a_read_begins_after_its_wait_behind_others(
+    autojump_clock, monkeypatch
+) -> None:
+    disk, results = anyio.Lock(), []
+
+    async def answer(_transport, _request) -> httpx.Response:
+        async with disk:
+            await anyio.sleep(1)
+        headers = {"X-Ipfs-Kind": "file", "Content-Length": "4"}
+        return httpx.Response(200, headers=headers, stream=httpx.ByteStream(b"data"))
+
+    async def read() -> None:
+        results.append(await client.read(CID))
+
+    monkeypatch.setattr(httpx.AsyncHTTPTransport, "handle_async_request", answer)
+    async with (
+        AsyncClusterClient("http://127.0.0.1:1") as client,
+        anyio.create_task_group() as group,
+    ):
+        for _ in range(70):
+            group.start_soon(read)
+    assert [b"data"] * 70 == results
 
 
 def test_entry_with_a_slash_in_its_name_is_not_taken_for_another(connect, daemon) -> None:

@@ -86,3 +86,36 @@ async def test_cancelled_download_leaves_nothing(held: _Held, tmp_path: Path) ->
         with trio.fail_after(30):
             while any(out.iterdir()):  # noqa: ASYNC110 - a thread removes the hidden folder
                 await trio.sleep(0.01)
+
+
+class _Reader(local_content.LocalContent):
+    """Only the reads of a peer, so that a simulated clock can run them."""
+
+    _backend = None
+    _now = staticmethod(trio.current_time)
+    _sleep = staticmethod(trio.sleep)
+    _run_blocking = staticmethod(trio.to_thread.run_sync)
+
+
+async def test_time_of_a_read_begins_after_its_wait_behind_others(
+    held: _Held, autojump_clock: object, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    disk, reader, results = trio.Lock(), _Reader(), []
+    path = cid_text(held.put(b"data"))
+
+    async def get(cid: bytes) -> bytes:
+        async with disk:
+            await trio.sleep(1)
+        return held.data[cid]
+
+    async def read() -> None:
+        results.append(await reader.read(path))
+
+    monkeypatch.setattr(held, "get", get)
+    async with trio.open_nursery() as nursery:
+        for _ in range(100):
+            nursery.start_soon(read)
+        await trio.sleep(1)
+        with pytest.raises(Unavailable, match="waited 5 s behind other reads"):
+            await reader.read(path, timeout_s=5)
+    assert [b"data"] * 100 == results
