@@ -30,6 +30,8 @@ class Queue(Enum):
 
     READ = auto()
     CHANGE = auto()
+    BULK = auto()
+    """Batches of ``pin_many`` and ``unpin_many``. A daemon runs hundreds of changes at once for each."""
     UPLOAD = auto()
     STREAM = auto()
     """Lists and files, which last as long as their readers want."""
@@ -41,6 +43,7 @@ class Queue(Enum):
 PLACES: Final = {
     Queue.READ: 32,
     Queue.CHANGE: 64,
+    Queue.BULK: 4,
     Queue.UPLOAD: 32,
     Queue.STREAM: 100,
     Queue.WATCH: 100,

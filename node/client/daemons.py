@@ -14,7 +14,7 @@ The failover keeps these invariants:
 6. The next call begins with the daemon that answered, or with the one after a daemon that broke off.
 7. A read passes over a daemon that says that it is not in sync, and returns there if all others fail.
 8. A call first waits in the queue for its kind, which counts towards its time. If the time ends there,
-   the call is not done.
+   the call is not done. A batch of a list has a separate time for that wait.
 """
 
 from __future__ import annotations
@@ -86,6 +86,8 @@ class Call:
         """The queue in which the call waits."""
         if not isinstance(self.body, bytes | None):
             return Queue.UPLOAD
+        if self.path == "/pins" and self.method != "GET":
+            return Queue.BULK
         if self.pause_s is not None:
             return Queue.WATCH if self.path == WATCH_PATH else Queue.STREAM
         return Queue.READ if self.method == "GET" else Queue.CHANGE
@@ -159,12 +161,16 @@ class Daemons:
     ) -> AsyncGenerator[_T, None]:
         """Yield what ``read`` finds in the first successful answer."""
         deadline = self.transport.now() + call.timeout_s
-        free_place = await self.transport.take_place(call.queue, call.timeout_s)
+        is_batch = call.queue is Queue.BULK
+        wait_s = limits.MAX_OPERATION_TIMEOUT_S if is_batch else call.timeout_s
+        free_place = await self.transport.take_place(call.queue, wait_s)
         if free_place is None:
             raise Unavailable(
-                f"nothing was sent: the call waited {call.timeout_s:g} s behind other calls of this "
-                "client. Raise timeout_s, or make fewer calls at once."
+                f"nothing was sent: the call waited {wait_s:g} s behind other calls of this "
+                "client. Make fewer calls at once" + ("." if is_batch else ", or raise timeout_s.")
             )
+        if is_batch:
+            deadline = self.transport.now() + call.timeout_s
         try:
             async with aclosing(self._fail_over(call, read, deadline)) as items:
                 async for item in items:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Final
 
 import trio
 
-from node.api.errors import Unavailable
+from node import limits
+from node.api.errors import ClusterError, Unavailable
+from node.api.pin_query import PinFields
 from node.api.results import PeerInfo, PinStatus, SearchPage
 from node.api.upload import Upload
 from node.embedding.local_cluster import LocalCluster
@@ -17,16 +19,19 @@ from pinstate.pin import Pin
 
 CHANGES_AT_ONCE: Final = 256
 """Changes share their writes to the log, so many are faster than few."""
+BATCHES_AT_ONCE: Final = 4
+"""Of ``pin_many`` and ``unpin_many``. Each runs hundreds of changes at once."""
 READS_AT_ONCE: Final = 32
 UPLOADS_AT_ONCE: Final = 32
 
 
 class QueuedCluster(LocalCluster):
-    """Changes, reads and uploads each have a queue. Watches and lists wait in none."""
+    """Changes, batches, reads and uploads each have a queue. Watches and lists wait in none."""
 
     def __init__(self, backend: Backend, *, has_allocator: bool = False) -> None:
         super().__init__(backend, has_allocator=has_allocator)
         self._change_places = trio.Semaphore(CHANGES_AT_ONCE)
+        self._batch_places = trio.Semaphore(BATCHES_AT_ONCE)
         self._read_places = trio.Semaphore(READS_AT_ONCE)
         self._upload_places = trio.Semaphore(UPLOADS_AT_ONCE)
 
@@ -41,6 +46,12 @@ class QueuedCluster(LocalCluster):
     async def _unpin(self, path: str, timeout_s: float) -> Pin:
         async with self._turn(self._change_places, timeout_s) as left_s:
             return await super()._unpin(path, left_s)
+
+    async def _change_group(
+        self, method: str, group: Sequence[PinFields], timeout_s: float
+    ) -> list[ClusterError | None]:
+        async with self._turn(self._batch_places, limits.MAX_OPERATION_TIMEOUT_S):
+            return await super()._change_group(method, group, timeout_s)
 
     async def _add(self, query: Mapping[str, str], body: Upload, timeout_s: float) -> str:
         async with self._turn(self._upload_places, timeout_s) as left_s:
@@ -76,7 +87,7 @@ class QueuedCluster(LocalCluster):
             if waiting.cancelled_caught:
                 raise Unavailable(
                     f"nothing was done: the call waited {timeout_s:g} s behind other calls of this "
-                    "peer. Raise timeout_s, or make fewer calls at once."
+                    "peer. Make fewer calls at once, or give them more time."
                 ) from None
             timeout_s = self._left_s(deadline)
         try:

@@ -8,6 +8,7 @@ import pickle
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -23,6 +24,7 @@ from node import (
     Unfinished,
     limits,
 )
+from node.http.rest.pin_import import PinImport
 from pinstate.pin import Pin, PinMode, PinType
 from tests.node.embedding.peers import ANY_PORT, cid, local
 
@@ -119,6 +121,27 @@ def test_endless_generator_is_read_outside_of_the_peers_thread_and_only_as_neede
 
     assert "raft" not in {thread.name for thread in readers}
     assert 15 <= len(readers) == len(list(cluster.pins())) < 25
+
+
+def test_concurrent_lists_take_turns_and_their_wait_is_no_timeout(
+    cluster: BlockingCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    running, counts = set(), []
+
+    async def add(_self: PinImport, fields: dict[str, str], _timeout_s: float) -> None:
+        running.add(fields["cid"])
+        counts.append(len(running))
+        await trio.sleep(0.1)
+        running.remove(fields["cid"])
+
+    def pin(number: int) -> list[str]:
+        return [each.outcome for each in cluster.pin_many([cid(number)], timeout_s=0.2)]
+
+    monkeypatch.setattr(PinImport, "add", add)
+    with ThreadPoolExecutor(16) as pool:
+        assert [["done"]] * 16 == list(pool.map(pin, range(16)))
+
+    assert max(counts) <= 4
 
 
 def test_search_all_yields_the_hits_of_all_pages(cluster: BlockingCluster) -> None:
