@@ -23,7 +23,7 @@ from node.daemon.systemd import ask_systemd_for_time, notifying_systemd
 from node.embedding.running_peer import RunningPeer, run_peer
 from node.embedding.stored_peer import StoredPeer
 from node.errors import ConfigError, ExitCode, FolderError, NodeError
-from node.http.services import REST_API, Service, bind_servers
+from node.http.services import Service, bind_servers
 from node.maintenance.old_identity import extract_old_identity
 from node.monitoring.log_levels import LogLevels
 from node.monitoring.log_output import LogOutput
@@ -207,8 +207,6 @@ def _reloader(daemon: Daemon, running: RunningPeer) -> Reloader:
     backend = running.backend
 
     def build(service: Service, config: NodeConfig) -> ASGIApp:
-        if config.api.users and not running.servers[REST_API].config.users:
-            backend.watches.close_all()  # They began without a password.
         # A change of the proxy's target needs a restart.
         at_start = running.stored.config.proxy_target
         return service.build(backend, replace(config, proxy_target=at_start))

@@ -105,6 +105,14 @@ def login_of(scope: Scope) -> Login | None:
     return scope.get(_LOGIN)
 
 
+def is_revoked(scope: Scope, users: Mapping[str, User]) -> bool:
+    """Tell whether ``users`` take away the access with which a running request was admitted."""
+    if scope["path"] in WITHOUT_PASSWORD or _LOGIN not in scope:
+        return False
+    login = login_of(scope)
+    return login.is_revoked_by(users) if login else bool(users)
+
+
 def require_role(scope: Scope, needed: Role, action: str = "this request") -> None:
     """Raise APIError unless the sender of the request has the role ``needed``, or a higher one."""
     if _LOGIN not in scope:

@@ -11,6 +11,7 @@ import sys
 from functools import partial
 from pathlib import Path
 
+import httpx
 import pytest
 
 from node.config import ServiceJSON
@@ -48,7 +49,8 @@ def test_new_password_ends_the_watches_that_began_without_it(tmp_path: Path) -> 
                 service["api"]["restapi"]["basic_auth_credentials"] = {"ann": "secret"}
             daemon.process.send_signal(signal.SIGHUP)
 
-            assert "event: members_changed" in watch.read().decode()
+            with pytest.raises(httpx.RemoteProtocolError):
+                watch.read()
         assert 401 == http.get("/raft/watch").status_code
 
 

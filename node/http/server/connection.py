@@ -16,7 +16,7 @@ from node import limits
 from node.config.settings import APIConfig
 from node.config.users import User
 from node.http.errors import APIError, Failure
-from node.http.roles import login_of
+from node.http.roles import is_revoked
 from node.http.server.binding import Address
 from node.http.server.request import IncomingRequest
 from node.http.server.response import ResponseWriter
@@ -65,8 +65,7 @@ class Connection:
 
     def drop_if_revoked(self, users: Mapping[str, User]) -> None:
         """Close the connection now if ``users`` revoke the access of the current request."""
-        login = login_of(self._request.scope) if self._request else None
-        if login and login.is_revoked_by(users):
+        if self._request and is_revoked(self._request.scope, users):
             self._client.drop()
 
     async def _answer_next(self, idle_s: float) -> bool:

@@ -77,7 +77,8 @@ class APIServer:
 
         The addresses stay the same. Open connections keep their encryption and their time limits, but
         their next requests go to the new application, which checks the new passwords. A running request
-        loses its connection if its user has lost the password or the role.
+        loses its connection if its user has lost the password or the role, or if it began without a
+        password and the API now needs one.
 
         Raises:
             ConfigError: as :meth:`bind` does.

@@ -7,8 +7,11 @@ import hmac
 import json
 import re
 import time
+from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
 
+import httpx
 import pytest
 import trio
 from starlette.applications import Starlette
@@ -22,6 +25,7 @@ from node.http.application import build_application
 from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
 from node.http.roles import PINNING_SERVICE_ROLES, REST_ROLES, WITHOUT_PASSWORD, Login
+from node.http.server.server import APIServer
 from node.http.tokens import bearer_token, parse_token
 from tests.node.fakes import (
     CID_V0,
@@ -182,6 +186,33 @@ def test_login_is_revoked_unless_its_password_and_role_stay() -> None:
 
     assert [False, False, True, True] == [login.is_revoked_by({"ann": user}) for user in later]
     assert login.is_revoked_by({})
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_served"),
+    [
+        ({}, {}, True),
+        ({}, USERS, False),
+        (USERS, {"write": USERS["write"]}, True),
+        (USERS, {"write": User("word-write", Role.READ)}, False),
+    ],
+)
+async def test_reload_ends_a_running_request_that_has_lost_its_access(
+    tmp_path: Path, nursery: trio.Nursery, before: dict, after: dict, is_served: bool
+) -> None:
+    config = api_config(tmp_path, listen_multiaddrs=("/ip4/127.0.0.1/tcp/0",), api_users=before)
+    server = APIServer.bind(config)
+
+    async def reload(_: Request) -> Response:
+        server.prepare(replace(config, api_users=after))(app)
+        await trio.lowlevel.checkpoint()
+        return Response()
+
+    app = build_application([Route("/pins", reload, methods=["POST"])], config)
+    await nursery.start(server.run, app, trio.Event())
+    async with httpx.AsyncClient(auth=_auth("write"), verify=False, timeout=60) as client:  # noqa: S501
+        with nullcontext() if is_served else pytest.raises(httpx.TransportError):
+            assert 200 == (await client.post(f"{server.urls[0]}/pins")).status_code
 
 
 @pytest.mark.parametrize("method", ["GET", "OPTIONS"])
