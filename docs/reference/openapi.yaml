@@ -2220,6 +2220,7 @@ components:
               description: By the peer ID of the member.
               type: object
               additionalProperties: {$ref: "#/components/schemas/ShortPeerStatus"}
+            size: {type: "null", description: A watch does not ask for sizes.}
     MembersChanged:
       description: The cluster has these members now.
       type: object

@@ -57,7 +57,7 @@ class PinStatus(Result, frozen=True, kw_only=True):
     peers: Mapping[str, PeerStatus] = field(default_factory=dict, name="peer_map")
     """By the member's peer ID."""
     size_bytes: int | None = field(default=None, name="size")
-    """The size of the content, or None if no holder knows it."""
+    """The size of the content, or None if no holder knows it. It is always None in an event."""
 
     @property
     def holders(self) -> dict[str, PeerStatus]:

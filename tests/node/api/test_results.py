@@ -54,7 +54,7 @@ def example_of(kind: type) -> Any:
     is_error = issubclass(kind, Exception)
     if is_error and not inspect.isfunction(kind.__init__):
         return kind("message")
-    if "reasons" in inspect.signature(kind).parameters:
+    if is_error and "reasons" in inspect.signature(kind).parameters:
         return kind([ConfigError("file", "key", "problem")])
     return kind(
         **{

@@ -83,8 +83,10 @@ def test_pin_add_sends_its_options_under_the_names_of_ipfs_cluster(
 
     query = daemon.requests[0].query
     assert "3600.000000s" == query.pop("expire-in")
+    # The moment in the client's queue counts towards the 30 s.
+    assert 29 < float(query.pop("timeout").removesuffix("s")) <= 30
     assert query == {
-        "timeout": "30.000000s", "name": "n", "mode": "direct", "replication-min": "2",
+        "name": "n", "mode": "direct", "replication-min": "2",
         "replication-max": "2", "meta-a": "1=2", "user-allocations": f"{B},{B}",
         "origins": "/ip4/10.0.0.1/tcp/4001",
     }  # fmt: skip
