@@ -142,9 +142,16 @@ paths:
       operationId: getToken
       tags: [Access]
       summary: Exchange a password for a token
+      parameters:
+        - name: expire-in
+          in: query
+          description: The lifetime, such as `24h`; by default endless. A token yields none that lives longer.
+          schema: {type: string}
       responses:
         "200":
           description: The token of the user who sent the request.
+          headers:
+            Cache-Control: {required: true, schema: {const: no-store}, description: No cache may keep the token.}
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Token"}
@@ -270,3 +277,4 @@ components:
       required: [token]
       properties:
         token: {type: string, description: A JSON Web Token with the name of the user.}
+        expire_at: {type: string, description: The time at which the token expires. Absent if it never does.}

@@ -1280,6 +1280,8 @@ paths:
       responses:
         "200":
           description: The token of the user who sent the request.
+          headers:
+            Cache-Control: {required: true, schema: {const: no-store}, description: No cache may keep the token.}
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Token"}
@@ -2220,7 +2222,6 @@ components:
               description: By the peer ID of the member.
               type: object
               additionalProperties: {$ref: "#/components/schemas/ShortPeerStatus"}
-            size: {type: "null", description: A watch does not ask for sizes.}
     MembersChanged:
       description: The cluster has these members now.
       type: object

@@ -91,7 +91,10 @@ def event_to_json(event: Event) -> tuple[str, dict[str, Any]]:
         case PinRemoved(cid):
             return "pin_removed", {"cid": cid}
         case StatusChanged(status):
-            return "status_changed", msgspec.to_builtins(status)
+            fields = msgspec.to_builtins(status)
+            if status.size_bytes is None:  # A watch does not ask for sizes.
+                del fields["size"]
+            return "status_changed", fields
         case MembersChanged(peer_ids):
             return "members_changed", {"peer_ids": list(peer_ids), "names": dict(event.names)}
         case LeaderChanged(peer_id):

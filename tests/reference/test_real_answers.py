@@ -213,6 +213,9 @@ def _uploads(rest: Caller) -> None:
     files, local = {"file": ("file", b"content")}, {"local": True}
     [added] = rest("POST /add", files=files, params=local | {"meta-owner": "ann"})
     rest("POST /add", files=files, params=local | {"stream-channels": False})
+    sized = {"size": True}
+    rest.until(lambda status: status["size"] == 7, "GET /pins/{cid}", added["cid"], params=sized)
+    rest("GET /pins", params=sized | {"cids": added["cid"]})
     assert 2 == len(rest("POST /add", files=files, params=local | {"progress": True}))
     rest("POST /add", files=files, params={"shard": True}, status=400)
     rest("POST /add", files={"file": ("refused", b"")}, status=502)
@@ -307,8 +310,9 @@ def _monitoring(rest: Caller) -> None:
 
 def _access(rest: Caller, pinning: Caller) -> None:
     for caller in (rest, pinning):
-        token = caller("POST /token")["token"]
-        caller("GET /pins", auth=None, headers={"Authorization": f"Bearer {token}"})
+        for query in ({}, {"expire-in": "1h"}):
+            token = caller("POST /token", params=query)["token"]
+            caller("GET /pins", auth=None, headers={"Authorization": f"Bearer {token}"})
         caller("POST /token", auth=("ann", "wrong"), status=401)
         caller("GET /pins", auth=None, status=401)
         caller("GET /pins", headers={"Host": "unknown.example"})
