@@ -44,6 +44,7 @@ class Target:
         if not isinstance(path, str | os.PathLike) or not os.fspath(path) or "\0" in str(path):
             raise InvalidRequest(f"target must be the path of a file or folder, not {path!r:.80}")
         self.path = Path(os.fsdecode(path))
+        self._names_folder = os.fsdecode(path).endswith(("/", "/."))
         self._force = force
         self._lock = threading.Lock()
         self._opened = ExitStack()
@@ -151,6 +152,10 @@ class Target:
     def _check_kind(self) -> bool:
         """Refuse what the download must not replace. Tell whether it is a folder to fill."""
         path = self._final
+        if self._names_folder and not self._is_folder:
+            raise NotDone(
+                f"{self.path}/ names a folder, but the content is none. Add a file's name to the target"
+            )
         if not os.path.lexists(path):
             return False
         if not self._force:

@@ -43,6 +43,13 @@ def test_get_overwrites_only_with_force(run, daemon, tmp_path, monkeypatch) -> N
     assert b"new" == (tmp_path / CID).read_bytes()
 
 
+def test_get_does_not_save_a_file_under_the_name_of_a_folder(run, daemon, tmp_path) -> None:
+    serve_file(daemon, b"new")
+
+    ran = run("--host", daemon.url, "get", CID, "-fo", f"{tmp_path}/backups/")
+    assert (1, True, []) == (ran.code, "names a folder" in ran.err, list(tmp_path.iterdir()))
+
+
 class _Pipe(io.RawIOBase):
     """Unbuffered output that takes two bytes at a time. Its reader ends after ``room_bytes``."""
 
