@@ -23,9 +23,8 @@ from node.content.reading_ahead import ALL_READS_BYTES, Budget, ReadAhead
 from node.content.reading_damage import DamageReports
 from node.content.reading_holders import HolderSearch, Sources
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.blocks import codec_and_multihash
+from node.ipfs.blocks import cid_versions
 from node.ipfs.daemon import IPFSDaemon
-from node.ipfs.dag_pb import DAG_PB
 from node.ipfs.links import links_of
 from node.tracker.block_sources import BlockSources
 from node.unixfs.blocks import Blocks
@@ -37,13 +36,11 @@ if TYPE_CHECKING:
     from node.consensus import Consensus
 
 _MAX_READS: Final = 128
-"""At the same time. Each may hold a block beside the budget."""
+"""The most reads at the same time. Each may hold a block beside the budget."""
 _TURN_S: Final = 60.0
-"""For one of these to end."""
+"""A further read waits this long for another one to end."""
 _SYNC_S: Final = 5.0
 _KEPT_FREE_BYTES: Final = 16 * 1024 * 1024
-_V0_PREFIX: Final = b"\x12\x20"
-_V1_DAG_PB: Final = bytes([1, DAG_PB])
 
 
 class NotCovered(NotPinned):
@@ -102,7 +99,7 @@ class HeldBlocks:
             is_direct = all(map(_is_direct, pins))
 
             def check(cid: bytes) -> None:
-                if is_direct and cid not in _versions(root):
+                if is_direct and cid not in cid_versions(root):
                     raise NotCovered
 
             for meta in [pin for pin in pins if pin.type == PinType.META]:
@@ -143,7 +140,7 @@ class HeldBlocks:
         return pins
 
     def _find(self, root: bytes) -> list[Pin]:
-        return list(filter(None, map(pinset_of(self._consensus).get, _versions(root))))
+        return list(filter(None, map(pinset_of(self._consensus).get, cid_versions(root))))
 
     async def _shards_of(self, meta: Pin) -> list[Pin]:
         """Return the pins that hold a sharded file. If they are unknown, any member may hold a block."""
@@ -169,11 +166,3 @@ def _keep_freed_buffers() -> None:
 
 def _is_direct(pin: Pin) -> bool:
     return pin.max_depth == 0 and pin.type != PinType.META
-
-
-def _versions(cid: bytes) -> list[bytes]:
-    """Return ``cid``, and the CID of the other version if there is one."""
-    codec, multihash = codec_and_multihash(cid)
-    if codec == DAG_PB and multihash.startswith(_V0_PREFIX):
-        return [cid, _V1_DAG_PB + multihash if cid == multihash else multihash]
-    return [cid]

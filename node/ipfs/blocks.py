@@ -28,6 +28,8 @@ from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
 
 _QUESTIONS_AT_ONCE: Final = 256
 _REMOVE_BLOCK_S: Final = 30.0
+_V0_PREFIX: Final = b"\x12\x20"
+"""The start of a CID of version 0, which is a bare SHA-256 multihash."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -308,8 +310,16 @@ def hash_of(cid: bytes) -> tuple[int, int]:
 
 def codec_and_multihash(cid: bytes) -> tuple[int, bytes]:
     """Split ``cid``. A daemon stores a block under its multihash alone."""
-    if cid.startswith(b"\x12\x20"):  # version 0
+    if cid.startswith(_V0_PREFIX):
         return DAG_PB, cid
     _, start = read_varint(cid, 0)
     codec, start = read_varint(cid, start)
     return codec, cid[start:]
+
+
+def cid_versions(cid: bytes) -> list[bytes]:
+    """Return ``cid``, and then the CID of the other version if there is one."""
+    codec, multihash = codec_and_multihash(cid)
+    if codec == DAG_PB and multihash.startswith(_V0_PREFIX):
+        return [cid, bytes([1, DAG_PB]) + multihash if cid == multihash else multihash]
+    return [cid]

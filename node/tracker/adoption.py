@@ -16,16 +16,10 @@
 
 from __future__ import annotations
 
-from typing import Final
-
+from node.ipfs.blocks import cid_versions
 from node.ipfs.daemon import HeldPin, IPFSDaemon
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinMode
-
-_VERSION_0: Final = b"\x12\x20"
-"""The start of a CID of version 0, which is a bare SHA-256 multihash."""
-_VERSION_1: Final = b"\x01\x70"
-"""Precedes that multihash in the CID of version 1 for the same block."""
 
 
 class CannotAdopt(Exception):
@@ -48,8 +42,9 @@ async def find_copy(ipfs: IPFSDaemon, pin: Pin) -> HeldPin | None:
                 f"{place} holds it with all linked blocks, so adopt it as a recursive pin"
             )
         return held
-    if (other := _other_version(pin.cid)) and await ipfs.held(other):
-        raise CannotAdopt(f"{place} holds it as {cid_text(other)}, so adopt that CID")
+    for other in cid_versions(pin.cid)[1:]:
+        if await ipfs.held(other):
+            raise CannotAdopt(f"{place} holds it as {cid_text(other)}, so adopt that CID")
     if ipfs.is_store or await ipfs.absent_among([pin.cid]):
         raise CannotAdopt(
             f"{place} has no copy to adopt; ask the member that has it, or pin it without adopting"
@@ -60,9 +55,3 @@ async def find_copy(ipfs: IPFSDaemon, pin: Pin) -> HeldPin | None:
 def fits(held: HeldPin, pin: Pin) -> bool:
     """Tell whether ``pin`` covers all content of ``held``."""
     return held.mode is PinMode.DIRECT or bool(pin.max_depth)
-
-
-def _other_version(cid: bytes) -> bytes | None:
-    if cid.startswith(_VERSION_0):
-        return _VERSION_1 + cid
-    return cid.removeprefix(_VERSION_1) if cid.startswith(_VERSION_1 + _VERSION_0) else None
