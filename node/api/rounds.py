@@ -18,13 +18,13 @@ Line: TypeAlias = dict[str, Any]
 STALL_S: Final = 600.0
 """How long a drain or a repair waits by default while no pin finishes."""
 BATCH_S: Final = 300.0
-"""For the daemon to check one batch of pins, with members that do not answer."""
+"""The daemon gets this long to check one batch of pins. Some members may not answer."""
 PIN_S: Final = 0.002
-"""For the daemon to go through one pin of its pinset."""
+"""The daemon gets this long for each pin of its pinset that it goes through."""
 VERIFIED_CIDS: Final = 256
-"""In one request of a verification."""
+"""One request of a verification names at most this many CIDs."""
 FIRST_PAUSE_S: Final = 0.25
-"""Between the first two rounds. Each further pause is twice as long."""
+"""The pause between the first two rounds. Each further pause is twice as long."""
 MAX_PAUSE_S: Final = 5.0
 """A round asks the holders about every pin, so rounds must not follow each other closely."""
 

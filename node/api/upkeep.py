@@ -21,7 +21,7 @@ from node.api.upkeep_results import MoveProgress, Unfinished, Verification, Veri
 _ResultT = TypeVar("_ResultT", bound=Result)
 
 MAX_FINDINGS: Final = 1000
-"""In the result of ``verify``."""
+"""The result of ``verify`` lists at most this many pins."""
 _COUNTS: Final = frozenset(Verification.__struct_fields__) - {"findings", "is_complete"}
 
 

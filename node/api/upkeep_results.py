@@ -36,7 +36,7 @@ class MoveProgress(Result, frozen=True, kw_only=True):
     reasons: Mapping[str, UnfinishedPins] = field(default_factory=dict)
     """Why pins are unfinished."""
     warning: str = ""
-    """For example, that a drained Go member still takes new pins."""
+    """A warning for the operator, for example that a drained Go member still takes new pins."""
     is_complete: bool
     """The round has ended."""
     is_done: bool
@@ -82,10 +82,10 @@ class Verification(Result, frozen=True, kw_only=True):
     damaged: int = 0
     missing: int = 0
     not_checked: int = 0
-    """For example on a member that is down, or on a Go member."""
+    """The copies that nobody has read, for example on a Go member or on one that is down."""
     not_pinned: int = 0
     findings: tuple[VerifiedPin, ...] = ()
-    """In the result, the first 1000. In a progress, all since the previous one."""
+    """The result has the first 1000 findings. A progress has those since the previous one."""
     is_complete: bool = False
 
     @property

@@ -98,7 +98,7 @@ class _Transfer:
         self._head: ContentHead | None = None
         self._etag: str | None = None
         self._checksum = 0
-        """Of the delivered bytes, unless the read can go on with a range."""
+        """The checksum of the delivered bytes, unless the read can go on with a range."""
         self.done_bytes = 0
 
     def headers(self) -> dict[str, str]:

@@ -36,11 +36,11 @@ from pinstate.pin import Pin, PinType
 
 _FETCH_S: Final = 90.0
 _FIRST_TRY_S: Final = 3.0
-"""For a reply. A slower member gets a second try of ``CALL_S`` if no other member has the block."""
+"""A member has this long to reply. It gets a second try of ``CALL_S`` if no other has the block."""
 _DOUBTED_S: Final = 30.0
 """How long a failure moves a member back in the order."""
 _SEARCH_S: Final = 30.0
-"""For this peer's IPFS daemon to find a block on the network."""
+"""This peer's IPFS daemon has this long to find a block on the network."""
 _MAX_CALLS: Final = 6
 """To one member, for all reads together."""
 _PROMPT_S: Final = 0.5

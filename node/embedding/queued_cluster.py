@@ -20,7 +20,7 @@ from pinstate.pin import Pin
 CHANGES_AT_ONCE: Final = 256
 """Changes share their writes to the log, so many are faster than few."""
 BATCHES_AT_ONCE: Final = 4
-"""Of ``pin_many`` and ``unpin_many``. Each runs hundreds of changes at once."""
+"""This many batches of ``pin_many`` and ``unpin_many`` run at once. Each has hundreds of changes."""
 READS_AT_ONCE: Final = 32
 UPLOADS_AT_ONCE: Final = 32
 

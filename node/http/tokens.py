@@ -46,7 +46,7 @@ class Token:
     """Infinite if the token does not expire."""
     signed: bytes
     signature: bytes
-    """In base64url."""
+    """The signature, in base64url."""
 
     def is_signed_with(self, password: str) -> bool:
         """Check the signature in constant time. As in Go, the password itself may sign an expiry."""

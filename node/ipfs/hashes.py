@@ -49,7 +49,7 @@ _HASHES: Final[Mapping[int, _Hash]] = {
     **{0xB200 + size: partial(_blake2b, size) for size in range(_MIN_DIGEST_BYTES, 65)},
     **{0xB240 + size: partial(_blake2s, size) for size in range(_MIN_DIGEST_BYTES, 33)},
 }
-"""By multihash code."""
+"""The hash functions, by their multihash codes."""
 
 
 def inline_data(cid: bytes) -> bytes | None:

@@ -28,7 +28,7 @@ from raft_over_libp2p.errors import ProposalRefused
 Level: TypeAlias = Literal["info", "warning", "error"]
 
 NAME_WAIT_S: Final = 2.0
-"""For members to tell their names. A member whose IPFS daemon hangs answers after one second."""
+"""An event waits this long for the name of a member. One whose Kubo hangs answers after a second."""
 EVENT_TIME: Final = "event_time"
 """The attribute of a log record with the time of its event, in seconds since 1970."""
 _LEVELS: Final = {"info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}

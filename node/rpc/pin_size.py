@@ -15,7 +15,7 @@ from raft_over_libp2p.errors import MalformedMessage
 
 PIN_SIZE: Final = ServiceID("PinTracker", "Size")
 SIZE_S: Final = 1.0
-"""For the holders of a pin to tell its size. After this time, the size is unknown."""
+"""The holders of a pin have this long to tell its size. After this time, the size is unknown."""
 
 
 class PinSize(Struct, frozen=True, kw_only=True):
