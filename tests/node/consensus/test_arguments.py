@@ -181,5 +181,6 @@ async def test_cluster_peer_takes_libp2p_ids_and_multiaddrs(tmp_path: Path) -> N
 
             assert (own.to_bytes(),) == pinned.allocations
             assert [own] == one.consensus.peers()
+            assert own == await one.transfer_leadership(pinned.allocations[0])
             with pytest.raises(InvalidRequest):
-                await one.remove_peer(own.to_bytes())
+                await one.remove_peer(own.to_bytes()[:-1])
