@@ -101,6 +101,12 @@ def test_sharded_file_of_a_go_peer_survives_imports_and_a_drain_and_is_removed_w
         [status] = ours.get(f"/pins/{root}")
         return {peer["status"] for peer in status["peer_map"].values()}
 
+    def is_loss_reported(shard: str) -> bool:
+        """A count of the copies can restore the pin before the status is read. It is then lost again."""
+        if ours.holds(shard):
+            ours.kubo.post("pin/rm", arg=shard)
+        return f"no member reports its part {shard} as stored" in run(ours, "pin", "status", root)
+
     with sole_copies(cluster) as files:
         with go.daemon.http() as http:
             added = http.post(
@@ -125,8 +131,7 @@ def test_sharded_file_of_a_go_peer_survives_imports_and_a_drain_and_is_removed_w
         assert {"sharded"} == statuses()
 
         shard = next(cid for cid, kind in before.items() if kind == "shard-pin")
-        ours.kubo.post("pin/rm", arg=shard)
-        assert f"no member reports its part {shard} as stored" in run(ours, "pin", "status", root)
+        cluster.wait_until(lambda: is_loss_reported(shard), "the status names the lost shard")
         run(ours, "pin", "recover", shard)
         cluster.wait_until(lambda: {"sharded"} == statuses(), "the shard is stored again")
 
