@@ -1,4 +1,4 @@
-"""The kinds, modes and times of pins, and the texts of a pin's fields."""
+"""The types of the fields of a pin, and the functions that format these fields as text."""
 
 from __future__ import annotations
 

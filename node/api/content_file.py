@@ -36,7 +36,7 @@ class RangeFile(io.RawIOBase):
         self._fetch = fetch
         self._position = 0
         self._windows: dict[range, bytes] = {}
-        """The window that was used last is at the end."""
+        """The cached parts of the file, by their offsets. The most recently used one comes last."""
 
     def __repr__(self) -> str:
         # The file has no attribute "name", because some libraries would open that path on the disk.

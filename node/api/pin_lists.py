@@ -25,7 +25,7 @@ Sender: TypeAlias = Callable[[Sequence[PinFields]], AsyncGenerator[ClusterError 
 """Sends a group once, and yields the error of each pin, or None. A raised error concerns all further pins."""
 
 RETRIED: Final = frozenset({ExitCode.OUTCOME_UNKNOWN, ExitCode.NO_LEADER})
-"""The exit codes of the errors that an election causes."""
+"""A pin is sent again after an error with one of these exit codes, which an election causes."""
 _NOT_PINNED: Final = "not part of the pinset"
 _OUTCOMES: Final = ("not-done", "no-leader", "unknown")
 

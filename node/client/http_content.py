@@ -149,7 +149,10 @@ class _Transfer:
         )
 
     def _checked_head(self, answer: Answer) -> ContentHead:
-        """Return the head of the whole read, if ``answer`` fits the request and the earlier answers."""
+        """Return the kind and the length of the content that the caller asked for.
+
+        ``answer`` may resume a broken response. It must then continue the same content.
+        """
         headers, span = answer.response.headers, self._wanted()
         kind, length = headers.get("X-Ipfs-Kind", ""), headers.get("Content-Length", "")
         head = ContentHead(kind, int(length) if re.fullmatch("[0-9]{1,20}", length) else None)

@@ -24,7 +24,7 @@ from pinstate.cid import cid_text
 logger = logging.getLogger(__name__)
 
 _MAX_COPIES: Final = 256
-"""With a report or a pause. Further damage is left to a later read, or to the scrub."""
+"""At most this many reported copies are tracked. Further damage is left to a later read or the scrub."""
 _PAUSE_S: Final = 2.0
 _PAUSE_FACTOR: Final = 10
 _VERIFY_S: Final = 3600.0

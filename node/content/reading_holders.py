@@ -42,7 +42,7 @@ _DOUBTED_S: Final = 30.0
 _SEARCH_S: Final = 30.0
 """This peer's IPFS daemon has this long to find a block on the network."""
 _MAX_CALLS: Final = 6
-"""To one member, for all reads together."""
+"""All reads together have at most this many calls in flight to one member."""
 _PROMPT_S: Final = 0.5
 """A slower reply halves the calls to its member, because Raft's messages queue behind the blocks."""
 _MAX_MISSES: Final = 2
@@ -191,7 +191,7 @@ class HolderSearch:
         others = [holder for holder in self._holders if holder != self._own]
         is_own_store = self._sources.ipfs.is_store and self._own in self._holders
         has_unable = is_own_store or any(reasons.get(holder) == _UNABLE for holder in others)
-        # Each shard has holders of its own.
+        # In a sharded file, a Python holder of one shard cannot stand in for a Go holder of another.
         return has_unable and (
             self._is_sharded or not any(self._sources.known[other].hands_out for other in others)
         )
