@@ -7,7 +7,7 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-all docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check picture lock clean
+.PHONY: run test test-all docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean
 
 run: $(VENV)/.run
 	@$(BIN)/python examples/demo $(ARGS)
@@ -126,6 +126,10 @@ bench-embedding: $(VENV)/.bench
 install-check: $(VENV)/.dev
 	@$(BIN)/python -m pytest -n 2 --dist worksteal tests/packaging/check_install.py $(ARGS)
 
+# The files of packaging/ under real systemd, Compose and Kubernetes; the last line counts the cases. Needs root.
+deploy-check: $(VENV)/.dev
+	@$(BIN)/python -m tests.deploy $(ARGS)
+
 # The README's picture, from a cluster that runs for five minutes. Needs ipfs and chromium.
 picture: $(VENV)/.dev
 	@PYTHONPATH=examples/demo $(BIN)/python -m tests.browser.picture docs/images/status-page.png
@@ -136,6 +140,7 @@ LOCK := uv pip compile --quiet --universal --generate-hashes --no-emit-find-link
 lock:
 	$(LOCK) --extra daemon --group build pyproject.toml -o requirements/run.lock
 	$(LOCK) --extra daemon --group dev pyproject.toml -o requirements/dev.lock
+	$(LOCK) --group demo --constraint requirements/dev.lock -o requirements/demo.lock
 	$(LOCK) --group bench --constraint requirements/dev.lock -o requirements/bench.lock
 
 $(VENV)/bin/python:
