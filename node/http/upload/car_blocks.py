@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.content.upload_content import MissingBlocks
@@ -18,9 +19,9 @@ if TYPE_CHECKING:
 class CarBlocks:
     """The blocks of one CAR on this peer's IPFS daemon. This is a ``BlockSource`` that ignores the root."""
 
-    def __init__(self, ipfs: IPFSDaemon) -> None:
+    def __init__(self, ipfs: IPFSDaemon, scratch_folder: Path) -> None:
         self._ipfs = ipfs
-        self._cids = HeldLines[str]()
+        self._cids = HeldLines[str](scratch_folder)
         self._count = 0
 
     async def add(self, cid: bytes) -> None:

@@ -11,6 +11,7 @@ import tempfile
 from collections.abc import AsyncGenerator
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import IO, Final, Generic, TypeVar
 
 import trio
@@ -28,7 +29,9 @@ MAX_HELD_BYTES: Final = 4 * 1024**3
 class HeldLines(Generic[T]):
     """A list of JSON values. Add all of them first. Then any number of tasks may read the list."""
 
-    def __init__(self) -> None:
+    def __init__(self, folder: Path) -> None:
+        """Create an empty list. Its temporary file will be in ``folder``, and has no name."""
+        self._folder = folder
         self._newest = bytearray()
         self._file: IO[bytes] | None = None
         self._written_bytes = 0
@@ -46,11 +49,11 @@ class HeldLines(Generic[T]):
             await trio.to_thread.run_sync(self._write)
         except OSError as error:
             raise APIError(
-                507, f"cannot write the list of files or blocks to TMPDIR: {error}"
+                507, f"cannot write the list of files or blocks to {self._folder}: {error}"
             ) from error
 
     def _write(self) -> None:
-        self._file = self._file or tempfile.TemporaryFile()  # noqa: SIM115 - see aclose
+        self._file = self._file or tempfile.TemporaryFile(prefix="scratch-", dir=self._folder)  # noqa: SIM115 - see aclose
         self._written_bytes += self._file.write(self._newest)
         self._file.flush()
         self._newest.clear()

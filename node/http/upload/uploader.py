@@ -53,6 +53,7 @@ class Uploader:
         self._uploads = uploads_of(backend)
         self._ipfs = backend.ipfs
         self._pins = backend.pins
+        self._scratch_folder = backend.scratch_folder
 
     async def store(
         self, request: UploadRequest, content_type: str, body: AsyncIterable[bytes]
@@ -63,7 +64,8 @@ class Uploader:
         A line of progress has ``name``, ``bytes`` and a null ``cid``. A number that is zero is omitted.
         """
         self._pins.check_may_write()
-        car, held = CarBlocks(self._ipfs), HeldLines[tuple[int, JSONObject]]()
+        car = CarBlocks(self._ipfs, self._scratch_folder)
+        held = HeldLines[tuple[int, JSONObject]](self._scratch_folder)
         items: AsyncGenerator[Imported | Progress]
         if request.is_car:
             items = import_car(self._ipfs, body, content_type, car.add)

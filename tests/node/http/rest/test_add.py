@@ -265,7 +265,7 @@ async def test_only_a_whole_multipart_body_is_pinned(
     [
         (importer, "MAX_ROOTS", 0, 400),
         (held_lines, "MAX_HELD_BYTES", 1, 413),
-        (tempfile, "tempdir", "/dev/null", 507),
+        (tempfile, "TemporaryFile", lambda **_: tempfile.mkstemp(dir="/dev/null"), 507),
     ],
 )
 async def test_upload_with_too_many_files_pins_nothing(
