@@ -31,7 +31,7 @@ from keys.key_types import (
     split_private_key,
 )
 from keys.peer_id import PeerID
-from keys.private_file import create_private_file, read_private_file
+from keys.private_file import create_private_file, read_private_file, take_group_rights
 
 MAX_IDENTITY_FILE_BYTES: Final = 64 * 1024
 """Maximum size of the file. An identity takes 200 bytes; one with a large RSA key, below 16 KiB."""
@@ -119,7 +119,9 @@ class Identity:
         if not Path(path).exists():
             Path(path).parent.mkdir(parents=True, exist_ok=True)
             Identity.generate().save(path)
-        return Identity.load(path)
+        identity = Identity.load(path)
+        take_group_rights(Path(path))
+        return identity
 
     def save(self, path: str | os.PathLike[str]) -> None:
         """Write a new ``identity.json`` with mode 0600, and sync it to disk.

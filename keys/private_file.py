@@ -4,22 +4,23 @@ from __future__ import annotations
 
 import os
 import stat
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from keys.errors import UnsafeFile
 
-_OTHERS: Final = 0o077
 _ROOT: Final = 0
 
 
 def read_private_file(path: Path, max_bytes: int) -> bytes:
     """Return the content of ``path``, which may be a symbolic link, as in a Kubernetes Secret.
 
-    The checks apply to the opened file, so a link that changes meanwhile cannot bypass them.
+    The checks apply to the opened file, so a link that changes meanwhile cannot bypass them. The file's
+    group may have rights, because Kubernetes gives them to every file of a volume (``fsGroup``).
 
     Raises:
-        UnsafeFile: other users can access the file, it is not a regular file, it is larger than
+        UnsafeFile: everybody can access the file, it is not a regular file, it is larger than
             ``max_bytes``, or a link leads to a file of another user. The message says what to do,
             and shows nothing of the content.
         OSError: the file cannot be read.
@@ -37,13 +38,21 @@ def read_private_file(path: Path, max_bytes: int) -> bytes:
                 "change that file's owner, or replace the link with a copy"
             )
         mode = stat.S_IMODE(status.st_mode)
-        if mode & _OTHERS:
+        if mode & stat.S_IRWXO:
             raise UnsafeFile(
                 f"has secrets, but other users can access it (mode {mode:04o}); run: chmod 600 {path}"
             )
         if status.st_size > max_bytes:
             raise UnsafeFile(f"has {status.st_size} bytes, the limit is {max_bytes}")
         return file.read(max_bytes)
+
+
+def take_group_rights(path: Path) -> None:
+    """Take the group's rights off ``path``, unless it is a link or its mode cannot be changed."""
+    with suppress(OSError):
+        mode = path.lstat().st_mode
+        if stat.S_ISREG(mode) and mode & stat.S_IRWXG:
+            path.chmod(stat.S_IMODE(mode) & ~stat.S_IRWXG)
 
 
 def create_private_file(path: Path, content: str) -> None:

@@ -24,8 +24,6 @@ from node.errors import ConfigError
 _SECRET_KEYS: Final = frozenset(
     {"secret", "previous_secret", "private_key", "basic_auth_credentials", "api_users"}
 )
-_OTHERS_WRITE: Final = 0o022
-_OTHERS_ACCESS: Final = 0o077
 
 
 class _Object(dict[str, JSONValue]):
@@ -56,7 +54,8 @@ def read_document(path: Path, findings: Findings) -> dict[str, JSONValue]:
     content, mode = _read(path)
     document = parse_document(content, path, findings)
     has_secrets = _has_secrets(document)
-    if mode & (_OTHERS_ACCESS if has_secrets else _OTHERS_WRITE):
+    # The group may have rights. A peer takes them off when it starts (maintenance/own_files).
+    if mode & (stat.S_IRWXO if has_secrets else stat.S_IWOTH):
         danger = "has secrets, but other users can access" if has_secrets else "others can change"
         findings.refuse(path, "", f"{danger} it (mode {mode:04o}); run: chmod 600 {path}")
     return document

@@ -11,6 +11,7 @@ from keys.peer_id import PeerID
 from node.config import NodeConfig
 from node.errors import FolderError
 from node.maintenance.lost_state import check_for_loss
+from node.maintenance.own_files import make_private
 from node.maintenance.raft_folder import locked
 from node.peers.returning import settle_replacement
 from node.swarm.addresses import Peerstore
@@ -38,6 +39,7 @@ class StoredPeer:
         folder.check_not_go(config.data_folder)
         config.check_no_go_log_elsewhere()
         check_not_running(config)
+        make_private(config)
         settle_replacement(config)
         own = str(identity.peer_id)
         configured = Peerstore.of(config.cluster.peer_addresses, source=folder.service_json)

@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import json
 import os
+import stat
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Final, Self
@@ -44,7 +45,6 @@ from raft_over_libp2p.types import Configuration, ServerID
 FORMAT_VERSION: Final = 1
 _MAX_FORMAT_BYTES: Final = 4 * limits.KIB
 _MADE_BEFORE_FORMAT: Final = frozenset({"LOCK", "FORMAT.tmp", "vote", "vote.tmp", "log"})
-_OTHERS_BITS: Final = 0o077
 
 
 class DataFolder:
@@ -86,7 +86,7 @@ class DataFolder:
         entropy: Callable[[int], bytes] = os.urandom,
         member_file: MemberFile | None = None,
     ) -> DataFolder:
-        """Open the data folder at ``path``, or create it.
+        """Open the data folder at ``path``, or create it. The group loses its rights on the folder.
 
         Args:
             path: the folder, which is named ``raft`` in IPFS Cluster. Its parent must exist.
@@ -105,7 +105,7 @@ class DataFolder:
         Raises:
             DataDirLocked: another process uses the folder.
             CorruptLog: the log or the vote is damaged; nothing was changed.
-            StorageError: the folder is not a directory, is accessible to other users, has a newer
+            StorageError: the folder is not a directory, is accessible to everybody, has a newer
                 format, or belongs to another server, a Go peer or another program. Nothing was
                 changed.
             DiskFull: nothing was lost; free some space.
@@ -129,6 +129,9 @@ class DataFolder:
                 folder_id = entropy(FOLDER_ID_BYTES)
                 _make(fs, path, server_id, folder_id)
             _check_complete(fs, path)
+            # Kubernetes gives a group all rights on a volume at each start of a pod (fsGroup).
+            if fs.permissions(path) & stat.S_IRWXG:
+                fs.take_group_rights(path)
             log = SegmentedLog(fs, f"{path}/log", folder_id, segment_bytes=segment_bytes)
             held.callback(log.close)
             stable = VoteStore(fs, path, lambda: log.last_batch)
@@ -172,7 +175,7 @@ def _check_directory(fs: FileSystem, path: str) -> None:
     if not fs.is_directory(path):
         raise StorageError(f"{path} is not a directory; choose another data folder")
     permissions = fs.permissions(path)
-    if permissions & _OTHERS_BITS:
+    if permissions & stat.S_IRWXO:
         raise StorageError(
             f"{path} is accessible to other users (mode {permissions:04o}); run: chmod 700 {path}"
         )

@@ -29,7 +29,7 @@ import stat
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final, Protocol, TypeVar
 
@@ -148,6 +148,13 @@ class FileSystem(Protocol):
         """Return the nine permission bits of ``path``."""
         ...
 
+    def take_group_rights(self, path: str) -> None:
+        """Leave the group only the rights that everybody has, on ``path`` and everything below it.
+
+        Links, missing files and files whose mode cannot be changed are skipped.
+        """
+        ...
+
     def free_bytes(self, path: str) -> int:
         """Return the space that this process can still use on the disk of the directory ``path``."""
         ...
@@ -258,6 +265,16 @@ class RealFileSystem:
     def permissions(self, path: str) -> int:
         with _storage_errors("inspect", path):
             return stat.S_IMODE(os.lstat(path).st_mode) & 0o777
+
+    def take_group_rights(self, path: str) -> None:
+        with suppress(OSError):
+            mode = os.lstat(path).st_mode
+            # A directory comes last, so its mode shows whether an interrupted call must be repeated.
+            for name in os.listdir(path) if stat.S_ISDIR(mode) else ():  # noqa: PTH208
+                self.take_group_rights(f"{path}/{name}")
+            surplus = mode & stat.S_IRWXG & ~((mode & stat.S_IRWXO) << 3)
+            if surplus and not stat.S_ISLNK(mode):
+                Path(path).chmod(stat.S_IMODE(mode) & ~surplus)
 
     def free_bytes(self, path: str) -> int:
         with _storage_errors("inspect", path):

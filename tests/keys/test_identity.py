@@ -124,13 +124,24 @@ def test_identity_save_syncs_file_and_folder(
     assert [str(tmp_path / "identity.json"), str(tmp_path)] == synced
 
 
-@pytest.mark.parametrize("mode", [0o640, 0o604, 0o660, 0o666, 0o610, 0o601, 0o644])
+@pytest.mark.parametrize("mode", [0o604, 0o666, 0o602, 0o601, 0o644])
 def test_identity_readable_by_other_users_is_rejected_with_the_chmod_to_run(
     go_file: Path, mode: int
 ) -> None:
     go_file.chmod(mode)
     with pytest.raises(InvalidIdentity, match=f"{mode:04o}.*chmod 600 {go_file}"):
         Identity.load(go_file)
+
+
+@pytest.mark.parametrize("mode", [0o440, 0o660])
+def test_rights_of_the_group_are_accepted_and_only_the_owning_program_takes_them_off(
+    go_file: Path, mode: int
+) -> None:
+    go_file.chmod(mode)
+    identity = Identity.load(go_file)
+    assert stat.S_IMODE(go_file.stat().st_mode) == mode
+    assert Identity.load_or_create(go_file) == identity
+    assert stat.S_IMODE(go_file.stat().st_mode) == mode & 0o700
 
 
 def test_read_only_identity_file_is_accepted(go_file: Path) -> None:

@@ -205,6 +205,10 @@ class FakeFileSystem:
     def is_directory(self, path: str) -> bool:
         return isinstance(self._find(path), _Directory)
 
+    def take_group_rights(self, path: str) -> None:
+        if isinstance(found := self._find(path), _Directory):
+            found.permissions &= ~0o070
+
     def permissions(self, path: str) -> int:
         found = self._find(path)
         if found is None:

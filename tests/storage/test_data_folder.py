@@ -142,12 +142,24 @@ def test_a_folder_that_lost_its_format_file_is_refused(tmp_path: Path) -> None:
         DataFolder.open(tmp_path / "raft", ME)
 
 
-@pytest.mark.parametrize("mode", [0o750, 0o701, 0o777])
+@pytest.mark.parametrize("mode", [0o755, 0o701, 0o777])
 def test_a_folder_open_to_others_is_refused(tmp_path: Path, mode: int) -> None:
     (tmp_path / "raft").mkdir()
     (tmp_path / "raft").chmod(mode)
     with pytest.raises(StorageError, match=f"chmod 700 {tmp_path}/raft"):
         DataFolder.open(tmp_path / "raft", ME)
+
+
+def test_opening_takes_the_rights_of_the_group_off_but_follows_no_link(tmp_path: Path) -> None:
+    data, outside = tmp_path / "raft", tmp_path / "outside"
+    DataFolder.open(data, ME).close()
+    paths = [data, *data.rglob("*")]
+    outside.touch()
+    for path in (*paths, outside):
+        path.chmod(0o2770 if path.is_dir() else 0o660)
+    (data / "link").symlink_to(outside)
+    DataFolder.open(data, ME).close()
+    assert [path for path in (*paths, outside) if path.stat().st_mode & 0o070] == [outside]
 
 
 def test_a_file_in_the_folders_place_is_refused(tmp_path: Path) -> None:

@@ -278,7 +278,7 @@ def test_a_malformed_secret_is_refused_and_never_shown(tmp_path: Path, secret: o
     assert str(secret) not in str(caught.value)
 
 
-@pytest.mark.parametrize("mode", [0o604, 0o640, 0o644, 0o666])
+@pytest.mark.parametrize("mode", [0o604, 0o602, 0o644, 0o666])
 def test_a_service_json_that_other_users_can_use_is_refused_with_the_chmod_to_run(
     tmp_path: Path, mode: int
 ) -> None:
