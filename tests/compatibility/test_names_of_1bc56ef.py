@@ -1,4 +1,4 @@
-"""Every name of 1bc56ef works, or docs/upgrading.md says what replaces it.
+"""Every name of 1bc56ef works, or CHANGELOG.md says what replaces it.
 
 ``names-of-1bc56ef.txt`` has what that release exported, documented or used in its examples, and its
 commands with their flags. In a signature, ``=`` marks a default and ``*`` the start of the keywords.
@@ -18,7 +18,7 @@ import pytest
 from node.cli.main import cli
 
 LINES = Path(__file__).with_name("names-of-1bc56ef.txt").read_text().splitlines()
-NOTES = (Path(__file__).parents[2] / "docs/upgrading.md").read_text()
+NOTES = (Path(__file__).parents[2] / "CHANGELOG.md").read_text()
 
 ADAPTED = {
     "FSM.restore",
@@ -109,6 +109,6 @@ def test_names_arguments_and_flags_of_1bc56ef_exist_except_the_listed_ones() -> 
 
 
 def test_upgrade_notes_name_every_form_that_is_not_restored() -> None:
-    notes = NOTES.partition("## Deprecated forms")[0]
+    notes = NOTES.partition("## Upgrading from 0.1")[2]
 
     assert [] == [form for form in NOT_RESTORED if f"`{form}`" not in notes]

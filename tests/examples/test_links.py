@@ -11,7 +11,11 @@ from typing import Final
 import pytest
 
 ROOT: Final = Path(__file__).parents[2]
-PAGES: Final = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
+PAGES: Final = sorted(
+    page
+    for pattern in ("*.md", "docs/**/*.md", "benchmarks/*.md", "tests/**/*.md")
+    for page in ROOT.glob(pattern)
+)
 _FOLDERS: Final = (
     "benchmarks", "docgen", "docs", "examples", "keys", "node", "packaging", "pinstate",
     "raft_over_libp2p", "requirements", "tests",

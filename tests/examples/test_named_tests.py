@@ -18,10 +18,10 @@ ROOT: Final = Path(__file__).parents[2]
 RULES: Final = (ROOT / "docs/mixed-cluster-rules.md").read_text()
 TEXTS: Final = {
     "rules": RULES,
-    "features": (ROOT / "docs/features.md").read_text(),
+    "features": (ROOT / "tests/features.md").read_text(),
     "go-names": (ROOT / "docs/go-names.md").read_text(),
     "guarantees": (ROOT / "docs/guarantees.md").read_text(),
-    "testing": (ROOT / "docs/testing.md").read_text(),
+    "suites": "\n".join(page.read_text() for page in ROOT.glob("tests/**/README.md")),
 }
 _TEST: Final = re.compile(r"\btests/[\w/-]+\.(?:txt|py(?:::\w+)*)")
 _SHOWN_BY_GO: Final = {1, 2, 3, 4, 5, 14, 15, 17, 19, 20, 21, 22}
@@ -106,6 +106,15 @@ def test_every_test_that_is_named_exists(document: str) -> None:
     assert [] == sorted(test for test in named if not is_there(test))
 
 
+def test_map_of_the_tests_names_every_folder_and_links_every_page() -> None:
+    page = (ROOT / "docs/testing.md").read_text()
+    folders = {file.parent.name for file in ROOT.glob("tests/*/*.py")}
+    pages = {str(file.relative_to(ROOT)) for file in ROOT.glob("tests/**/README.md")}
+
+    assert [] == sorted(folder for folder in folders if f"`{folder}`" not in page)
+    assert [] == sorted(path for path in pages if f"(../{path})" not in page)
+
+
 def test_the_rules_are_numbered_in_order_without_the_numbers_given_up() -> None:
     assert [n for n in range(1, 27) if n not in _GIVEN_UP] == list(sections())
 
@@ -183,7 +192,7 @@ def test_what_is_named_for_hashicorps_api_is_there(row: list[str]) -> None:
 
 def test_no_name_of_hashicorps_api_is_left_out() -> None:
     """The API table or the section "Gaps" of the documentation mentions each name in ``GO_API``."""
-    gaps = TEXTS["features"].partition("## Gaps")[2]
+    gaps = (ROOT / "docs/features.md").read_text().partition("## Gaps")[2]
     told = " ".join([*(row[0] for row in API), *re.findall(r"`[^`]+`", gaps)])
 
     assert [] == [name for name in GO_API.split() if not re.search(rf"\b{name}\b", told)]
