@@ -13,10 +13,13 @@ import sys
 import tomllib
 from collections.abc import Iterator
 from dataclasses import dataclass
+from importlib.metadata import distributions
 from pathlib import Path
 from typing import Final
 
 import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 from tests.examples.test_documents import PROJECT, blocks
 from tests.system.daemons import Daemon, free_ports
@@ -24,6 +27,16 @@ from tests.system.daemons import Daemon, free_ports
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 _GUIDE: Final = PROJECT / "docs/install.md"
+_LOCK: Final = "requirements/run.lock"
+_BUILD_ONLY: Final = {
+    "hatchling",
+    "editables",
+    "pathspec",
+    "pluggy",
+    "tomlkit",
+    "trove-classifiers",
+}
+"""The packages of the lock that only build the project."""
 _CLONE: Final = "'.[daemon]'"
 _CID: Final = "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn"
 _DOWNLOAD_SETTINGS: Final = re.compile(
@@ -98,7 +111,7 @@ def _install(source: str, user: User, clone: Path) -> str:
 
     Returns the path at which a new terminal finds ``raft-node``.
     """
-    commands = blocks(PROJECT / "README.md", "sh")[0]
+    commands = "\n".join(re.findall(r"(?m)^uv tool .*", (PROJECT / "README.md").read_text()))
     argument = re.search(rf"^\| {source} \| `(.+?)` \|", _GUIDE.read_text(), re.MULTILINE)[1]
     assert _CLONE in commands
     assert commands.splitlines()[0] == blocks(_GUIDE, "sh")[0].splitlines()[0]
@@ -107,11 +120,29 @@ def _install(source: str, user: User, clone: Path) -> str:
         argument = argument.replace("WHEEL", str(*clone.glob("dist/*.whl")))
     argument = argument.replace("+URL", f"+{clone.as_uri()}")
     folder = clone if argument == _CLONE else user.home
+    shutil.copytree(clone / "requirements", user.home / "requirements")
     user.run("sh", "-ec", commands.replace(_CLONE, argument), folder=folder)
     shutil.rmtree(clone)
     program = user.run("bash", "--login", "-c", "command -v raft-node").splitlines()[-1]
     assert Path(program).is_relative_to(user.home)
+    assert _locked_versions() == _installed_versions(Path(program).resolve().parents[1])
     return program
+
+
+def _locked_versions() -> dict[str, str]:
+    lines = re.findall(r"(?m)^(\w.*) \\$", (PROJECT / _LOCK).read_text())
+    return {
+        locked.name: str(locked.specifier).removeprefix("==")
+        for locked in map(Requirement, lines)
+        if locked.name not in _BUILD_ONLY and (not locked.marker or locked.marker.evaluate())
+    }
+
+
+def _installed_versions(environment: Path) -> dict[str, str]:
+    found = distributions(path=[str(*environment.glob("lib/*/site-packages"))])
+    versions = {canonicalize_name(package.name): package.version for package in found}
+    del versions["raft-over-libp2p"]
+    return versions
 
 
 def test_readme_puts_the_command_on_the_path(user: User, clone: Path) -> None:
