@@ -74,7 +74,9 @@ def build_cluster_ctl() -> Path:
 
 
 def build_ipfs() -> Path:
-    """Return the binary of Kubo, ``ipfs``. See :func:`build_go_program`."""
+    """Return the binary of Kubo, ``ipfs``, or the one that ``TEST_IPFS`` names. See :func:`build_go_program`."""
+    if other := os.environ.get("TEST_IPFS"):
+        return Path(other)
     return build_go_program("kubo", _IPFS)
 
 
