@@ -1,1 +1,1 @@
-"""Measures this project and its contenders side by side. See docs/performance.md."""
+"""Measures this project and its contenders side by side. See benchmarks/README.md."""

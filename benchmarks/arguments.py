@@ -21,7 +21,7 @@ def parse_arguments(parts: Sequence[Part], argv: Sequence[str] | None) -> Argume
     by_name = {part.name: part for part in parts}
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks",
-        description="Without arguments, measures all parts and updates docs/performance.md.",
+        description="Without arguments, measures all parts and updates the documentation.",
         argument_default=argparse.SUPPRESS,
     )
     add = parser.add_argument

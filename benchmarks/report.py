@@ -29,8 +29,9 @@ def text_tables(results: Results, beside: str = "") -> str:
     return "\n\n".join(map(_text, _tables(results, beside)))
 
 
-def markdown_tables(results: Results, beside: str = "") -> str:
-    return "\n\n".join(map(_markdown, _tables(results, beside)))
+def markdown_tables(results: Results, beside: str = "") -> list[str]:
+    """Return the table of the results. With ``beside``, the table of the steps' details follows."""
+    return [_markdown(table) for table in _tables(results, beside)]
 
 
 def replace_section(document: str, part: str, text: str) -> str:

@@ -21,11 +21,11 @@ from benchmarks.report import markdown_tables, replace_section, text_tables
 from benchmarks.results import OURS, Results
 
 _WIDTH: Final = 100
+RESULTS_PAGE: Final = Path("docs/performance.md")
+DETAILS_PAGE: Final = Path("benchmarks/README.md")
 
 
-def run(
-    parts: Sequence[Part], argv: Sequence[str] | None = None, docs: Path = PROJECT / "docs"
-) -> int:
+def run(parts: Sequence[Part], argv: Sequence[str] | None = None, project: Path = PROJECT) -> int:
     """Run the ``parts`` that the command line selects, and return the exit code."""
     arguments = parse_arguments(parts, argv)
     plan = arguments.plan
@@ -52,7 +52,7 @@ def run(
         print(f"(rounds: {results.rounds()}; {took_s:.0f} s)", flush=True)
         has_chart = not part.beside and _draw_chart(part, plan, results)
         if arguments.updates_docs and (part.beside or has_chart):
-            _update_docs(part, plan, results, about, docs)
+            _update_docs(part, plan, results, about, project)
         elif arguments.updates_docs:
             print("Wrote no documentation, because matplotlib is missing. Use `make bench`.")
             failed.append(part.name)
@@ -103,21 +103,20 @@ def _draw_chart(part: Part, plan: Plan, results: Results) -> bool:
 
 
 def _update_docs(
-    part: Part, plan: Plan, results: Results, about: dict[str, str], docs: Path
+    part: Part, plan: Plan, results: Results, about: dict[str, str], project: Path
 ) -> None:
-    text, load = markdown_tables(results, part.beside), ""
+    tables, load = markdown_tables(results, part.beside), ""
     if not part.beside:
         chart = f"bench-{part.name}.svg"
-        shutil.copyfile(plan.output / chart, docs / "images" / chart)
-        text = f"![Bar charts of the following table](images/{chart})\n\n{text}"
+        shutil.copyfile(plan.output / chart, project / RESULTS_PAGE.parent / "images" / chart)
+        tables[0] = f"![Bar charts of the following table](images/{chart})\n\n{tables[0]}"
         load = f", with {plan.seconds:g} s per load"
     conditions = [
         f"Commit {about['commit']}, {about['date']}. Rounds: {results.rounds()}{load}.",
         f"{about['machine']}.",
         *results.notes,
     ]
-    path = docs / "performance.md"
-    path.write_text(
-        replace_section(path.read_text(), part.name, "\n".join([text, "", *conditions]))
-    )
-    print(f"Updated {os.path.relpath(path)}.")
+    for page, table in zip((RESULTS_PAGE, DETAILS_PAGE), tables, strict=False):
+        path, text = project / page, "\n".join([table, "", *conditions])
+        path.write_text(replace_section(path.read_text(), part.name, text))
+        print(f"Updated {os.path.relpath(path)}.")

@@ -8,6 +8,7 @@ from benchmarks.__main__ import PARTS
 from benchmarks.plan import PROJECT
 from benchmarks.report import number, replace_section, text_tables
 from benchmarks.results import Goal, Metric, Results
+from benchmarks.runner import DETAILS_PAGE, RESULTS_PAGE
 
 
 def test_table_shows_median_spread_ratio_and_verdict() -> None:
@@ -58,6 +59,12 @@ def test_section_without_an_end_marker_is_not_replaced() -> None:
 
 
 def test_performance_document_has_markers_for_every_part() -> None:
-    document = (PROJECT / "docs" / "performance.md").read_text()
+    document = (PROJECT / RESULTS_PAGE).read_text()
     for part in PARTS:
+        assert "new table" in replace_section(document, part.name, "new table")
+
+
+def test_page_of_the_benchmarks_has_markers_for_every_part_with_steps() -> None:
+    document = (PROJECT / DETAILS_PAGE).read_text()
+    for part in (part for part in PARTS if part.beside):
         assert "new table" in replace_section(document, part.name, "new table")

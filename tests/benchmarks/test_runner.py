@@ -12,6 +12,7 @@ from benchmarks import plan, runner
 from benchmarks.parts import failover
 from benchmarks.plan import LeftOut, Part
 from benchmarks.results import Goal, Metric
+from benchmarks.runner import DETAILS_PAGE, RESULTS_PAGE
 from benchmarks.validity import InvalidRun
 
 SECTION_B = "<!-- bench:b -->old b<!-- /bench:b -->"
@@ -25,8 +26,10 @@ def folder(tmp_path: Path, monkeypatch) -> Path:
     monkeypatch.setattr(runner, "describe_machine", lambda _: "2 cores")
     monkeypatch.setattr(runner, "describe_commit", lambda: "abc1234")
     monkeypatch.setattr(runner, "_draw_chart", lambda *_: True)
-    (tmp_path / "images").mkdir()
-    (tmp_path / "performance.md").write_text(DOCUMENT)
+    (tmp_path / "docs/images").mkdir(parents=True)
+    (tmp_path / "benchmarks").mkdir()
+    for page in (RESULTS_PAGE, DETAILS_PAGE):
+        (tmp_path / page).write_text(DOCUMENT)
     for name in "ab":
         (tmp_path / f"bench-{name}.svg").touch()
     return tmp_path
@@ -43,8 +46,8 @@ def part(name: str, error: Exception | None = None) -> Part:
 
 def run(folder: Path, flags: str = "", error_of_b: Exception | None = None) -> tuple[int, str]:
     parts = [part("b", error_of_b), part("a")]
-    code = runner.run(parts, [*flags.split(), f"--output={folder}"], docs=folder)
-    return code, (folder / "performance.md").read_text()
+    code = runner.run(parts, [*flags.split(), f"--output={folder}"], project=folder)
+    return code, (folder / RESULTS_PAGE).read_text()
 
 
 def records(folder: Path) -> dict[str, dict]:
@@ -57,7 +60,7 @@ def test_full_benchmark_run_updates_all_tables_and_charts(folder) -> None:
 
     assert (0, 2) == (code, document.count("| load, s | Python | 7 |"))
     assert "old" not in document
-    assert 2 == len(list((folder / "images").iterdir()))
+    assert 2 == len(list((folder / "docs/images").iterdir()))
     record = records(folder)["a"]
     assert ("", "abc1234", "2 cores") == (record["error"], record["commit"], record["machine"])
 
@@ -69,9 +72,9 @@ def test_each_table_states_the_rounds_that_were_run(folder, monkeypatch) -> None
     monkeypatch.setattr(failover, "_run_round", run_round)
     parts = [Part("a", "title", failover.PART.measure), part("b")]
 
-    runner.run(parts, [f"--output={folder}"], docs=folder)
+    runner.run(parts, [f"--output={folder}"], project=folder)
 
-    assert ["5", "1"] == re.findall(r"Rounds: (.*?),", (folder / "performance.md").read_text())
+    assert ["5", "1"] == re.findall(r"Rounds: (.*?),", (folder / RESULTS_PAGE).read_text())
 
 
 @pytest.mark.parametrize("flags", ["--quick", "a", "--only python", "--rounds 1", "--pins 9"])
@@ -111,11 +114,27 @@ def test_reuse_go_shows_the_latest_figures_of_the_same_size_and_says_so(folder) 
 
     parts = [Part("a", "{plan.pins} pins", measure, beside="Go")]
     for flags in ("", "--only go", "--pins 9", "--only python", "--reuse-go --update-docs"):
-        runner.run(parts, ["a", *flags.split(), f"--output={folder}"], docs=folder)
+        runner.run(parts, ["a", *flags.split(), f"--output={folder}"], project=folder)
 
-    document = (folder / "performance.md").read_text()
+    document = (folder / RESULTS_PAGE).read_text()
     assert "| load, s | 3 | 7 | 2.33x | <= 1x | NO |" in document
     assert "Go was measured in an earlier run" in document
+
+
+def test_details_of_steps_go_to_the_page_of_the_benchmarks(folder) -> None:
+    def measure(_, results) -> None:
+        results.add(Metric("load", "s"), "Python", 7)
+        results.add(Metric("load", "elections", is_detail=True), "Python", 2)
+
+    parts = [Part("a", "title", measure, beside="Go"), part("b")]
+    runner.run(parts, [f"--output={folder}"], project=folder)
+
+    manual, details = ((folder / page).read_text() for page in (RESULTS_PAGE, DETAILS_PAGE))
+    assert "| load, s |  | 7 |" in manual
+    assert "During" not in manual
+    assert "| load | Python | 2 |\n\nCommit abc1234" in details
+    assert "Measurement" not in details
+    assert SECTION_B in details
 
 
 def test_benchmark_part_that_is_left_out_keeps_its_table(folder, capsys) -> None:
