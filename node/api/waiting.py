@@ -200,7 +200,8 @@ def describe(status: PinStatus) -> str:
     reasons = (
         f"; {peer.peername or peer_id}: {reason_of(peer)}"
         for peer_id, peer in holders.items()
-        if peer.error
+        # A member that has not applied the pin yet describes the CID as a removed one.
+        if peer.error and peer.status != "unpinned"
     )
     return f"pinned on {reached} of {len(holders)} peers{escape_controls(next(reasons, ''))}"
 

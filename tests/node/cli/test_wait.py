@@ -53,6 +53,16 @@ def test_wait_fails_with_the_reason(
     assert said in ran.err
 
 
+def test_pin_add_gives_no_advice_about_removal_for_a_member_that_lags(
+    run: Run, daemon: FakeDaemon
+) -> None:
+    daemon.answers[STATUS] = _status("unpinned", "it stays pinned on the IPFS daemon")
+
+    ran = run("--host", daemon.url, "pin", "add", CID_V0)
+
+    assert (0, f"added  {CID_V0}  pinned on 0 of 1 peers\n") == (ran.code, ran.out)
+
+
 def test_pin_rm_waits_for_a_member_that_lags(run: Run, daemon: FakeDaemon) -> None:
     statuses = ["pinned"] * 4 + ["unpinning", "unpinned"]
     daemon.answers[STATUS] = lambda _: _status(statuses.pop(0))
