@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
+from starlette.middleware import Middleware
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
@@ -14,6 +15,7 @@ from node.config.settings import APIConfig
 from node.http.credentials import issue_token
 from node.http.errors import EXPECTED_ERRORS, ErrorResponse, Failure
 from node.http.middleware import middleware_for
+from node.http.paths import CleanPaths
 from node.http.roles import REST_ROLES, RouteRoles, guard
 
 
@@ -33,11 +35,13 @@ def build_application(
     async def answer_error(_: Request, error: Exception) -> Response:
         return error_response(Failure.of(error))
 
-    return Starlette(
+    app = Starlette(
         routes=[guard(route, roles) for route in (*routes, *common)],
-        middleware=middleware_for(config, error_response),
+        middleware=[Middleware(CleanPaths), *middleware_for(config, error_response)],
         exception_handlers=dict.fromkeys((*EXPECTED_ERRORS, HTTPException), answer_error),
     )
+    app.router.redirect_slashes = False  # These redirects would name the host of the request.
+    return app
 
 
 async def _health(_: Request) -> Response:

@@ -23,6 +23,7 @@ from node.errors import IPFSUnavailable
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.middleware import middleware_for
+from node.http.paths import CleanPaths
 from node.http.proxy.command import Command, command_in, plain_path
 from node.http.proxy.pins import PinCommands
 from node.http.proxy.replies import error_response
@@ -48,7 +49,7 @@ def build_proxy(
     middleware = middleware_for(config, error_response)
     for layer, arguments, keywords in reversed(middleware):
         app = layer(app, *arguments, **keywords)
-    return app
+    return CleanPaths(app, keeps_last_slash=True)
 
 
 def _upstream_of(target: ProxyTarget, *, has_password: bool) -> Upstream:

@@ -3,8 +3,8 @@
 The proxy and the IPFS daemon must never read one request in two ways. Otherwise a request could pass
 the proxy as harmless, and then remove a pin on the daemon. So:
 
-1. The daemon gets the path that this module has decoded, encoded again. A path with an empty segment
-   or a dot segment is refused, because servers clean such paths in different ways.
+1. The daemon gets the path that this module has decoded, encoded again. A path that still has an empty
+   segment or a dot segment after decoding is refused, because servers clean such paths in different ways.
 2. A command of the cluster is recognised in any case of letters, and whatever follows it in the path.
 3. If an option decides who runs a command, the daemon gets the options that this module has decoded,
    encoded again.

@@ -88,18 +88,27 @@ async def test_daemon_gets_its_own_password_if_the_proxy_has_none(rig: Rig) -> N
         ("/api%2fv0/pin/rm", 500),
         ("/API/V0/Pin/RM", 500),
         (f"/api/v0/pin/rm/{CID_V0}", 500),
-        ("//api/v0/pin/rm", 400),
-        ("/api/v0//pin/rm", 400),
-        ("/api/v0/pin/./rm", 400),
-        ("/api/v0/id/../pin/rm", 400),
-        ("/api/v0/id/%2e%2E/pin/rm", 400),
-        ("/health/../api/v0/pin/rm", 404),
+        ("//api/v0/pin/rm", 500),
+        ("/api/v0//pin/rm", 500),
+        ("/api/v0/%2Fpin/rm", 400),
+        ("/api/v0/id%2F..%2Fpin/rm", 400),
+        ("/ipfs/../api/v0/pin/rm", 400),
+        ("/api/v0/pin/./rm", 307),
+        ("/api/v0/id/../pin/rm", 307),
+        ("/api/v0/id/%2e%2E/pin/rm", 307),
+        ("/health/../api/v0/pin/rm", 307),
     ],
 )
 async def test_no_spelling_of_a_path_reaches_the_daemon(rig: Rig, path: str, status: int) -> None:
     answer = await rig.ask(f"{path}?arg={CID_V0}")
 
     assert (status, []) == (answer.status, rig.received)
+
+
+async def test_daemon_gets_a_path_without_doubled_slashes_but_with_its_last(rig: Rig) -> None:
+    await rig.ask("//debug//pprof/", "GET")
+
+    assert rig.received[0].startswith(b"GET /debug/pprof/ HTTP")
 
 
 def test_path_for_the_daemon_is_no_command_of_the_cluster_however_a_server_cleans_it() -> None:
