@@ -7,6 +7,7 @@ import re
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from http import HTTPStatus
 from typing import Any, Final, TextIO
 
 import click
@@ -24,6 +25,28 @@ _UNLISTED: Final = re.compile(r"(\d{1,20}) more blocks are not listed")
 @click.group("health")
 def health_command() -> None:
     """Show connections, metrics and alerts."""
+
+
+@health_command.command("ready", short_help="Fail unless the peer can do a member's work.")
+@api_options
+def health_ready(options: Options) -> None:
+    """Exit with code 0 if the peer is a member, has a leader and has caught up. Otherwise say why not.
+
+    This is the health check for a container. It asks /health/ready.
+    """
+    from node.api.errors import ClusterError
+
+    with options.client(is_local=True) as client:
+        try:
+            answer = client.get("/health/ready")
+        except ClusterError as error:
+            if error.status == HTTPStatus.SERVICE_UNAVAILABLE:
+                raise NodeError(f"not ready: {error}") from error
+            raise
+    if options.is_json:
+        print_json(answer)
+    else:
+        click.echo("ready")
 
 
 @health_command.command("graph", short_help="Print all connections as a graph.")

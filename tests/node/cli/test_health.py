@@ -9,7 +9,18 @@ import pytest
 
 from node.content.garbage import UNLISTED
 from tests.node.cli_runner import Run
-from tests.node.fake_daemon import FakeDaemon, ndjson
+from tests.node.fake_daemon import Answer, FakeDaemon, ndjson
+
+
+def test_health_ready_succeeds_only_while_the_peer_is_ready(run: Run, daemon: FakeDaemon) -> None:
+    daemon.answers["GET /health/ready"] = ndjson({"ready": True})
+    assert (0, "ready\n", "") == run("--host", daemon.url, "health", "ready")
+
+    obstacle = b'{"ready": false, "reason": "no-leader", "message": "no leader yet"}'
+    daemon.answers["GET /health/ready"] = Answer(obstacle, 503)
+    ran = run("--host", daemon.url, "health", "ready")
+
+    assert (1, "", "error: not ready: no leader yet\n") == ran
 
 
 def test_health_metrics_lists_the_names_of_metrics(run: Run, daemon: FakeDaemon) -> None:
