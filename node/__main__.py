@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import sys
 from importlib.util import find_spec
 from typing import Final, NoReturn
@@ -12,6 +14,8 @@ _DAEMON_MODULES: Final = ("click", "rich")
 
 def main() -> NoReturn:
     """Run the command line."""
+    if os.getpid() == 1:
+        _end_at_sigterm()
     if missing := [name for name in _DAEMON_MODULES if find_spec(name) is None]:
         # No pip command: the project is on no package index, and pip would build fastecdsa.
         sys.exit(
@@ -21,6 +25,16 @@ def main() -> NoReturn:
     from node.cli.main import main as run
 
     run()
+
+
+def _end_at_sigterm() -> None:
+    """Let SIGTERM end the first process of a container, as it ends any other process.
+
+    Linux drops the signal if that process has no handler, and the daemon sets its own only after its imports.
+    """
+    signal.signal(signal.SIGTERM, lambda number, _frame: os._exit(128 + number))
+    # The image's entrypoint blocks the signal, so that it is not lost while Python starts.
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
 
 
 if __name__ == "__main__":

@@ -13,15 +13,16 @@ RUN /opt/raft-node/bin/pip install --no-cache-dir --no-deps --no-build-isolation
 
 FROM python:3.11-slim
 # A volume that has a peer directly in /data is found through ~/.raft-node.
+# A new volume gets the modes of /data, so any user ID can create a peer there. The peer's files are private.
 RUN useradd --uid 9096 --no-create-home raft-node \
-    && install -d -o raft-node -g raft-node -m 755 /data \
-    && install -d -o raft-node -g raft-node -m 700 /data/ipfs-cluster \
+    && install -d -o raft-node -g raft-node -m 1777 /data /data/ipfs-cluster \
     && install -d /home/raft-node && ln -s /data /home/raft-node/.raft-node \
     && ln -s /opt/raft-node/bin/raft-node /usr/local/bin/ipfs-cluster-service
 COPY --from=build /opt/raft-node /opt/raft-node
 COPY packaging/entrypoint.sh /usr/local/bin/
 ENV PATH=/opt/raft-node/bin:$PATH HOME=/home/raft-node IPFS_CLUSTER_PATH=/data/ipfs-cluster
-USER raft-node
+# Kubernetes checks runAsNonRoot only with a number.
+USER 9096
 VOLUME /data
 EXPOSE 9094 9095 9096 9097
 ENTRYPOINT ["/usr/local/bin/entrypoint.sh"]

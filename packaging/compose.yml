@@ -1,64 +1,78 @@
 # A cluster of three peers on one machine, each with its own IPFS daemon (Kubo):
 #
+#   (umask 077; set -C; echo "CLUSTER_SECRET=$(openssl rand -hex 32)" > packaging/.env)
 #   docker compose -f packaging/compose.yml up --build --detach
 #   docker compose -f packaging/compose.yml exec peer-1 raft-node status
 #
-# docs/deployment.md describes it.
+# docs/docker.md describes it.
 name: raft-node
 
+x-environment: &environment
+  CLUSTER_SECRET: ${CLUSTER_SECRET:?write CLUSTER_SECRET with 64 hexadecimal digits into packaging/.env, see docs/docker.md}
+  # The same as `init --founders`.
+  CLUSTER_RAFTNODE_FOUNDERS: /dns4/peer-1/tcp/9096,/dns4/peer-2/tcp/9096,/dns4/peer-3/tcp/9096
+  # Folders from the volume `peers` have these two settings, which the founders replace.
+  CLUSTER_RAFTNODE_JOINMULTIADDRESSES: ""
+  CLUSTER_RAFT_INITPEERSET: ""
+  CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS: /ip4/0.0.0.0/tcp/9094
+  CLUSTER_RAFTNODE_APIWITHOUTPASSWORD: "true"
+  # The API refuses other names, which prevents DNS rebinding.
+  CLUSTER_RAFTNODE_APIHOSTNAMES: peer-1,peer-2,peer-3
+
 x-peer: &peer
-  image: raft-node
-  restart: on-failure:5
+  # There is no `image`, so Compose cannot reuse the image `raft-node` of an earlier release.
+  build: {context: .., dockerfile: packaging/Dockerfile}
+  restart: always
   stop_grace_period: 15s
-  volumes: ["peers:/data"]
-  depends_on:
-    setup: {condition: service_completed_successfully}
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: [no-new-privileges]
+  healthcheck:
+    test: [CMD, raft-node, health, ready]
+    interval: 15s
+    timeout: 10s
+    retries: 3
+    start_period: 2m
 
 x-ipfs: &ipfs
   image: ipfs/kubo:v0.42.0
-  restart: unless-stopped
+  # These are the image's arguments, and --api. A stop during the image's first start can leave the API on 127.0.0.1.
+  command: [daemon, --migrate=true, --agent-version-suffix=docker, --api=/ip4/0.0.0.0/tcp/5001]
+  restart: always
 
 services:
-  # Creates the folders of the peers at the first start. Peers 2 and 3 join through peer 1.
-  setup:
-    image: raft-node
-    build: {context: .., dockerfile: packaging/Dockerfile}
-    volumes: ["peers:/data"]
-    entrypoint: [sh, -euc]
-    command:
-      - |
-        if [ -e /data/3/service.json ]; then exit; fi
-        export CLUSTER_SECRET=$$(od -An -v -tx1 -N32 /dev/urandom | tr -d ' \n')
-        create() {
-          number=$$1; shift
-          raft-node init -c /data/$$number --peername peer-$$number --ipfs /dns4/ipfs-$$number/tcp/5001 \
-            --api-listen /ip4/0.0.0.0/tcp/9094 --pinning-listen none "$$@"
-        }
-        create 1
-        first=$$(sed -n 's/.*"id": "\(.*\)".*/\1/p' /data/1/identity.json)
-        create 2 --join /dns4/peer-1/tcp/9096/p2p/$$first
-        create 3 --join /dns4/peer-1/tcp/9096/p2p/$$first
-
   peer-1:
     <<: *peer
     # Only this machine can connect to the API of peer 1, and no other machine to the rest.
     ports: ["127.0.0.1:9094:9094"]
-    environment: &environment
-      RAFT_NODE_PATH: /data/1
+    volumes: ["peer-1:/data", "peers:/old"]
+    depends_on: [ipfs-1]
+    environment:
+      <<: *environment
+      CLUSTER_PEERNAME: peer-1
       CLUSTER_ANNOUNCEMULTIADDRESS: /dns4/peer-1/tcp/9096
-      CLUSTER_RAFTNODE_APIWITHOUTPASSWORD: "true"
+      CLUSTER_IPFSHTTP_NODEMULTIADDRESS: /dns4/ipfs-1/tcp/5001
+      RAFT_NODE_OLD_PATH: /old/1
   peer-2:
     <<: *peer
+    volumes: ["peer-2:/data", "peers:/old"]
+    depends_on: [ipfs-2]
     environment:
       <<: *environment
-      RAFT_NODE_PATH: /data/2
+      CLUSTER_PEERNAME: peer-2
       CLUSTER_ANNOUNCEMULTIADDRESS: /dns4/peer-2/tcp/9096
+      CLUSTER_IPFSHTTP_NODEMULTIADDRESS: /dns4/ipfs-2/tcp/5001
+      RAFT_NODE_OLD_PATH: /old/2
   peer-3:
     <<: *peer
+    volumes: ["peer-3:/data", "peers:/old"]
+    depends_on: [ipfs-3]
     environment:
       <<: *environment
-      RAFT_NODE_PATH: /data/3
+      CLUSTER_PEERNAME: peer-3
       CLUSTER_ANNOUNCEMULTIADDRESS: /dns4/peer-3/tcp/9096
+      CLUSTER_IPFSHTTP_NODEMULTIADDRESS: /dns4/ipfs-3/tcp/5001
+      RAFT_NODE_OLD_PATH: /old/3
 
   ipfs-1:
     <<: *ipfs
@@ -71,7 +85,11 @@ services:
     volumes: ["ipfs-3:/data/ipfs"]
 
 volumes:
-  peers:
+  peer-1:
+  peer-2:
+  peer-3:
   ipfs-1:
   ipfs-2:
   ipfs-3:
+  # Up to release 0.3, all three peers had their folders in this volume. In a new cluster it stays empty.
+  peers:

@@ -1,15 +1,68 @@
 #!/bin/sh
 # Runs raft-node with the container's arguments. Like the image of IPFS Cluster, it creates the peer
-# before the first start of the daemon.
+# before the first start of the daemon. If RAFT_NODE_OLD_PATH has a peer, it takes that one over instead.
+#
+# The container may be stopped or killed at any line:
+# - A folder has a peer only if it has service.json, which `init` writes last.
+# - The old folder loses its identity.json before its copy gets the folder's name. So the two never both
+#   run, and a peer that later loses its volume does not return with an outdated log.
 set -eu
+
+# Linux drops a signal for process 1 unless it has a handler. A shell runs its handler at once only in `wait`.
+child=
+trap 'kill $child 2>/dev/null || :; exit 143' TERM INT
+step() {
+    "$@" &
+    child=$!
+    wait $child
+    child=
+}
+
+become_raft_node() {
+    # A blocked signal waits until Python has started and set its handler.
+    if [ $$ = 1 ]; then exec env --block-signal=TERM raft-node "$@"; fi
+    exec raft-node "$@"
+}
+
+refuse() {
+    echo "error: $* (docs/docker.md, \"Upgrading\")" >&2
+    exit 2
+}
+
+take_over() {
+    copy=$folder.copy
+    if [ -e "$old/identity.json" ]; then
+        [ ! -e "$folder" ] || rmdir "$folder" ||
+            refuse "cannot take over the peer in $old, because $folder is in use. Move one of the two away"
+        if [ -e "$old/raft/LOCK" ]; then
+            exec 9<"$old/raft/LOCK"
+            flock -n 9 || refuse "the peer in $old still runs. Stop its container first"
+        fi
+        echo "Taking over the peer in $old" >&2
+        step rm -rf "$copy"
+        step cp -a "$old" "$copy"
+        step sync -f "$copy"
+        mv "$old/identity.json" "$old/identity.json.moved" ||
+            refuse "cannot mark $old as taken over. Mount its volume for writing"
+        exec 9<&-
+    elif [ ! -e "$old/identity.json.moved" ] && [ ! -e "$folder/service.json" ]; then
+        refuse "cannot read the peer in $old. Run the container as its owner, or remove it if it has no peer"
+    fi
+    if [ -e "$copy" ]; then
+        step sync -f "$old"
+        mv -T "$copy" "$folder"
+        step sync -f "$folder"
+    fi
+}
 
 is_daemon=false
 for argument in "$@"; do
     case $argument in
         daemon) is_daemon=true ;;
-        -c* | --config* | -h | --help | help | init | pin | add | peers | leader) exec raft-node "$@" ;;
+        -c* | --config* | -h | --help | help | init | pin | add | peers | leader) become_raft_node "$@" ;;
     esac
 done
+$is_daemon || become_raft_node "$@"
 
 if [ -n "${RAFT_NODE_PATH:-}" ]; then
     folder=$RAFT_NODE_PATH
@@ -19,7 +72,17 @@ else
     folder=${IPFS_CLUSTER_PATH:-~/.raft-node}
 fi
 
-if $is_daemon && [ ! -e "$folder/service.json" ]; then
-    raft-node init --consensus "${IPFS_CLUSTER_CONSENSUS:-raft}"
+old=${RAFT_NODE_OLD_PATH:-}
+if [ -e "$old" ]; then
+    take_over
 fi
-exec raft-node "$@"
+
+if [ ! -e "$folder/service.json" ]; then
+    # In the image, ~/.raft-node is /data.
+    if [ -z "${RAFT_NODE_PATH:-}" ] && [ -d ~/.raft-node/1 ] && [ -d ~/.raft-node/2 ]; then
+        refuse "this volume has the peers of an earlier compose file. Start them with packaging/compose.yml," \
+            "or name one in RAFT_NODE_PATH"
+    fi
+    step raft-node init --consensus "${IPFS_CLUSTER_CONSENSUS:-raft}"
+fi
+become_raft_node "$@"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import tomllib
 from configparser import ConfigParser
@@ -56,7 +57,7 @@ def test_the_container_creates_a_peer_only_for_its_first_daemon(
 
     ran = subprocess.run(
         [_PROJECT / "packaging/entrypoint.sh", *arguments.split()],
-        env={"PATH": home, "HOME": home, "IPFS_CLUSTER_PATH": f"{home}/volume"},
+        env={"PATH": f"{home}:{os.defpath}", "HOME": home, "IPFS_CLUSTER_PATH": f"{home}/volume"},
         capture_output=True,
         text=True,
         check=True,
