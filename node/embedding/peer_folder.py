@@ -23,7 +23,7 @@ from node.config.sections.proxy import PROXY_LISTEN
 from node.config.settings import NON_VOTER, APIConfig
 from node.embedding.stored_peer import StoredPeer, check_not_running
 from node.errors import ConfigError, FolderError
-from node.maintenance.folder_setup import NewPeer, create_folder, is_fresh
+from node.maintenance.folder_setup import NewPeer, create_folder, is_fresh, is_unused
 
 _SOURCE: Final = "ClusterPeer.open"
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
@@ -73,7 +73,7 @@ def open_folder(folder: Folder, arguments: PeerArguments) -> StoredPeer:
     """
     settings, secret_hex = _settings_of(arguments), _secret_hex(arguments.secret)
     with _as_argument_error(settings):
-        if not (folder.service_json.exists() or folder.identity_json.exists()):
+        if is_unused(folder):
             _create(folder, settings, secret_hex, has_store=arguments.has_store)
         folder.check_initialised()
         config = load_config(folder, {}, settings=settings)

@@ -1,8 +1,12 @@
-"""Creates the folder of a new peer, completely or not at all."""
+"""Creates the folder of a new peer, completely or not at all.
+
+service.json is written last. After a crash before that, the folder has no peer, and can be created again.
+"""
 
 from __future__ import annotations
 
 import json
+import shutil
 import tempfile
 from collections.abc import Mapping
 from contextlib import suppress
@@ -30,6 +34,7 @@ NO_SECRET_WARNING: Final = (
     "then read, add and remove all pins. Set cluster.secret, or close that port to other machines with "
     "a firewall"
 )
+_TEMPORARY_PREFIX: Final = ".init-"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -100,7 +105,9 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
     _check_supported(peer, founders, to_join)
     try:
         folder.path.mkdir(parents=True, exist_ok=True, mode=0o700)
-        with tempfile.TemporaryDirectory(prefix=".init-", dir=folder.path) as temporary:
+        for interrupted in folder.path.glob(f"{_TEMPORARY_PREFIX}*"):
+            shutil.rmtree(interrupted, ignore_errors=True)
+        with tempfile.TemporaryDirectory(prefix=_TEMPORARY_PREFIX, dir=folder.path) as temporary:
             new = Folder(Path(temporary))
             created = _write(new, peer, identity, founders, to_join, earlier)
             # CLUSTER_PEERSTOREFILE may name another file.
@@ -110,9 +117,9 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
             # The identity exists only in the old service.json, which is replaced next.
             if stored and not folder.identity_json.exists():
                 stored.save(folder.identity_json)
-            new.service_json.replace(folder.service_json)
             if not stored:  # Never overwrite a stored key with CLUSTER_PRIVATEKEY.
                 new.identity_json.replace(folder.identity_json)
+            new.service_json.replace(folder.service_json)
         if created.members or config.founders:  # The operator allows a new cluster.
             folder.member_file.unlink(missing_ok=True)
     except OSError as error:
@@ -135,10 +142,16 @@ def _stored_identity(folder: Folder, earlier: ServiceJSON | None) -> Identity | 
         raise ConfigError(earlier.path, "cluster.private_key", str(error)) from None
 
 
+def is_unused(folder: Folder) -> bool:
+    """Tell whether ``folder`` has no peer. An interrupted ``init`` may have left an identity there."""
+    has_run = folder.member_file.exists() or folder.raft.exists()
+    return not folder.service_json.exists() and not (has_run and folder.identity_json.exists())
+
+
 def _check_unused(folder: Folder, peer: NewPeer) -> None:
     folder.check_no_migration()
     for file in (folder.identity_json, folder.service_json):
-        if file.exists() and not peer.is_rewritten:
+        if file.exists() and not (peer.is_rewritten or is_unused(folder)):
             raise FolderError(
                 f"{file} exists already: {folder.path} belongs to a peer. Nothing was changed. "
                 "Choose another folder with -c, or replace the configuration with --force, "
