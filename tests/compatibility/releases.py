@@ -1,7 +1,7 @@
 """The source of earlier releases, and the data that they wrote.
 
 Both are archives among the fixtures, so the tests also run in a checkout without history.
-docs/releasing.md says how to add a release.
+tests/compatibility/README.md says how to add a release.
 """
 
 from __future__ import annotations

@@ -109,6 +109,6 @@ def test_names_arguments_and_flags_of_1bc56ef_exist_except_the_listed_ones() -> 
 
 
 def test_upgrade_notes_name_every_form_that_is_not_restored() -> None:
-    notes = NOTES.partition("## Upgrading from 0.1")[2]
+    notes = NOTES.partition("## Upgrading from 0.1")[2].partition("## Deprecated forms")[0]
 
     assert [] == [form for form in NOT_RESTORED if f"`{form}`" not in notes]

@@ -1,6 +1,6 @@
 """Writes the stored data of a release, and what the release itself reads from it.
 
-Run it with the code of that release, as docs/releasing.md shows. The target folder gets::
+Run it with the code of that release, as the README.md beside it shows. The target folder gets::
 
     daemon/, daemon.json     a peer that joined, became the only member, and was killed
     backup.tar, backup.json  a backup that this peer saved before its last writes
