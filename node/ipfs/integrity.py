@@ -27,7 +27,7 @@ from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
 
 ALTERED_ADVICE: Final = (
     "run `raft-node pin verify`, and repeat the upload; "
-    "if that fails, too, remove the block (docs/healing.md)"
+    "if that fails, too, remove the block (docs/troubleshooting.md)"
 )
 """For an upload that meets an altered block. Kubo overwrites no block."""
 _SMALL_DAGS_BYTES: Final = 2 * 1024 * 1024

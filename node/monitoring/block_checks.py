@@ -67,7 +67,7 @@ def check_problems(body: OverviewBody) -> Iterator[str]:
         yield f"no member has a block of {cid}" + (f" ({short})" if name else "")
     if lost:
         which = "more pins may lack a block; " if len(lost) >= MAX_NAMED_PINS else ""
-        yield f"{which}add the content again; an altered block must go first (docs/healing.md)"
+        yield f"{which}add the content again; an altered block must go first (docs/troubleshooting.md)"
     for member, checks in checked_members(body):
         name, interval_s = member["name"], checks["scrub_interval_s"]
         if count := checks["damaged"]:
