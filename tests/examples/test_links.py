@@ -24,7 +24,7 @@ _FENCED: Final = re.compile(r"^```.*?^```", re.DOTALL | re.MULTILINE)
 _LINK: Final = re.compile(r"\]\((?!\w+:)([^)\s]+)\)")
 _FULL_PATH: Final = re.compile(rf"(?<![\w/.$-])(?:{'|'.join(_FOLDERS)})/[\w/.-]*[\w/]")
 _MODULE: Final = re.compile(r"`(\w+/[\w/]+\.py)`")
-_PAGE_IN_CODE: Final = re.compile(r"\bdocs/[\w/-]+\.md(?:#[\w-]+)?")
+_PAGE_IN_CODE: Final = re.compile(r"\b(?:benchmarks|docs|tests)/[\w/-]+\.md(?:#[\w-]+)?")
 
 
 @cache
@@ -56,7 +56,7 @@ def test_links_and_source_paths_of_a_page_exist(page: Path) -> None:
 
 
 def test_pages_that_the_code_names_exist() -> None:
-    files = [ROOT / "Makefile", *ROOT.glob("packaging/*")]
+    files = [ROOT / "Makefile", *filter(Path.is_file, ROOT.glob("packaging/**/*"))]
     files += [file for folder in _FOLDERS for file in (ROOT / folder).rglob("*.py")]
     named = {link for file in files for link in _PAGE_IN_CODE.findall(file.read_text())}
 

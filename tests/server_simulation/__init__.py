@@ -1,1 +1,1 @@
-"""A seeded simulation of whole servers, through the public API (see README.md here)."""
+"""A seeded simulation of whole servers, through the public API."""
