@@ -9,7 +9,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: run test test-all docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean
 
-run: $(VENV)/.run
+run: $(VENV)/.run $(VENV)/.demo
 	@$(BIN)/python examples/demo $(ARGS)
 
 # The quick tests that need only Python. The markers are explained in pyproject.toml.
@@ -130,7 +130,7 @@ install-check: $(VENV)/.dev
 deploy-check: $(VENV)/.dev
 	@$(BIN)/python -m tests.deploy $(ARGS)
 
-# The README's picture, from a cluster that runs for five minutes. Needs ipfs and chromium.
+# The README's picture, from a cluster that runs for five minutes. Needs chromium.
 picture: $(VENV)/.dev
 	@PYTHONPATH=examples/demo $(BIN)/python -m tests.browser.picture docs/images/status-page.png
 
@@ -161,13 +161,17 @@ $(VENV)/.run: requirements/run.lock pyproject.toml | $(VENV)/bin/python
 	@$(PIP) --no-deps --no-build-isolation -e .
 	@touch $@
 
+# The installer of Kubo. The demo also runs without it, so a failure does not stop make.
+$(VENV)/.demo: requirements/demo.lock | $(VENV)/.run
+	@if $(PIP) --no-deps --require-hashes -r requirements/demo.lock; then touch $@; fi
+
 $(VENV)/.dev: requirements/dev.lock pyproject.toml | $(VENV)/bin/python
 	@echo "Setting up .venv: downloading about 130 packages named in requirements/dev.lock ..."
 	@$(PIP) --no-deps --require-hashes -r requirements/dev.lock
 	@$(PIP) --no-deps --no-build-isolation -e .
 	@# libp2p pulls in trio-typing, whose outdated stubs would hide trio's own types from mypy.
 	@rm -rf $(VENV)/lib/python*/site-packages/trio-stubs
-	@touch $@ $(VENV)/.run
+	@touch $@ $(VENV)/.run $(VENV)/.demo
 
 $(VENV)/.bench: requirements/bench.lock $(VENV)/.dev
 	@echo "Adding matplotlib to .venv: downloading the packages named in requirements/bench.lock ..."

@@ -1,51 +1,43 @@
-"""Three peers agree on pins while the leader is killed and a member is replaced. Run it: make run
+"""Three peers keep a folder while the leader is killed and a block is damaged. Run it: make run
 
-The demo starts one peer and adds two more to its cluster. It pins files of Python's standard library
-through all three, and kills the leader meanwhile. It restarts the killed peer, removes a member and
-adds it again with an empty log, and compares the pinsets.
+The demo starts three peers, each with an IPFS daemon (Kubo), and uploads a folder. It kills the leader,
+writes without it, and restarts it. It then damages a block on a disk, has the cluster heal the block,
+and reads the folder back. All daemons listen on loopback, and contact only each other.
 
-If `ipfs` is on the PATH, each peer gets an IPFS daemon, which stores the files. The demo then also
-adds a file through one peer, and fetches it from another one after the first is gone. Without `ipfs`,
-the cluster agrees on CIDs only.
+If the PATH has no recent `ipfs`, the demo installs Kubo from conda-forge into the project's folder
+`.cache`. If that fails, the cluster stores no content, and agrees on CIDs only.
 
-Exit code: 0 if all three pinsets are equal and contain every acknowledged pin, else 1.
+Exit code: 0 if the pinsets are equal and the folder came back byte for byte, else 1.
 """
 
 from __future__ import annotations
 
 import argparse
+import shlex
 import shutil
 import signal
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 
+import kubo
 import trio
 from cluster import DemoCluster, DemoPeer, new_cluster
-from pins import PinClients, library_files
+from conda_forge import InstallFailed
+from files import copy_library, read_tree
 from processes import RAFT_NODE, DemoFailed, run_command
 from rich.console import Console
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TimeElapsedColumn
 
-START_S = 30.0
-ELECTION_S = 20.0
-CATCH_UP_S = 20.0
-CONNECTIONS = 8
-KILL_AFTER = 0.4
-"""Fraction of the files after which the leader is killed."""
-MIN_FILES = 30
+from pinstate.cid import cid_text, raw_sha256_cid
+
+WAIT_S = 90
+"""The limit of each wait. A busy machine needs much longer than an idle one."""
 END_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 """Ctrl-C, a request to stop, and a closed terminal."""
-FILES_WITH_IPFS = 400
-"""Fewer, because three IPFS daemons store them, too."""
 LEFT_OUT = """
-[yellow]Left out:[/] storing files on IPFS, because `ipfs` is not on the PATH. Install it
-(https://docs.ipfs.tech/install/command-line/) and run the demo again. Each peer
-then has an IPFS daemon, and you see a file outlive the peer that added it."""
+[yellow]Left out:[/] the upload, the healing and the download, because they need Kubo. Install it
+(https://docs.ipfs.tech/install/command-line/) and run the demo again."""
 
 
 def main() -> int:
@@ -56,16 +48,19 @@ def main() -> int:
         "--keep", action="store_true", help="leave the peers running and show how to use them"
     )
     parser.add_argument(
-        "--files", type=int, help=f"pin only this many files (at least {MIN_FILES})"
+        "--files", type=int, default=200, help="the number of files in the folder (default: 200)"
     )
     arguments = parser.parse_args()
-    if arguments.files is not None and arguments.files < MIN_FILES:
-        parser.error(f"--files must be at least {MIN_FILES}")
+    if arguments.files < 1:
+        parser.error("--files must be at least 1")
+    try:
+        ipfs = kubo.kubo_on_path() or _install_kubo()
+    except KeyboardInterrupt:
+        print("error: interrupted", file=sys.stderr)
+        return 1
 
     folder = Path(tempfile.mkdtemp(prefix="raft-node-demo-"))
-    ipfs = shutil.which("ipfs")
-    limit = arguments.files or (FILES_WITH_IPFS if ipfs else None)
-    demo = Demo(folder, ipfs, arguments.keep, library_files(limit))
+    demo = Demo(folder, ipfs, arguments.keep, arguments.files)
     problem = ""
     try:
         trio.run(demo.run)
@@ -86,6 +81,19 @@ def main() -> int:
     return 1 if problem else 0
 
 
+def _install_kubo() -> str | None:
+    print(
+        f"The PATH has no recent `ipfs`. Using Kubo {kubo.VERSION} from conda-forge in .cache "
+        "(a download of 40 MB, once) ...",
+        flush=True,
+    )
+    try:
+        return kubo.install_kubo()
+    except InstallFailed as error:
+        print(f"Kubo could not be installed: {error}\nThe demo goes on without content.")
+        return None
+
+
 @dataclass(slots=True)
 class Demo:
     """The steps of the demonstration."""
@@ -94,7 +102,7 @@ class Demo:
     ipfs: str | None
     """The program ``ipfs``, if it is installed."""
     keep: bool
-    files: list[Path]
+    file_count: int
     is_interrupted: bool = False
     steps: int = 0
     console: Console = field(default_factory=lambda: Console(highlight=False, soft_wrap=True))
@@ -104,7 +112,7 @@ class Demo:
         async with trio.open_nursery() as nursery:
             await nursery.start(self._watch_signals, nursery.cancel_scope)
             started = trio.current_time()
-            async with new_cluster(self.folder, connections=CONNECTIONS, ipfs=self.ipfs) as cluster:
+            async with new_cluster(self.folder, ipfs=self.ipfs) as cluster:
                 await self._run_steps(cluster)
             self.console.print(f"\n[bold green]done[/] in {trio.current_time() - started:.1f} s")
             if not self.ipfs:
@@ -121,192 +129,111 @@ class Demo:
                 scope.cancel()
 
     async def _run_steps(self, cluster: DemoCluster) -> None:
-        self._title("Start one peer: a cluster of one")
-        leader = await self._start_first(cluster)
-        self._title("Add two more peers by their addresses")
-        await self._add_others(cluster, leader)
-        hello = await self._add_file(leader) if self.ipfs else ""
-        self._title(f"Pin {len(self.files)} files of Python's standard library and kill the leader")
+        self._title("Start three peers" + (", each with an IPFS daemon" if self.ipfs else ""))
+        leader, term = await self._start(cluster)
+        survivor = next(peer for peer in cluster.peers if peer is not leader)
+        self._title("Upload a folder" if self.ipfs else "Pin a CID")
+        root = await (self._upload(leader) if self.ipfs else self._write(leader, "first.txt"))
+        self._title("Kill the leader, and write without it")
+        await self._kill(cluster, leader, term)
+        note = await self._write(survivor, "note.txt")
+        self._title(f"Restart {leader.name}, and compare the pinsets")
+        await leader.start()
+        await self._compare_pinsets(cluster, pins=len({root, note}))
         if self.ipfs:
-            await self._upload(cluster.peers[-1])
-        acknowledged = await self._pin_and_kill(cluster, leader)
-        if self.ipfs:
-            self._title(f"Fetch hello.txt while {leader.name} and its IPFS daemon are gone")
-            await self._show("ipfs", "--repo-dir", "ipfs-3", "cat", hello)
-            acknowledged.add(hello)
-        self._title(f"Restart {leader.name}")
-        await self._restart(cluster, leader)
-        self._title("Remove a member and add it again with an empty log")
-        await self._replace_member(cluster)
-        self._title("Compare the pinsets")
-        await self._compare(cluster, acknowledged)
+            await cluster.wait_stored(survivor, note, within_s=WAIT_S)
+            self._line(f"{leader.name} has fetched note.txt, which it had missed")
+            self._title(f"Damage a block on the disk of {survivor.name}, and heal it")
+            await self._damage_and_heal(survivor, root)
+            self._title(f"Read the folder back from {survivor.name}")
+            await self._read_back(survivor, root)
         if self.keep:
             self._title("The three peers keep running")
             self._show_usage(cluster)
 
-    async def _add_file(self, peer: DemoPeer) -> str:
-        """Add a file through ``peer`` and return its CID."""
-        self._title(f"Add a file to IPFS through {peer.name}")
-        self._line("each peer has an IPFS daemon, connected only to those of the other two")
-        (self.folder / "hello.txt").write_text("Hello from three peers!\n")
-        added = await self._show("raft-node", "-c", peer.name, "add", "--wait", "hello.txt")
-        await self._show("raft-node", "-c", peer.name, "pin", "status")
-        return added.split()[1]
-
-    async def _upload(self, peer: DemoPeer) -> None:
-        """Upload the files to the IPFS daemon of ``peer``, where the others fetch them."""
-        started = trio.current_time()
-        with self.console.status(f"   uploading to {peer.name}"):
-            await peer.upload(self.files)
-        self._line(
-            f"uploaded them to the IPFS daemon of [cyan]{peer.name}[/] in "
-            f"{trio.current_time() - started:.1f} s"
-        )
-
-    async def _show(self, program: str, *arguments: str) -> str:
-        """Run a command in the demo's folder, and show it with its output."""
-        self.console.print(f"   [bold]$ {program} {' '.join(arguments)}[/]")
-        command = [*(RAFT_NODE if program == "raft-node" else [program]), *arguments]
-        output = await run_command(command, folder=self.folder)
-        for line in output.splitlines():
-            self.console.print(f"   {line}", markup=False)
-        return output
-
-    async def _start_first(self, cluster: DemoCluster) -> DemoPeer:
-        first = cluster.peers[0]
-        await self._start(cluster, first)
-        leader, term = await cluster.leader(within_s=START_S)
+    async def _start(self, cluster: DemoCluster) -> tuple[DemoPeer, int]:
+        with self.console.status("   waiting for a leader"):
+            await cluster.start(within_s=WAIT_S)
+        for peer in cluster.peers:
+            self._line(f"[cyan]{peer.name}[/]  {peer.url}  pid {peer.pids[0]}")
+        leader, term = await cluster.leader(within_s=WAIT_S)
         self._line(f"[cyan]{leader.name}[/] is the leader of term {term}")
-        return leader
+        return leader, term
 
-    async def _start(self, cluster: DemoCluster, peer: DemoPeer) -> None:
-        with self.console.status(f"   starting {peer.name}"):
-            await peer.start()
-            await cluster.wait_until(peer, lambda _: True, "answered", within_s=START_S)
-        self._line(f"[cyan]{peer.name}[/]  {peer.peer_id}  pid {peer.pids[0]}")
+    async def _upload(self, peer: DemoPeer) -> str:
+        """Upload a new folder through ``peer``, and return its CID when all peers store it."""
+        copy_library(self.folder / "library", self.file_count)
+        files = read_tree(self.folder / "library")
+        size_mb = sum(map(len, files.values())) / 1e6
+        self._line(f"library has {len(files)} files of Python's standard library, {size_mb:.1f} MB")
+        root = (await self._show(peer, "add -rQ --cid-version 1 --wait library")).strip()
+        await self._show(peer, "pin status")
+        return root
 
-    async def _add(self, leader: DemoPeer, peer: DemoPeer) -> None:
-        started = trio.current_time()
-        with self.console.status(f"   adding {peer.name}"):
-            await leader.add(peer)
-        self._line(
-            f"[cyan]{peer.name}[/] became a voter after {trio.current_time() - started:.1f} s"
-        )
+    async def _write(self, peer: DemoPeer, name: str) -> str:
+        """Add a small file through ``peer``, or without Kubo only pin its CID. Return the CID."""
+        content = f"This is {name}.\n".encode()
+        cid = cid_text(raw_sha256_cid(content))
+        (self.folder / name).write_bytes(content)
+        await self._show(peer, f"add --cid-version 1 {name}" if self.ipfs else f"pin add {cid}")
+        return cid
 
-    async def _add_others(self, cluster: DemoCluster, leader: DemoPeer) -> None:
-        for peer in cluster.peers[1:]:
-            await self._start(cluster, peer)
-            await self._add(leader, peer)
+    async def _kill(self, cluster: DemoCluster, leader: DemoPeer, term: int) -> None:
+        started_s = trio.current_time()
+        await leader.kill()
+        self._line(f"[red]killed[/] {leader.name}{' and its IPFS daemon' if self.ipfs else ''}")
+        successor, term = await cluster.leader(within_s=WAIT_S, after_term=term)
+        took_s = trio.current_time() - started_s
+        self._line(f"[cyan]{successor.name}[/] is the leader of term {term} after {took_s:.1f} s")
 
-    async def _pin_and_kill(self, cluster: DemoCluster, leader: DemoPeer) -> set[str]:
-        started = trio.current_time()
-        status = await leader.status()
-        is_time_to_kill = trio.Event()
-
-        def on_file() -> None:
-            advance()
-            if len(clients.acknowledged) >= KILL_AFTER * len(self.files):
-                is_time_to_kill.set()
-
-        with _progress_bar(self.console, len(self.files)) as advance:
-            clients = PinClients(cluster, CONNECTIONS, on_file=on_file)
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(clients.run, self.files)
-                await is_time_to_kill.wait()
-                killed_at = trio.current_time()
-                await leader.kill()
-                self._line(
-                    f"[red]killed[/] {leader.name}, the leader, "
-                    f"{'and its IPFS daemon ' if self.ipfs else ''}"
-                    f"after {len(clients.acknowledged)} pins"
-                )
-                successor, term = await cluster.leader(
-                    within_s=ELECTION_S, after_term=status["term"] if status else 0
-                )
-                self._line(f"[cyan]{successor.name}[/] is the leader of term {term}")
-        took_s = trio.current_time() - started
-        count = len(clients.acknowledged)
-        self._line(f"no pin was acknowledged for {clients.longest_gap_s(killed_at):.1f} s")
-        self._line(
-            f"{count} pins acknowledged in {took_s:.1f} s ({count / took_s:.0f} per second); "
-            f"duplicate files: {clients.duplicates}"
-        )
-        self._line(
-            f"requests sent again: {clients.retried_not_done} not done, "
-            f"{clients.retried_unknown} with an unknown outcome"
-        )
-        return clients.acknowledged
-
-    async def _restart(self, cluster: DemoCluster, killed: DemoPeer) -> None:
-        leader, _ = await cluster.leader(within_s=ELECTION_S)
-        status = await leader.status()
-        await self._start(cluster, killed)
-        started = trio.current_time()
-        await self._wait_applied(cluster, killed, status["commit_index"] if status else 0)
-        self._line(f"it has caught up after {trio.current_time() - started:.1f} s")
-
-    async def _replace_member(self, cluster: DemoCluster) -> None:
-        leader, _ = await cluster.leader(within_s=ELECTION_S)
-        peer = next(peer for peer in reversed(cluster.peers) if peer is not leader)
-        with self.console.status(f"   removing {peer.name}"):
-            await leader.remove(peer)
-            await cluster.wait_until(
-                peer,
-                lambda status: status["standing"] == "removed",
-                "learned of its removal",
-                within_s=ELECTION_S,
-            )
-            await peer.stop()
-            peer.delete_raft_data()
-        self._line(f"removed {peer.name} and deleted its log")
-        await self._start(cluster, peer)
-        before = await cluster.wait_until(
-            leader, lambda status: status["first_index"] > 1, "compacted its log", within_s=START_S
-        )
-        self._line(
-            f"the leader's log starts at entry {before['first_index']}; a snapshot has the rest"
-        )
-        await self._add(leader, peer)
-        after = await cluster.wait_until(peer, lambda _: True, "answered", within_s=START_S)
-        if after["snapshot_index"] == 0:
-            raise DemoFailed(f"{peer.name} caught up without a snapshot")
-        self._line(f"it received a snapshot up to entry {after['snapshot_index']}, then the log")
-
-    async def _compare(self, cluster: DemoCluster, acknowledged: set[str]) -> None:
-        leader, _ = await cluster.leader(within_s=ELECTION_S)
-        status = await leader.status()
+    async def _compare_pinsets(self, cluster: DemoCluster, *, pins: int) -> None:
         digests = set()
         for peer in cluster.peers:
-            await self._wait_applied(cluster, peer, status["commit_index"] if status else 0)
-            own = await peer.status(digest=True)
-            if own is None or own["digest"] is None:
-                raise DemoFailed(f"{peer.name} has no pinset")
-            digests.add(own["digest"])
-            self._line(
-                f"[cyan]{peer.name}[/]  {own['role']:8}  {own['pins']} pins  "
-                f"digest {own['digest'][:16]}..."
+            status = await cluster.wait_until(
+                peer,
+                lambda status: status["pins"] == pins and status["digest"],
+                f"did not get {pins} pins",
+                within_s=WAIT_S,
             )
-            missing = acknowledged - await peer.pinned_cids()
-            if missing:
-                raise DemoFailed(f"{peer.name} lacks {len(missing)} acknowledged pins")
+            digests.add(status["digest"])
+            self._line(
+                f"[cyan]{peer.name}[/]  {status['role']:8}  {pins} pins  "
+                f"digest {status['digest'][:16]}..."
+            )
         if len(digests) > 1:
             raise DemoFailed("the pinsets differ")
-        self._line(
-            f"[green]the pinsets are equal and contain all {len(acknowledged)} acknowledged pins[/]"
-        )
-        if self.ipfs:
-            with self.console.status("   waiting for the IPFS daemons"):
-                await cluster.wait_stored(len(acknowledged), within_s=CATCH_UP_S)
-            self._line("[green]each of the three IPFS daemons holds the content of all pins[/]")
+        self._line("[green]the pinsets are equal[/]")
 
-    @staticmethod
-    async def _wait_applied(cluster: DemoCluster, peer: DemoPeer, index: int) -> None:
-        await cluster.wait_until(
-            peer,
-            lambda status: status["applied_index"] >= index,
-            f"applied entry {index}",
-            within_s=CATCH_UP_S,
-        )
+    async def _damage_and_heal(self, peer: DemoPeer, root: str) -> None:
+        name, good = max(read_tree(self.folder / "library").items(), key=lambda file: len(file[1]))
+        block = kubo.block_file(peer.repository, good)
+        with block.open("r+b") as file:
+            file.write(b"bit rot")
+        self._line(f"[red]overwrote[/] the first bytes of library/{name} in")
+        self._line(str(block.relative_to(self.folder)))
+        self._line("each peer checks its copies once in 30 days, or now with this command:")
+        await self._show(peer, f"pin verify {root}")
+        if not block.exists() or block.read_bytes() != good:
+            raise DemoFailed(f"{block} was not healed")
+        self._line("[green]the block on the disk has the right bytes again[/]")
+
+    async def _read_back(self, peer: DemoPeer, root: str) -> None:
+        await self._show(peer, f"get -o copy {root}")
+        original = read_tree(self.folder / "library")
+        if read_tree(self.folder / "copy") != original:
+            raise DemoFailed("the folder that was read back differs from the original")
+        self._line(f"[green]all {len(original)} files are equal to the originals, byte for byte[/]")
+
+    async def _show(self, peer: DemoPeer, command: str) -> str:
+        """Run a command of ``raft-node`` against ``peer``, and show it with its output."""
+        self._line(f"[bold]$ raft-node -c {peer.name} {command}[/]")
+        words = [*RAFT_NODE, "-c", peer.name, *shlex.split(command)]
+        with trio.move_on_after(WAIT_S):
+            output = await run_command(words, folder=self.folder)
+            for line in output.splitlines():
+                self.console.print(f"   {line}", markup=False)
+            return output
+        raise DemoFailed(f"the command did not end within {WAIT_S} s\n{peer.last_log_lines()}")
 
     def _show_usage(self, cluster: DemoCluster) -> None:
         first = cluster.peers[0]
@@ -325,17 +252,6 @@ class Demo:
 
     def _line(self, text: str) -> None:
         self.console.print(f"   {text}")
-
-
-@contextmanager
-def _progress_bar(console: Console, total: int) -> Iterator[Callable[[], None]]:
-    """Show a progress bar on a terminal; yields the function that advances it by one."""
-    columns = ("   files", BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
-    with Progress(
-        *columns, console=console, transient=True, disable=not console.is_terminal
-    ) as progress:
-        task = progress.add_task("", total=total)
-        yield partial(progress.advance, task)
 
 
 if __name__ == "__main__":

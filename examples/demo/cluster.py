@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import random
 import secrets
-import shutil
 import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
@@ -21,15 +19,9 @@ from processes import RAFT_NODE, DaemonProcess, DemoFailed, run_command
 Status: TypeAlias = dict[str, Any]
 """The JSON object that ``GET /raft/status`` answers."""
 
-_SETTINGS = {
-    "CLUSTER_MDNSINTERVAL": "0s",  # No search for peers in the local network.
-    # A snapshot every few dozen entries; by default every 8192.
-    "CLUSTER_RAFT_SNAPSHOTTHRESHOLD": "20",
-    "CLUSTER_RAFT_SNAPSHOTINTERVAL": "2s",
-    "CLUSTER_RAFT_TRAILINGLOGS": "10",
-}
+_SETTINGS = {"CLUSTER_MDNSINTERVAL": "0s"}  # No search for peers in the local network.
 _PEERS = 3
-_POLL_S = 0.05
+_POLL_S = 0.1
 
 
 @dataclass(slots=True)
@@ -37,10 +29,9 @@ class DemoPeer:
     """One peer: its folder and, while it runs, its daemon's process."""
 
     name: str
-    peer_id: str
     folder: Path
-    multiaddr: str
-    """Where other peers reach it, ending in its peer ID."""
+    repository: Path
+    """The folder of its IPFS daemon."""
     url: str
     http: httpx.AsyncClient = field(repr=False)
     daemons: list[DaemonProcess]
@@ -68,43 +59,13 @@ class DemoPeer:
             for daemon in self.daemons:
                 nursery.start_soon(daemon.stop)
 
-    async def status(self, *, digest: bool = False) -> Status | None:
+    async def status(self) -> Status | None:
         """Return the peer's view of the cluster, or None while it does not answer."""
         try:
-            response = await self.http.get("/raft/status", params={"digest": str(digest).lower()})
+            response = await self.http.get("/raft/status", params={"digest": "true"})
         except httpx.TransportError:
             return None
         return response.json() if response.is_success else None
-
-    async def add(self, other: DemoPeer) -> None:
-        """Add ``other`` to this peer's cluster; returns when it is a voter."""
-        _check(await self.http.post("/peers", json={"peer_multiaddress": other.multiaddr}))
-
-    async def remove(self, other: DemoPeer) -> None:
-        """Remove ``other`` from this peer's cluster."""
-        _check(await self.http.delete(f"/peers/{other.peer_id}"))
-
-    async def pinned_cids(self) -> set[str]:
-        """Return the CIDs in this peer's copy of the pinset."""
-        response = await self.http.get("/allocations")
-        _check(response)
-        return {json.loads(line)["cid"] for line in response.text.splitlines()}
-
-    async def upload(self, files: list[Path]) -> None:
-        """Store each of ``files`` as one block on the peer's IPFS daemon, without pinning it."""
-        parts = [("file", (str(number), path.read_bytes())) for number, path in enumerate(files)]
-        options = {"no-pin": "true", "cid-version": "1", "chunker": "size-1048576"}
-        _check(await self.http.post("/add", params=options, files=parts))
-
-    async def stored_pins(self) -> int:
-        """Return how many pins the peer's IPFS daemon holds with their content."""
-        response = await self.http.get("/pins", params={"local": "true", "filter": "pinned"})
-        _check(response)
-        return len(response.text.splitlines())
-
-    def delete_raft_data(self) -> None:
-        """Delete the log, the vote and the snapshots; keep identity and configuration."""
-        shutil.rmtree(self.folder / "raft")
 
     def last_log_lines(self) -> str:
         """Return the end of the output of the peer's daemons."""
@@ -131,9 +92,14 @@ class DemoCluster:
         raise DemoFailed(f"there is no leader after {within_s:g} s\n{logs}")
 
     async def wait_until(
-        self, peer: DemoPeer, condition: Callable[[Status], bool], what: str, *, within_s: float
+        self,
+        peer: DemoPeer,
+        condition: Callable[[Status], object],
+        failure: str,
+        *,
+        within_s: float,
     ) -> Status:
-        """Return the status of ``peer`` once ``condition`` is true of it; ``what`` describes that."""
+        """Return the status of ``peer`` once ``condition`` is true of it. Else report ``failure``."""
         with trio.move_on_after(within_s):
             while True:
                 status = await peer.status()
@@ -141,17 +107,29 @@ class DemoCluster:
                     return status
                 self._check_processes()
                 await trio.sleep(_POLL_S)
-        raise DemoFailed(f"{peer.name} {what} not within {within_s:g} s\n{peer.last_log_lines()}")
+        raise DemoFailed(f"{peer.name} {failure} within {within_s:g} s\n{peer.last_log_lines()}")
 
-    async def wait_stored(self, pins: int, *, within_s: float) -> None:
-        """Return when the IPFS daemon of each peer holds the content of ``pins`` pins."""
-        stored: list[int] = []
+    async def start(self, *, within_s: float) -> None:
+        """Start all peers, and return when they are the voters of one cluster."""
+        for peer in self.peers:
+            await peer.start()
+        for peer in self.peers:
+            await self.wait_until(
+                peer, lambda status: status["leader"], "found no leader", within_s=within_s
+            )
+
+    async def wait_stored(self, asked: DemoPeer, cid: str, *, within_s: float) -> None:
+        """Return when the peer ``asked`` reports that every peer stores ``cid``."""
+        states: list[str] = []
         with trio.move_on_after(within_s):
-            while stored != [pins] * len(self.peers):
-                stored = [await peer.stored_pins() for peer in self.peers]
+            while states != ["pinned"] * len(self.peers):
+                self._check_processes()
                 await trio.sleep(_POLL_S)
+                with suppress(httpx.HTTPError):
+                    answer = (await asked.http.get(f"/pins/{cid}")).raise_for_status().json()
+                    states = [copy["status"] for copy in answer["peer_map"].values()]
             return
-        raise DemoFailed(f"after {within_s:g} s, the IPFS daemons hold {stored} of {pins} pins")
+        raise DemoFailed(f"after {within_s:g} s, the copies of {cid} are {states}")
 
     def _check_processes(self) -> None:
         for peer in self.peers:
@@ -160,14 +138,9 @@ class DemoCluster:
 
 
 @asynccontextmanager
-async def new_cluster(
-    folder: Path, *, connections: int, ipfs: str | None
-) -> AsyncIterator[DemoCluster]:
-    """Create three peers in ``folder``; on exit, stop those that still have a process.
-
-    The first peer is a cluster of one when it starts. The others wait to be added.
-    """
-    peers = await _create_peers(folder, connections, ipfs)
+async def new_cluster(folder: Path, *, ipfs: str | None) -> AsyncIterator[DemoCluster]:
+    """Create three peers in ``folder``; on exit, stop those that still have a process."""
+    peers = await _create_peers(folder, ipfs)
     try:
         yield DemoCluster(peers)
     finally:
@@ -178,7 +151,7 @@ async def new_cluster(
                     nursery.start_soon(peer.stop)
 
 
-async def _create_peers(folder: Path, connections: int, ipfs: str | None) -> list[DemoPeer]:
+async def _create_peers(folder: Path, ipfs: str | None) -> list[DemoPeer]:
     ports = _free_ports(4 * _PEERS)
     swarm_ports, api_ports, ipfs_api_ports, ipfs_swarm_ports = (
         ports[start::4] for start in range(4)
@@ -186,44 +159,26 @@ async def _create_peers(folder: Path, connections: int, ipfs: str | None) -> lis
     kubos = await create_kubos(ipfs, folder, ipfs_api_ports, ipfs_swarm_ports) if ipfs else []
     # The secret goes through the environment: other users could read a command's arguments.
     environment = {"CLUSTER_SECRET": secrets.token_hex(32)}
+    addresses = [f"/ip4/127.0.0.1/tcp/{port}" for port in swarm_ports]
     peers = []
     for index in range(_PEERS):
         name = f"node-{index + 1}"
-        listen = f"/ip4/127.0.0.1/tcp/{swarm_ports[index]}"
+        raft_node = (*RAFT_NODE, "-c", str(folder / name))
         command = [
-            *(*RAFT_NODE, "-c", str(folder / name), "init", "--json", "--peername", name),
-            *("--listen", listen, "--api-listen", f"/ip4/127.0.0.1/tcp/{api_ports[index]}"),
+            *(*raft_node, "init", "--peername", name, "--founders", ",".join(addresses)),
+            *("--listen", addresses[index], "--pinning-listen", "none"),
+            *("--api-listen", f"/ip4/127.0.0.1/tcp/{api_ports[index]}"),
             *("--ipfs", f"/ip4/127.0.0.1/tcp/{ipfs_api_ports[index]}" if ipfs else "none"),
-            *("--pinning-listen", "none"),
-            *(["--wait"] if index > 0 else []),
         ]
-        created = await run_command(command, folder=folder, environment=environment)
-        peer_id = json.loads(created)["id"]
+        await run_command(command, folder=folder, environment=environment)
         url = f"http://127.0.0.1:{api_ports[index]}"
-        http = httpx.AsyncClient(
-            base_url=url,
-            timeout=httpx.Timeout(30, connect=1),
-            limits=httpx.Limits(max_connections=connections + 2),
-            trust_env=False,
-        )
-        daemon = DaemonProcess(
-            [*RAFT_NODE, "-c", str(folder / name), "daemon"],
-            folder / f"{name}.log",
-            _SETTINGS,
-        )
+        http = httpx.AsyncClient(base_url=url, timeout=30, trust_env=False)
+        daemon = DaemonProcess([*raft_node, "daemon"], folder / f"{name}.log", _SETTINGS)
+        daemons = [daemon, *kubos[index : index + 1]]
         peers.append(
-            DemoPeer(
-                name, peer_id, folder / name, f"{listen}/p2p/{peer_id}", url, http,
-                [daemon, *kubos[index : index + 1]],
-            )
-        )  # fmt: skip
+            DemoPeer(name, folder / name, folder / f"ipfs-{index + 1}", url, http, daemons)
+        )
     return peers
-
-
-def _check(response: httpx.Response) -> None:
-    if not response.is_success:
-        request = response.request
-        raise DemoFailed(f"{request.method} {request.url} failed: {response.text.strip()}")
 
 
 def _free_ports(count: int) -> list[int]:

@@ -2,11 +2,52 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
+import re
+import shutil
+import subprocess
+from base64 import b32encode
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
+import conda_forge
 from processes import DaemonProcess, run_command
+
+OLDEST_KUBO = (0, 39)
+
+VERSION = "0.40.1"
+"""The release that the demo installs."""
+_INSTALL_S = 180
+_SHA256_PREFIX = b"\x12\x20"
+
+
+def kubo_on_path() -> str | None:
+    """Return the ``ipfs`` on the PATH, unless it is too old or does not run."""
+    if binary := shutil.which("ipfs"):
+        with suppress(OSError, subprocess.SubprocessError):
+            said = subprocess.check_output([binary, "version"], text=True, timeout=60)  # noqa: S603
+            version = re.search(r"(\d+)\.(\d+)", said)
+            if version and (int(version[1]), int(version[2])) >= OLDEST_KUBO:
+                return str(Path(binary).absolute())
+    return None
+
+
+def install_kubo() -> str:
+    """Return the ``ipfs`` in the project's cache, and install it first if necessary.
+
+    Raises:
+        conda_forge.InstallFailed: Kubo could not be installed.
+    """
+    folder = conda_forge.CACHE / f"kubo-{VERSION}"
+    return str(conda_forge.install([f"kubo=={VERSION}"], folder, timeout_s=_INSTALL_S) / "ipfs")
+
+
+def block_file(repository: Path, block: bytes) -> Path:
+    """Return the file in which Kubo keeps ``block``."""
+    key = b32encode(_SHA256_PREFIX + hashlib.sha256(block).digest()).decode().rstrip("=")
+    return repository / "blocks" / key[-3:-1] / f"{key}.data"
 
 
 async def create_kubos(

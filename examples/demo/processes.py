@@ -14,6 +14,7 @@ import trio
 
 RAFT_NODE = (sys.executable, "-m", "node.cli.main")
 """The command ``raft-node``, also if it is not on the PATH."""
+_SETTINGS = ("CLUSTER_", "IPFS_", "RAFT_NODE_", "LIBP2P_")
 _SHUTDOWN_S = 15.0
 _LOG_LINES_SHOWN = 8
 
@@ -43,7 +44,7 @@ class DaemonProcess:
         with self.log.open("ab") as log:
             self.process = await trio.lowlevel.open_process(
                 self.command,
-                env={**os.environ, **self.environment},
+                env=_environment(self.environment),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -88,12 +89,19 @@ async def run_command(
     done = await trio.run_process(
         command,
         cwd=folder,
-        env={**os.environ, **(environment or {})},
+        env=_environment(environment or {}),
         capture_stdout=True,
         capture_stderr=True,
         check=False,
         start_new_session=True,
     )
     if done.returncode:
-        raise DemoFailed(f"{' '.join(command)} failed: {done.stderr.decode().strip()}")
+        output = (done.stdout + done.stderr).decode().strip()
+        raise DemoFailed(f"{' '.join(command)} failed: {output}")
     return done.stdout.decode()
+
+
+def _environment(added: Mapping[str, str]) -> dict[str, str]:
+    """Leave out the user's settings for a real peer, which could open ports to the network."""
+    kept = {name: text for name, text in os.environ.items() if not name.startswith(_SETTINGS)}
+    return {**kept, **added}

@@ -2,7 +2,7 @@
 
 Three peers run with an IPFS daemon each. For the five minutes that the charts show, clients add files
 of Python's standard library through all peers. Meanwhile the leader is killed and started again.
-Needs ``ipfs`` and ``chromium`` on the PATH, and ``examples/demo`` on Python's path.
+Needs ``chromium`` on the PATH, and ``examples/demo`` on Python's path.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ from __future__ import annotations
 import argparse
 import itertools
 import re
-import shutil
 import socket
 import sys
 from collections.abc import Iterator
@@ -22,7 +21,8 @@ from typing import Final
 import httpx
 import trio
 from cluster import DemoCluster, DemoPeer, new_cluster
-from pins import library_files
+from files import library_files
+from kubo import install_kubo, kubo_on_path
 
 from node.limits import HISTORY_S
 from tests.browser.chromium import BINARY, chromium
@@ -30,17 +30,6 @@ from tests.browser.chromium import BINARY, chromium
 _WIDTH_PX: Final = 1080
 _WAIT_S: Final = 120.0
 _ADD_PAUSE_S: Final = 0.5
-
-
-async def _form(cluster: DemoCluster) -> None:
-    for peer in cluster.peers:
-        # Without the demo's frequent snapshots, the latencies are those of the default settings.
-        peer.daemons[0].environment = {"CLUSTER_MDNSINTERVAL": "0s"}
-        await peer.start()
-        await cluster.wait_until(peer, lambda _: True, "answered", within_s=_WAIT_S)
-        leader, _ = await cluster.leader(within_s=_WAIT_S)
-        if peer is not leader:
-            await leader.add(peer)
 
 
 async def _add_files(peer: DemoPeer, files: Iterator[Path]) -> None:
@@ -84,8 +73,8 @@ async def _shoot(peer: DemoPeer, private: list[str]) -> bytes:
 
 
 async def _take_picture(folder: Path, ipfs: str) -> bytes:
-    async with new_cluster(folder, connections=1, ipfs=ipfs) as cluster:
-        await _form(cluster)
+    async with new_cluster(folder, ipfs=ipfs) as cluster:
+        await cluster.start(within_s=_WAIT_S)
         await _work(cluster)
         leader, _ = await cluster.leader(within_s=_WAIT_S)
         return await _shoot(leader, [str(folder), socket.gethostname()])
@@ -95,9 +84,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tests.browser.picture", description=__doc__)
     parser.add_argument("file", type=Path, help="the PNG file to write")
     file = parser.parse_args().file
-    ipfs = shutil.which("ipfs")
-    if ipfs is None or BINARY is None:
-        sys.exit("error: the picture needs `ipfs` (Kubo) and `chromium` on the PATH")
+    if BINARY is None:
+        sys.exit("error: the picture needs `chromium` on the PATH")
+    ipfs = kubo_on_path() or install_kubo()
     with TemporaryDirectory() as folder:
         file.write_bytes(trio.run(_take_picture, Path(folder), ipfs))
 

@@ -13,14 +13,15 @@ from pathlib import Path
 
 import pytest
 
+from tests.examples.rattler_stand_in import copy_demo, write_stand_in
 from tests.interop.go_build import build_ipfs, go_command
 
-DEMO = Path(__file__).parents[2] / "examples" / "demo"
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180, func_only=True)]
 
 
-def _command(*arguments: str) -> list[str]:
-    return [sys.executable, str(DEMO), "--files", "60", *arguments]
+@pytest.fixture
+def command(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
+    return [sys.executable, str(copy_demo(tmp_path_factory.mktemp("project"))), "--files", "60"]
 
 
 def _is_alive(pid: int) -> bool:
@@ -39,8 +40,16 @@ def _wait_gone(pid: int) -> bool:
 
 
 @pytest.fixture
-def without_ipfs(tmp_path: Path) -> dict[str, str]:
-    return {**os.environ, "TMPDIR": str(tmp_path), "PATH": ""}
+def without_ipfs(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+    """The PATH has only an `ipfs` that is too old, and conda-forge is out of reach."""
+    tools = tmp_path_factory.mktemp("tools")
+    (tools / "fail").touch()
+    (tools / "ipfs").write_text("#!/bin/sh\necho ipfs version 0.12.2\n")
+    (tools / "ipfs").chmod(0o755)
+    # The demo must not pass the user's settings on to its peers.
+    settings = {"CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS": "no address"}
+    places = {"TMPDIR": str(tmp_path), "PATH": str(tools)}
+    return {**os.environ, **write_stand_in(tools), **settings, **places}
 
 
 @pytest.fixture
@@ -55,11 +64,11 @@ def environment(request: pytest.FixtureRequest) -> dict[str, str]:
     return request.getfixturevalue(request.param)
 
 
-def test_demo_succeeds_and_can_keep_its_cluster(
-    tmp_path: Path, without_ipfs: dict[str, str]
+def test_demo_goes_on_without_kubo_and_can_keep_its_cluster(
+    tmp_path: Path, command: list[str], without_ipfs: dict[str, str]
 ) -> None:
     ran = subprocess.run(
-        _command("--keep"), capture_output=True, text=True, env=without_ipfs, timeout=170
+        [*command, "--keep"], capture_output=True, text=True, env=without_ipfs, timeout=170
     )
     stop = re.search(r"kill ((?:\d+ ?){3})", ran.stdout)
     assert stop is not None, ran.stdout + ran.stderr
@@ -73,41 +82,39 @@ def test_demo_succeeds_and_can_keep_its_cluster(
             os.kill(int(pid), signal.SIGTERM)
 
     assert ran.returncode == 0
-    assert re.search(r"node-2 became a voter after \d+\.\d s", ran.stdout)
-    assert re.search(r"node-3 became a voter after \d+\.\d s", ran.stdout)
-    assert re.search(r"it received a snapshot up to entry \d+", ran.stdout)
+    assert "Kubo could not be installed: OSError: no route to conda-forge" in ran.stdout
     digests = re.findall(
         r"node-\d +(?:Leader|Follower) +(\d+) pins +digest ([0-9a-f]{16})", ran.stdout
     )
     assert len(digests) == 3
     assert len(set(digests)) == 1
-    acknowledged = int(re.search(r"(\d+) pins acknowledged in", ran.stdout)[1])  # type: ignore[index]
-    assert int(digests[0][0]) == acknowledged > 50
-    assert re.search(r"killed node-\d, the leader", ran.stdout)
-    assert re.search(r"no pin was acknowledged for \d+\.\d s", ran.stdout)
-    assert f"the pinsets are equal and contain all {acknowledged} acknowledged pins" in ran.stdout
-    assert "Left out: storing files on IPFS, because `ipfs` is not on the PATH" in ran.stdout
+    assert digests[0][0] == "2"
+    assert re.search(r"killed node-\d", ran.stdout)
+    assert "Left out: the upload, the healing and the download" in ran.stdout
     assert asked.returncode == 0
     assert "quorum  2 of 3 voters" in asked.stdout
     assert all(_wait_gone(int(pid)) for pid in stop[1].split())
 
 
 @pytest.mark.go
-def test_demo_with_ipfs_fetches_a_file_after_its_peer_is_gone(
-    tmp_path: Path, with_ipfs: dict[str, str]
+def test_demo_with_ipfs_heals_a_block_and_reads_its_folder_back(
+    tmp_path: Path, command: list[str], with_ipfs: dict[str, str]
 ) -> None:
-    ran = subprocess.run(_command(), capture_output=True, text=True, env=with_ipfs, timeout=170)
+    ran = subprocess.run(command, capture_output=True, text=True, env=with_ipfs, timeout=170)
 
     assert ran.returncode == 0, ran.stdout + ran.stderr
-    assert re.search(r"ipfs --repo-dir ipfs-3 cat Qm\w+\s+Hello from three peers!", ran.stdout)
-    assert "each of the three IPFS daemons holds the content of all pins" in ran.stdout
+    assert re.search(r"healed +1 copy", ran.stdout)
+    assert "all 60 files are equal to the originals" in ran.stdout
+    assert "conda-forge" not in ran.stdout
     assert "Left out" not in ran.stdout
     assert list(tmp_path.iterdir()) == []
 
 
-def test_interrupted_demo_stops_its_daemons(tmp_path: Path, environment: dict[str, str]) -> None:
+def test_interrupted_demo_stops_its_daemons(
+    tmp_path: Path, command: list[str], environment: dict[str, str]
+) -> None:
     with tempfile.TemporaryFile() as out:
-        demo = subprocess.Popen(_command(), stdout=out, stderr=out, env=environment)
+        demo = subprocess.Popen(command, stdout=out, stderr=out, env=environment)
         pids: list[str] = []
         deadline = time.monotonic() + 60
         while len(pids) < 3 and time.monotonic() < deadline:
