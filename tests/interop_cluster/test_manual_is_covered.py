@@ -22,10 +22,11 @@ _PAGES = (
 _PROCEDURES_OF_OTHER_PAGES = {
     "deployment.md": {"Settings", "Wide networks"},
     "monitoring.md": {"Status and web page"},
+    "pin-lists.md": {"Forms"},
+    "troubleshooting.md": {"Different pinsets"},
     "upgrading.md": {"Restarting and upgrading"},
 }
 _WITHOUT_PROCEDURE = {
-    "Error messages",
     "What a peer does",
     "Limits of a list of founders",
     "The member file",
@@ -37,7 +38,6 @@ _WITHOUT_PROCEDURE = {
     "Refused settings",
     "Why it is safe",
     "Time and space",
-    "With Go peers and earlier releases",
     "Many members",
     "The order of pins, and long queues",
     "Work on the whole pinset",

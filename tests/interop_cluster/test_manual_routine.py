@@ -35,7 +35,7 @@ def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator
         yield cluster
 
 
-@follows("Backup", "Lists of pins")
+@follows("Backup", "Forms")
 def test_mistaken_removal_is_undone_and_a_list_keeps_options(
     cluster: Cluster, tmp_path: Path
 ) -> None:

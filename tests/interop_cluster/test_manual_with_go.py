@@ -84,7 +84,7 @@ def test_go_holder_is_drained_only_when_its_content_has_arrived(cluster: Cluster
         files.read_back(ours)
 
 
-@follows("Removing a sharded file", "Lists of pins")
+@follows("Sharded files", "Forms")
 def test_sharded_file_of_a_go_peer_survives_imports_and_a_drain_and_is_removed_whole(
     cluster: Cluster,
 ) -> None:
