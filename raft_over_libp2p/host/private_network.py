@@ -14,7 +14,8 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from typing import Final, cast
+from enum import Enum
+from typing import Final, TypeAlias, cast
 
 from libp2p.io.abc import ReadWriteCloser
 from libp2p.io.exceptions import ConnectionClosedError
@@ -26,14 +27,85 @@ _FIRST_BYTES: Final = b"\x13/multistream/1.0.0\n"
 """The first bytes that both sides of a libp2p connection over TCP send."""
 
 
-class NotInThisNetwork(ConnectionClosedError):
-    """The peer does not have the same cluster secret."""
+_TEXT: Final = frozenset(b"\t\r\n" + bytes(range(0x20, 0x7F)))
+"""Less than one nonce in a billion has only these bytes. SSH, HTTP and SMTP begin with nothing else."""
 
-    def __init__(self, evidence: str) -> None:
-        """Name the ``evidence``."""
-        super().__init__(
-            f"the peer does not have the same cluster secret: {evidence}", transport="tcp"
-        )
+
+class Mismatch(Enum):
+    """What the first bytes of the other side show about its secret. Noise has more than one cause."""
+
+    ANOTHER = "it does not have the same cluster secret, or it is no libp2p peer"
+    NONE_THERE = (
+        "it uses no private network, so it does not have the same cluster secret as this peer"
+    )
+    NONE_HERE = "it has a cluster secret and this peer has none, or it is no libp2p peer"
+
+
+Verdict: TypeAlias = Callable[[Mismatch | None], None]
+"""Is called when the first bytes show a mismatch, or with None when they show the same secret."""
+
+
+class NotInThisNetwork(ConnectionClosedError):
+    """The other side has not shown that it has the same cluster secret."""
+
+    def __init__(self, evidence: Mismatch | str) -> None:
+        """``evidence`` is a text if it says nothing about the secret."""
+        text = evidence.value if isinstance(evidence, Mismatch) else evidence
+        super().__init__(text, transport="tcp")
+
+
+_CLOSED: Final = (
+    "it closed the connection at once; it may be stopping, or lack the same cluster secret"
+)
+_OTHER_PROGRAM: Final = "a program that is no libp2p peer answers there"
+
+
+def _refusal(mismatch: Mismatch, verdict: Verdict) -> NotInThisNetwork:
+    verdict(mismatch)
+    return NotInThisNetwork(mismatch)
+
+
+class OpenConnection(ReadWriteCloser):
+    """A connection of a peer without a secret. It notices if the other side has one."""
+
+    def __init__(self, inner: ReadWriteCloser, verdict: Verdict) -> None:
+        """Wrap ``inner``, and pass all bytes unchanged."""
+        self._inner = inner
+        self._verdict = verdict
+        self._first = b""
+
+    async def write(self, data: bytes) -> None:
+        await self._inner.write(data)
+
+    def write_nowait(self, data: bytes) -> bool:
+        """Like ``TCPConnection.write_nowait``."""
+        return cast("DirectWriter", self._inner).write_nowait(data)
+
+    async def read(self, n: int | None = None) -> bytes:
+        """Return at most ``n`` bytes. Raises ``NotInThisNetwork`` if the first ones are not libp2p's."""
+        data = await self._inner.read(n)
+        if self._first == _FIRST_BYTES or not data:
+            return data
+        self._first += data[:NONCE_BYTES]
+        if self._first.startswith(_FIRST_BYTES):
+            self._first = _FIRST_BYTES
+            self._verdict(None)
+        elif not _FIRST_BYTES.startswith(self._first):
+            # libp2p reads single bytes at first, which do not tell a nonce from text.
+            while len(self._first) < NONCE_BYTES:
+                if not (piece := await self._inner.read(NONCE_BYTES)):
+                    raise NotInThisNetwork(_OTHER_PROGRAM)
+                self._first += piece
+            if _TEXT.issuperset(self._first):
+                raise NotInThisNetwork(_OTHER_PROGRAM)
+            raise _refusal(Mismatch.NONE_HERE, self._verdict)
+        return data
+
+    async def close(self) -> None:
+        await self._inner.close()
+
+    def get_remote_address(self) -> tuple[str, int] | None:
+        return self._inner.get_remote_address()
 
 
 class PrivateConnection(ReadWriteCloser):
@@ -46,6 +118,7 @@ class PrivateConnection(ReadWriteCloser):
         random_bytes: Callable[[int], bytes] = os.urandom,
         *,
         previous_secret: bytes | None = None,
+        verdict: Verdict = lambda _: None,
     ) -> None:
         """Wrap ``inner`` with the cluster's 32-byte ``secret``.
 
@@ -63,6 +136,7 @@ class PrivateConnection(ReadWriteCloser):
                 raise ValueError(f"a cluster secret has {KEY_BYTES} bytes, not {len(each)}")
         self._inner = inner
         self._random_bytes = random_bytes
+        self._verdict = verdict
         self._writing: XSalsa20 | None = None
         self._reading: XSalsa20 | None = None
         self._nonce = b""
@@ -85,7 +159,7 @@ class PrivateConnection(ReadWriteCloser):
         while len(received) < len(_FIRST_BYTES):
             piece = await self.read(len(_FIRST_BYTES) - len(received))
             if not piece:
-                raise NotInThisNetwork("it closed the connection at once")
+                raise NotInThisNetwork(_CLOSED)
             received += piece
         self._unread = received
         self._already_written = len(_FIRST_BYTES)
@@ -132,8 +206,10 @@ class PrivateConnection(ReadWriteCloser):
         if self._to_check:
             expected = self._to_check[: len(data)]
             if not data.startswith(expected):
-                raise NotInThisNetwork("its first bytes are noise")
+                raise _refusal(Mismatch.ANOTHER, self._verdict)
             self._to_check = self._to_check[len(expected) :]
+            if not self._to_check:
+                self._verdict(None)
         return data
 
     async def close(self) -> None:
@@ -161,15 +237,17 @@ class PrivateConnection(ReadWriteCloser):
         while len(self._nonce) < NONCE_BYTES:
             piece = await self._inner.read(NONCE_BYTES - len(self._nonce))
             if not piece:
-                raise NotInThisNetwork("it closed the connection at once")
+                raise NotInThisNetwork(_CLOSED)
             self._nonce += piece
             if self._nonce.startswith(_FIRST_BYTES):
-                raise NotInThisNetwork("it uses no private network")
+                raise _refusal(Mismatch.NONE_THERE, self._verdict)
+        if _TEXT.issuperset(self._nonce):
+            raise NotInThisNetwork(_OTHER_PROGRAM)
         return self._nonce
 
     async def _read_first(self) -> None:
         while len(self._first) < len(_FIRST_BYTES):
             piece = await self._inner.read(len(_FIRST_BYTES) - len(self._first))
             if not piece:
-                raise NotInThisNetwork("it closed the connection at once")
+                raise NotInThisNetwork(_CLOSED)
             self._first += piece

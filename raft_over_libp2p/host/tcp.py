@@ -32,8 +32,19 @@ from libp2p.transport.exceptions import OpenConnectionError
 from multiaddr import Multiaddr
 
 from raft_over_libp2p.host import sockets
-from raft_over_libp2p.host.endpoint import SwarmEndpoint, endpoint_of, why_cannot_listen
-from raft_over_libp2p.host.private_network import PrivateConnection
+from raft_over_libp2p.host.endpoint import (
+    SwarmEndpoint,
+    endpoint_of,
+    why_cannot_listen,
+    without_peer_id,
+)
+from raft_over_libp2p.host.private_network import (
+    Mismatch,
+    OpenConnection,
+    PrivateConnection,
+    Verdict,
+)
+from raft_over_libp2p.host.secret_warnings import SecretWarnings
 from raft_over_libp2p.host.websocket import WebSocketConnection
 
 _READ_BYTES: Final = 96 * 1024
@@ -118,20 +129,27 @@ class TCPTransport(ITransport):
         self._secret = secret
         self._previous_secret = previous_secret
         self._connections: set[TCPConnection] = set()
+        self.secret_warnings = SecretWarnings()
         self.listen_failure = ""
         """Why the last attempt to listen failed. py-libp2p does not pass this on."""
 
     async def dial(self, maddr: Multiaddr) -> IRawConnection:
+        def warn(mismatch: Mismatch | None) -> None:
+            if mismatch is not None:
+                self.secret_warnings.dial_failed(without_peer_id(str(maddr)), mismatch)
+
         endpoint = _endpoint(maddr)
+        if self._previous_secret is None:
+            return RawConnection(await self._connect(endpoint, self._secret, warn), initiator=True)
         try:
-            connection = await self._connect(endpoint, self._secret)
+            connection = await self._connect(endpoint, self._secret, lambda _: None)
         except ConnectionClosedError:
-            if self._previous_secret is None:
-                raise
-            connection = await self._connect(endpoint, self._previous_secret)
+            connection = await self._connect(endpoint, self._previous_secret, warn)
         return RawConnection(connection, initiator=True)
 
-    async def _connect(self, endpoint: SwarmEndpoint, secret: bytes | None) -> ReadWriteCloser:
+    async def _connect(
+        self, endpoint: SwarmEndpoint, secret: bytes | None, verdict: Verdict
+    ) -> ReadWriteCloser:
         """Connect to ``endpoint`` in the private network of ``secret``.
 
         Raises:
@@ -148,8 +166,8 @@ class TCPTransport(ITransport):
         try:
             connection = await self._upgrade(tcp, endpoint) if endpoint.is_websocket else tcp
             if secret is None:
-                return connection
-            private = PrivateConnection(connection, secret)
+                return OpenConnection(connection, verdict)
+            private = PrivateConnection(connection, secret, verdict=verdict)
             if self._previous_secret is not None:
                 await private.greet()
         except BaseException:
@@ -189,11 +207,13 @@ class TCPTransport(ITransport):
         for connection in list(self._connections):
             connection.abort()
 
-    def accept(self, connection: ReadWriteCloser) -> ReadWriteCloser:
+    def accept(self, connection: ReadWriteCloser, verdict: Verdict) -> ReadWriteCloser:
         """Return an accepted connection as the swarm uses it: in the private network, if any."""
         if self._secret is None:
-            return connection
-        return PrivateConnection(connection, self._secret, previous_secret=self._previous_secret)
+            return OpenConnection(connection, verdict)
+        return PrivateConnection(
+            connection, self._secret, previous_secret=self._previous_secret, verdict=verdict
+        )
 
 
 class TCPListener(IListener):
@@ -239,17 +259,28 @@ class TCPListener(IListener):
             await trio.serve_listeners(self._serve, self._sockets)
 
     async def _serve(self, stream: trio.SocketStream) -> None:
+        warnings, (host, _) = self._transport.secret_warnings, _address_of(stream) or ("", 0)
+        mismatches: list[Mismatch] = []
+
+        def judge(mismatch: Mismatch | None) -> None:
+            if mismatch is None:
+                warnings.accepted(host)
+            else:
+                mismatches.append(mismatch)
+
         with trio.CancelScope() as scope:
             connection = TCPConnection(stream, closed=lambda _: scope.cancel())
             carrier: ReadWriteCloser = connection
             if self._is_websocket:
                 carrier = WebSocketConnection(connection, is_dialled=False)
             try:
-                await self._handler(self._transport.accept(carrier))
+                await self._handler(self._transport.accept(carrier, judge))
             except Exception as error:  # noqa: BLE001 - one peer must not end the swarm
                 _log.debug("inbound connection failed: %s", error)
             finally:
                 connection.abort()
+        if mismatches and host:
+            await warnings.refused(host, mismatches[0])
 
 
 def _connection_lost(error: Exception) -> ConnectionClosedError:
