@@ -64,17 +64,20 @@ def daemon_command(
     Events and log messages go to standard error. SIGHUP reloads passwords, certificates, the log level
     and other settings of the HTTP APIs from service.json.
 
-    Exit codes: 0 after an orderly stop; 1 if the disk is full at the start, data is damaged, or no
-    member added this peer; 2 if the configuration or the folder cannot be used; 74 if a write to the
-    disk failed.
+    Exit codes: 0 after an orderly stop; 1 if the disk is full at the start, data is damaged, an address
+    is missing for a minute, or no member added this peer; 2 if the configuration or the folder cannot be
+    used, and under systemd also if damaged data prevents the start; 74 if a write to the disk failed.
     """
     from node.daemon.run import Daemon, run_daemon
-    from node.errors import NodeError
+    from node.daemon.systemd import report_status
+    from node.errors import ExitCode, NodeError
+    from node.monitoring.journal import is_journal
     from node.monitoring.log_output import LogOutput
 
     flags = {"CLUSTER_METRICS_ENABLESTATS": stats, "CLUSTER_LEAVEONSHUTDOWN": leave}
-    is_json = log_format == "json"
-    log = LogOutput(open(2, "wb", buffering=0, closefd=False), is_json=is_json)  # noqa: SIM115 - stderr
+    is_json, is_in_unit = log_format == "json", is_journal(2, os.environ)
+    stderr = open(2, "wb", buffering=0, closefd=False)  # noqa: SIM115 - it stays open
+    log = LogOutput(stderr, is_json=is_json, is_journal=is_in_unit)
     try:
         if tracing:
             logger.warning("--tracing has no effect: this peer sends no traces")
@@ -90,10 +93,16 @@ def daemon_command(
             )
         )
     except NodeError as error:
-        if not is_json:
+        report_status(os.environ, str(error))
+        if not (is_json or is_in_unit):
             raise
         log.failed(str(error))
         sys.exit(error.exit_code)
+    except Exception:
+        if not (is_json or is_in_unit):
+            raise
+        logger.critical("the daemon ends because of an unexpected error", exc_info=True)
+        sys.exit(ExitCode.NOT_DONE)
     finally:
         log.close()
 

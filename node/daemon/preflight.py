@@ -7,9 +7,7 @@ the folder of a socket.
 
 from __future__ import annotations
 
-import errno
 import re
-import socket
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import Final
@@ -19,6 +17,7 @@ import trio
 from node.config import Folder, NodeConfig
 from node.config.findings import ConfigErrors
 from node.config.settings import APIConfig, IPFSConfig
+from node.daemon.late_addresses import without_missing_addresses
 from node.errors import ConfigError, FolderError, IPFSError, NodeError
 from node.http.server.server import APIServer
 from node.http.services import SERVICES
@@ -26,11 +25,20 @@ from node.ipfs.daemon import IPFSDaemon, short_question
 from node.swarm.addresses import Peerstore
 
 _TCP_PORT: Final = re.compile(r"^(/(?!unix/).*?/tcp/)[0-9]{1,5}\b")
-_FAMILIES: Final = {"ip4": socket.AF_INET, "ip6": socket.AF_INET6}
-_NOT_LOCAL: Final = frozenset({errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
 
 
 def check_start(
+    folder: Folder, environ: Mapping[str, str], read_config: Callable[..., NodeConfig]
+) -> tuple[NodeConfig, list[str]]:
+    """Like :func:`check_files`, but also skip the addresses of the swarm that this machine lacks now."""
+    config, warnings = check_files(folder, environ, read_config)
+    usable, missing = trio.run(without_missing_addresses, config)
+    is_stuck = len(missing) == len(config.cluster.listen_multiaddrs)
+    effect = "would not start now: cannot listen" if is_stuck else "would not listen yet"
+    return usable, [*(f"the daemon {effect} on {each}" for each in missing), *warnings]
+
+
+def check_files(
     folder: Folder, environ: Mapping[str, str], read_config: Callable[..., NodeConfig]
 ) -> tuple[NodeConfig, list[str]]:
     """Return the settings of the peer in ``folder``, and the warnings about its start.
@@ -43,7 +51,7 @@ def check_start(
     """
     refusals: list[ConfigError] = []
     config = read_config(refusals=refusals)
-    config, warnings = _without_foreign_addresses(config)
+    warnings = []
     ignored = [*config.without_effect]
     try:
         folder.load_identity(environ)
@@ -66,38 +74,6 @@ def check_start(
     if ignored:
         warnings.append(f"no effect on this peer: {', '.join(ignored)}")
     return config, warnings
-
-
-def _without_foreign_addresses(config: NodeConfig) -> tuple[NodeConfig, list[str]]:
-    """Skip the addresses of the swarm that this machine lacks, as Go does, unless it lacks all of them.
-
-    Return the settings, and the warnings.
-    """
-    given = config.cluster.listen_multiaddrs
-    lacking = {address: why for address in given if (why := _why_not_local(address))}
-    names = [
-        f"{address} in cluster.listen_multiaddress ({why})" for address, why in lacking.items()
-    ]
-    usable = tuple(address for address in given if address not in lacking)
-    if not usable:
-        return config, [
-            f"the daemon would not start now: cannot listen on {each}" for each in names
-        ]
-    cluster = replace(config.cluster, listen_multiaddrs=usable)
-    return replace(config, cluster=cluster, without_effect=(*config.without_effect, *names)), []
-
-
-def _why_not_local(address: str) -> str | None:
-    """Return why the IP address in ``address`` cannot be bound. Return None if it can, or for a host name."""
-    _, kind, host, *_ = address.split("/")
-    if kind not in _FAMILIES:
-        return None
-    try:
-        with socket.socket(_FAMILIES[kind]) as probe:
-            probe.bind((host, 0))
-    except OSError as error:
-        return error.strerror if error.errno in _NOT_LOCAL else None
-    return None
 
 
 def _faults_of_server(config: APIConfig) -> Iterator[NodeError]:

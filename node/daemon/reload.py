@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterable, Callable, Sequence
+from collections.abc import AsyncIterable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 import trio
@@ -11,9 +11,9 @@ from starlette.types import ASGIApp
 from node.config import NodeConfig
 from node.config.schema import EFFECTS, Effect
 from node.config.settings import APIConfig
-from node.errors import ConfigError
+from node.errors import ConfigError, NodeError
 from node.http.server.server import APIServer
-from node.monitoring.events import Events
+from node.monitoring.events import Events, Level
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,31 +45,38 @@ class Reloader:
         self._events = events
         self._apis = apis
         self._set_log_level = set_log_level
+        self._one_at_a_time = trio.Lock()
 
     async def run(self, requests: AsyncIterable[None]) -> None:
         """Reload the configuration after each request, until cancelled."""
         async for _ in requests:
             await self.reload()
 
-    async def reload(self) -> None:
-        """Take over the changed settings, and report which ones need a restart."""
-        try:
-            config = await trio.to_thread.run_sync(self._read)
-            self._check_same_apis(config)
-            prepared = [
-                (api.server.prepare(api.config_in(config)), api.build(config))
-                for api in self._apis
-                if self._is_changed(api, config)
-            ]
-        except ConfigError as error:
-            self._events.add("error", "config", f"nothing was reloaded: {error}")
-            return
+    async def reload(self) -> tuple[bool, list[str]]:
+        """Take over the changed settings. Return whether that worked, and the lines that it has logged."""
+        async with self._one_at_a_time:
+            try:
+                is_done, report = True, self._apply(await trio.to_thread.run_sync(self._read))
+            except (NodeError, OSError) as error:
+                is_done, report = False, [("error", f"nothing was reloaded: {error}")]
+        for level, text in report:
+            self._events.add(level, "config", text)
+        return is_done, [text for _, text in report]
+
+    def _apply(self, config: NodeConfig) -> list[tuple[Level, str]]:
+        self._check_same_apis(config)
+        prepared = [
+            (api.server.prepare(api.config_in(config)), api.build(config))
+            for api in self._apis
+            if self._is_changed(api, config)
+        ]
         for use, application in prepared:
             use(application)
         if config.log_level != self._current.log_level:
             self._set_log_level(config.log_level)
-        self._report(config)
+        report = list(self._report(config))
         self._current = config
+        return report
 
     def _check_same_apis(self, config: NodeConfig) -> None:
         """Refuse to switch an API on or off. A removed section would leave it without its password."""
@@ -86,23 +93,17 @@ class Reloader:
         latest = api.config_in(config)
         return latest.ssl_cert_file is not None or latest != api.config_in(self._current)
 
-    def _report(self, config: NodeConfig) -> None:
+    def _report(self, config: NodeConfig) -> Iterator[tuple[Level, str]]:
         changed = _having(Effect.RELOADED, self._current.changed(config))
-        self._events.add(
-            "info", "config", f"reloaded; changed settings: {', '.join(changed) or 'none'}"
-        )
+        yield "info", f"reloaded; changed settings: {', '.join(changed) or 'none'}"
         for api in self._apis:
             latest = api.config_in(config)
             if latest.is_enabled and api.config_in(self._current).users and not latest.users:
-                self._events.add(
-                    "warning", "config", f"{latest.section} needs no password any more"
-                )
+                yield "warning", f"{latest.section} needs no password any more"
         if warning := config.password_warning():
-            self._events.add("warning", "config", warning)
+            yield "warning", warning
         if waiting := _having(Effect.RESTART, self._at_start.changed(config)):
-            self._events.add(
-                "warning", "config", f"restart the daemon to change {', '.join(waiting)}"
-            )
+            yield "warning", f"restart the daemon to change {', '.join(waiting)}"
 
 
 def _having(effect: Effect, names: Sequence[str]) -> list[str]:

@@ -15,11 +15,17 @@ from starlette.types import ASGIApp
 from node.config import Folder, NodeConfig, load_config
 from node.daemon.bootstrap import bootstrap_variables, why_not_joined
 from node.daemon.interpreter import sort_in, tune_interpreter
+from node.daemon.late_addresses import (
+    listen_when_present,
+    wait_for_addresses,
+    without_missing_addresses,
+)
 from node.daemon.open_files import ConnectionLimits, allow_connections
-from node.daemon.preflight import check_start
+from node.daemon.preflight import check_files
 from node.daemon.reload import ReloadableAPI, Reloader
+from node.daemon.reload_socket import serve_reloads
 from node.daemon.signals import Signals, receive_signals
-from node.daemon.systemd import ask_systemd_for_time, notifying_systemd
+from node.daemon.systemd import ask_systemd_for_time, is_under_systemd, notifying_systemd
 from node.embedding.running_peer import RunningPeer, run_peer
 from node.embedding.stored_peer import StoredPeer
 from node.errors import ConfigError, ExitCode, FolderError, NodeError
@@ -92,29 +98,46 @@ def run_daemon(daemon: Daemon) -> None:
     """
     extract_old_identity(daemon.folder)
     daemon.folder.check_initialised()
-    config, _ = check_start(daemon.folder, daemon.environ, daemon.read_config)
+    config, _ = check_files(daemon.folder, daemon.environ, daemon.read_config)
     daemon.log.set_levels(daemon.log_levels, config.log_level)
     peer = StoredPeer.read(config, daemon.environ)
     connections = allow_connections(has_proxy=config.proxy.is_enabled)
     sort_in(daemon.folder.path, daemon.environ)
+    has_started = trio.Event()
     try:
         with single_error():
-            trio.run(_run, daemon, peer, connections, strict_exception_groups=True)
+            trio.run(_run, daemon, peer, connections, has_started, strict_exception_groups=True)
     except ListenFailed as error:
-        raise NodeError(
-            f"{error}. Stop the program that uses the port, or choose another address with --listen "
-            "or cluster.listen_multiaddress in service.json.",
-            ExitCode.USAGE,
-        ) from error
+        raise _listen_error(error, config) from error
     except DurabilityLost as error:
         raise NodeError(f"the disk failed: {error}", ExitCode.DURABILITY_LOST) from error
-    except (DiskFull, TooManyOpenFiles, CorruptLog, CorruptSnapshot, DatabaseDamaged) as error:
+    except (CorruptLog, CorruptSnapshot) as error:
+        # After exit code 1 the unit would start the daemon again for ever, and never be shown as failed.
+        is_final = is_under_systemd(os.environ) and not has_started.is_set()
+        raise NodeError(str(error), ExitCode.USAGE if is_final else ExitCode.NOT_DONE) from error
+    except (DiskFull, TooManyOpenFiles, DatabaseDamaged) as error:
         raise NodeError(str(error)) from error
     except StorageError as error:
         raise FolderError(str(error)) from error
 
 
-async def _run(daemon: Daemon, peer: StoredPeer, connections: ConnectionLimits) -> None:
+def _listen_error(error: ListenFailed, config: NodeConfig) -> NodeError:
+    """Return the error with its remedy. An address may have gone again while the peer opened its log."""
+    _, missing = trio.run(without_missing_addresses, config)
+    if any(f"{each.multiaddr}:" in str(error) for each in missing):
+        return NodeError(f"{error}. Bring up the network interface, or choose another address.")
+    remedy = (
+        "Stop the program that uses the port, or choose" if "in use" in str(error) else "Choose"
+    )
+    return NodeError(
+        f"{error}. {remedy} another address with --listen or cluster.listen_multiaddress in service.json.",
+        ExitCode.USAGE,
+    )
+
+
+async def _run(
+    daemon: Daemon, peer: StoredPeer, connections: ConnectionLimits, has_started: trio.Event
+) -> None:
     """Run the peer until a signal stops it.
 
     Two errors restart the peer in this process, each at most once: its database of pins is damaged, or it
@@ -127,14 +150,18 @@ async def _run(daemon: Daemon, peer: StoredPeer, connections: ConnectionLimits) 
     async with receive_signals() as signals:
         while True:
             try:
-                await _run_once(daemon, peer, connections, signals)
+                await _run_once(daemon, peer, connections, signals, has_started)
             except* tuple(next_steps) as errors:
                 error = _first_of(errors)
                 logger.warning("%s. %s", error, next_steps.pop(type(error)))
             if signals.stop.is_set():
                 return
-            config, _ = check_start(daemon.folder, daemon.environ, daemon.read_config)
-            peer = StoredPeer.read(config, daemon.environ)
+            peer = _read_again(daemon)
+
+
+def _read_again(daemon: Daemon) -> StoredPeer:
+    config, _ = check_files(daemon.folder, daemon.environ, daemon.read_config)
+    return StoredPeer.read(config, daemon.environ)
 
 
 def _first_of(errors: Exception) -> Exception:
@@ -142,17 +169,26 @@ def _first_of(errors: Exception) -> Exception:
 
 
 async def _run_once(
-    daemon: Daemon, peer: StoredPeer, connections: ConnectionLimits, signals: Signals
+    daemon: Daemon,
+    peer: StoredPeer,
+    connections: ConnectionLimits,
+    signals: Signals,
+    has_started: trio.Event,
 ) -> None:
-    config = peer.config
-    with bind_servers(config, max_connections=connections.api) as servers:
-        async with trio.open_nursery() as outer:
-            waiting = await outer.start(_watch_start, signals, outer.cancel_scope)
+    async with trio.open_nursery() as outer:
+        waiting = await outer.start(_watch_start, signals, outer.cancel_scope)
+        if await wait_for_addresses(peer.config, os.environ):
+            peer = _read_again(daemon)  # The folder was not locked during the wait.
+        config, missing = await without_missing_addresses(peer.config)
+        with bind_servers(config, max_connections=connections.api) as servers:
             async with (
-                run_peer(peer, servers, max_connections=connections.swarm) as running,
+                run_peer(
+                    replace(peer, config=config), servers, max_connections=connections.swarm
+                ) as running,
                 trio.open_nursery() as nursery,
             ):
                 waiting.cancel()
+                has_started.set()
                 tune_interpreter()
                 report_start(
                     running.backend.consensus,
@@ -164,7 +200,15 @@ async def _run_once(
                     secret_location=_secret_location(config, daemon.environ),
                 )
                 _warn_of_bootstrap(daemon, running)
-                nursery.start_soon(_reloader(daemon, running).run, signals.reload)
+                listen = partial(
+                    running.addresses.listen,
+                    announced=config.cluster.announce_multiaddrs,
+                    hidden=config.cluster.no_announce_multiaddrs,
+                )
+                nursery.start_soon(listen_when_present, missing, listen)
+                reloader = _reloader(daemon, running)
+                nursery.start_soon(reloader.run, signals.reload)
+                await nursery.start(serve_reloads, daemon.folder.path, reloader.reload)
                 async with notifying_systemd(os.environ):
                     await signals.stop.wait()
                 running.events.add("info", "daemon", "stopping: waiting for running requests")

@@ -10,6 +10,7 @@ from typing import Final
 
 from node.escaping import escape_controls
 from node.monitoring.events import EVENT_TIME
+from node.monitoring.journal import with_priority
 from node.monitoring.log_levels import LogLevels
 from node.monitoring.log_writer import LineWriter
 
@@ -29,9 +30,18 @@ class LogOutput:
     failed dials as errors; this program reports them itself.
     """
 
-    def __init__(self, stream: RawIOBase | BytesIO, *, is_json: bool) -> None:
+    def __init__(
+        self, stream: RawIOBase | BytesIO, *, is_json: bool, is_journal: bool = False
+    ) -> None:
+        """With ``is_journal``, each line begins with its priority, and a line of text has no time."""
+        self._is_json = is_json
+        formatter = (
+            _JSONFormatter()
+            if is_json
+            else _TextFormatter(is_coloured=stream.isatty(), has_time=not is_journal)
+        )
         self._writer = LineWriter(stream)
-        self._writer.setFormatter(_JSONFormatter() if is_json else _TextFormatter(stream.isatty()))
+        self._writer.setFormatter(_JournalFormatter(formatter) if is_journal else formatter)
         root = logging.getLogger()
         root.addHandler(self._writer)
         root.setLevel(logging.WARNING)
@@ -65,15 +75,26 @@ class LogOutput:
 
     def failed(self, reason: str) -> None:
         """Log why the daemon ends."""
-        logging.getLogger("node.daemon").error("%s", reason)
+        for line in [reason] if self._is_json else reason.splitlines():
+            logging.getLogger("node.daemon").error("%s", line)
+
+
+class _JournalFormatter(logging.Formatter):
+    def __init__(self, inner: logging.Formatter) -> None:
+        super().__init__()
+        self._inner = inner
+
+    def format(self, record: logging.LogRecord) -> str:
+        return with_priority(record.levelname.lower(), self._inner.format(record))
 
 
 class _TextFormatter(logging.Formatter):
     """``2026-12-18T19:00:00.000Z  warning  disk     text``."""
 
-    def __init__(self, is_coloured: bool) -> None:  # noqa: FBT001 - the only argument
+    def __init__(self, *, is_coloured: bool, has_time: bool) -> None:
         super().__init__()
         self._is_coloured = is_coloured
+        self._has_time = has_time
 
     def format(self, record: logging.LogRecord) -> str:
         # Another peer chose parts of some messages. They must not control the terminal.
@@ -82,8 +103,9 @@ class _TextFormatter(logging.Formatter):
             return f"{self._coloured(fact.ljust(9), _FACT_COLOUR)}  {text}"
         level = record.levelname.lower()
         shown = self._coloured(level.ljust(7), _COLOURS.get(level, ""))
-        time = self._coloured(_time(record), _TIME_COLOUR)
-        line = f"{time}  {shown}  {_component(record):9}  {text}"
+        line = f"{shown}  {_component(record):9}  {text}"
+        if self._has_time:
+            line = f"{self._coloured(_time(record), _TIME_COLOUR)}  {line}"
         if record.exc_info:
             traceback = self.formatException(record.exc_info).splitlines()
             line = "\n".join([line, *map(escape_controls, traceback)])

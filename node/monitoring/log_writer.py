@@ -51,7 +51,9 @@ class LineWriter(logging.Handler):
         while (line := self._lines.get()) is not None:
             lost, self._lost = self._lost, 0
             if lost:
-                line += f"\n{lost} later lines were lost, because nothing read the log"
+                text = f"{lost} later lines were lost, because nothing read the log"
+                notice = logging.LogRecord(__name__, logging.WARNING, "", 0, text, None, None)
+                line += f"\n{self.format(notice)}"
             data = f"{line}\n".encode(errors="backslashreplace")
             with suppress(OSError):  # The terminal was closed, or the disk is full.
                 while data:

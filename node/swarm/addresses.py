@@ -13,7 +13,7 @@ import socket
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 import trio
 from multiaddr import Multiaddr
@@ -174,6 +174,20 @@ class SwarmAddresses:
     def own_lines(self) -> tuple[str, ...]:
         """Return the full multiaddrs of this peer, best first."""
         return tuple(f"{address}/p2p/{self._own_id}" for address in self.own)
+
+    async def listen(
+        self, multiaddrs: Sequence[str], *, announced: Sequence[str], hidden: Sequence[str]
+    ) -> None:
+        """Make the swarm listen on ``multiaddrs``, too, and update ``own`` (:func:`own_addresses`).
+
+        Raises:
+            ListenFailed: one address failed, and nothing was changed.
+
+        """
+        swarm = cast("PeerSwarm", self._swarm)  # The owner of a plain host makes it listen.
+        await swarm.listen([Multiaddr(address) for address in multiaddrs])
+        self.own = own_addresses(announced, map(str, swarm.listen_addrs), hidden)
+        swarm.advertise(map(Multiaddr, self.own))
 
     async def reach(self, peer: PeerID, multiaddr: bytes | None, *, timeout_s: float) -> None:
         """Connect to ``peer`` at ``multiaddr``, or at a known address; store nothing.

@@ -6,6 +6,7 @@ import io
 import json
 import logging
 import os
+import socket
 import threading
 from collections.abc import Iterator
 
@@ -13,6 +14,7 @@ import pytest
 
 from node import limits
 from node.monitoring.events import Events
+from node.monitoring.journal import is_journal
 from node.monitoring.log_output import LogOutput
 
 LOGGERS = ("", "libp2p", "keys", "node", "pinstate", "raft_over_libp2p")
@@ -42,6 +44,50 @@ def test_a_line_of_text_has_time_level_component_and_text() -> None:
     time, rest = stream.getvalue().decode().split("  ", 1)
     assert len("2026-12-18T19:00:00.000Z") == len(time)
     assert "warning  disk       the disk is full\n" == rest
+
+
+def test_each_line_for_the_journal_has_its_priority_and_no_time() -> None:
+    log = LogOutput(stream := io.BytesIO(), is_json=False, is_journal=True)
+    log.set_level("debug")
+
+    log.report("API", "http://127.0.0.1:9094")
+    logging.getLogger("node.disk").debug("synced")
+    Events().add("warning", "member", "ann\n<0>is lost")
+    logging.getLogger("node.http").critical("a bug", exc_info=ValueError("one\ntwo"))
+    log.failed("first cause\nsecond cause")
+    log.close()
+
+    assert stream.getvalue().decode().splitlines() == [
+        "<6>API        http://127.0.0.1:9094",
+        "<7>debug    disk       synced",
+        "<4>warning  member     ann\\n<0>is lost",
+        "<2>critical  http       a bug",
+        "<2>ValueError: one",
+        "<2>two",
+        "<3>error    daemon     first cause",
+        "<3>error    daemon     second cause",
+    ]
+
+
+def test_json_for_the_journal_has_a_priority_and_keeps_its_fields() -> None:
+    log = LogOutput(stream := io.BytesIO(), is_json=True, is_journal=True)
+
+    log.failed("first cause\nsecond cause")
+    log.close()
+
+    assert b"<3>" == stream.getvalue()[:3]
+    assert {"time", "level", "component", "text"} == set(json.loads(stream.getvalue()[3:]))
+
+
+def test_inherited_variable_does_not_make_another_stream_the_journal() -> None:
+    journal, other = socket.socketpair()
+    with journal, other:
+        status = os.fstat(journal.fileno())
+        environ = {"JOURNAL_STREAM": f"{status.st_dev}:{status.st_ino}"}
+
+        assert is_journal(journal.fileno(), environ)
+        assert not is_journal(other.fileno(), environ)
+        assert not is_journal(journal.fileno(), {})
 
 
 def test_a_line_of_json_has_the_names_of_an_event_in_the_overview() -> None:

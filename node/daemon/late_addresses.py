@@ -1,0 +1,146 @@
+"""Waits for the addresses that a machine gets after its daemon has started, as from DHCP or a VPN.
+
+1. The start waits for each address of an HTTP server, and for one address of the swarm. It waits for at
+   most ``WAIT_S``, and then fails with exit code 1, after which a supervisor tries again.
+2. The other addresses of the swarm do not delay the start, as in Go. The peer listens on each one as
+   soon as the machine has it.
+3. A probe binds a free port. So a port in use, or any other fault, never causes a wait.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import socket
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+import trio
+
+from node.config import NodeConfig
+from node.config.endpoint import TCPEndpoint, parse_endpoint
+from node.daemon.systemd import report_status
+from node.errors import NodeError
+from node.http.services import SERVICES
+from raft_over_libp2p.host.endpoint import endpoint_of
+from raft_over_libp2p.host.errors import ListenFailed
+
+logger = logging.getLogger(__name__)
+
+WAIT_S: Final = 60.0
+_START_PAUSE_S: Final = 0.5
+_RUNNING_PAUSE_S: Final = 5.0
+_SWARM_SETTING: Final = "cluster.listen_multiaddress"
+
+
+@dataclass(frozen=True, slots=True)
+class MissingAddress:
+    """An address in the settings that this machine does not have now."""
+
+    multiaddr: str
+    setting: str
+    reason: str
+
+    def __str__(self) -> str:
+        return f"{self.multiaddr} in {self.setting} ({self.reason})"
+
+
+async def wait_for_addresses(config: NodeConfig, environ: Mapping[str, str]) -> bool:
+    """Wait until the machine has the addresses that the start needs. Return whether one was missing.
+
+    Raises:
+        NodeError: an address is still missing after ``WAIT_S``.
+
+    """
+    if not (missing := await _needed_for_start(config)):
+        return False
+    waiting = f"waiting up to {WAIT_S:g} s to listen on {_listed(missing)}"
+    logger.warning("%s", waiting)
+    report_status(environ, waiting)
+    with trio.move_on_after(WAIT_S):
+        while missing:
+            await trio.sleep(_START_PAUSE_S)
+            missing = await _needed_for_start(config)
+    if missing:
+        raise NodeError(
+            f"cannot listen on {_listed(missing)} after {WAIT_S:g} s. Bring up the network interface, "
+            "or choose another address."
+        )
+    report_status(environ, "")
+    return True
+
+
+async def without_missing_addresses(config: NodeConfig) -> tuple[NodeConfig, list[MissingAddress]]:
+    """Return the missing addresses of the swarm, and ``config`` without them if it has another one."""
+    given = config.cluster.listen_multiaddrs
+    missing = await _missing_of_swarm(given)
+    names = {each.multiaddr for each in missing}
+    usable = tuple(address for address in given if address not in names)
+    cluster = replace(config.cluster, listen_multiaddrs=usable or given)
+    return replace(config, cluster=cluster), missing
+
+
+async def listen_when_present(
+    missing: Sequence[MissingAddress], listen: Callable[[Sequence[str]], Awaitable[None]]
+) -> None:
+    """Call ``listen`` with each of the swarm's ``missing`` addresses once the machine has it."""
+    waiting = [each.multiaddr for each in missing]
+    if waiting:
+        logger.warning("not listening yet on %s; this peer keeps trying", _listed(missing))
+    while waiting:
+        await trio.sleep(_RUNNING_PAUSE_S)
+        tried, waiting = waiting, [each.multiaddr for each in await _missing_of_swarm(waiting)]
+        for address in (each for each in tried if each not in waiting):
+            try:
+                await listen([address])
+            except ListenFailed as error:
+                logger.warning("%s. Restart the daemon to try again", error)
+            else:
+                logger.info("listening on %s now", address)
+
+
+async def _needed_for_start(config: NodeConfig) -> list[MissingAddress]:
+    of_swarm = await _missing_of_swarm(config.cluster.listen_multiaddrs)
+    missing = of_swarm if len(of_swarm) == len(config.cluster.listen_multiaddrs) else []
+    for api in (service.config_in(config) for service in SERVICES):
+        for address in api.listen_multiaddrs:
+            endpoint = parse_endpoint(address)
+            if isinstance(endpoint, TCPEndpoint):
+                family = socket.AF_INET6 if endpoint.is_ipv6 else socket.AF_INET
+                if reason := await _why_missing(endpoint.host, family):
+                    setting = f"{api.section}.{api.listen_key}"
+                    missing.append(MissingAddress(address, setting, reason))
+    return missing
+
+
+async def _missing_of_swarm(multiaddrs: Sequence[str]) -> list[MissingAddress]:
+    return [
+        MissingAddress(address, _SWARM_SETTING, reason)
+        for address in multiaddrs
+        if (endpoint := endpoint_of(address))
+        and (reason := await _why_missing(endpoint.host, socket.AF_UNSPEC))
+    ]
+
+
+async def _why_missing(host: str, family: socket.AddressFamily) -> str:
+    """Return why this machine has no address ``host``, or "" if it has one."""
+    try:
+        found = await trio.socket.getaddrinfo(host, 0, family, socket.SOCK_STREAM)
+    except (OSError, UnicodeError):
+        return "the name cannot be resolved"
+    reason = ""
+    for kind, _, _, _, address in found:
+        try:
+            with socket.socket(kind) as probe:
+                probe.bind(address)
+        except OSError as error:
+            if error.errno in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}:
+                reason = reason or f"this machine has no address {address[0]!s}"
+                continue
+        return ""
+    return reason
+
+
+def _listed(missing: Sequence[MissingAddress]) -> str:
+    return ", ".join(map(str, missing))

@@ -1,0 +1,109 @@
+"""Addresses that the machine gets after the daemon's start. The tests only bind, and send nothing."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from node.config import Folder, NodeConfig, ServiceJSON, load_config
+from node.daemon import late_addresses
+from node.daemon.late_addresses import (
+    WAIT_S,
+    listen_when_present,
+    wait_for_addresses,
+    without_missing_addresses,
+)
+from node.errors import ExitCode, NodeError
+from raft_over_libp2p.host.errors import ListenFailed
+
+LATE = "/ip4/192.0.2.1/tcp/9000"
+PRESENT = "/ip4/127.0.0.1/tcp/0"
+SETTINGS = {
+    "cluster.listen_multiaddress": "CLUSTER_LISTENMULTIADDRESS",
+    "api.restapi.http_listen_multiaddress": "CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS",
+    "api.pinsvcapi.http_listen_multiaddress": "CLUSTER_PINSVCAPI_HTTPLISTENMULTIADDRESS",
+    "api.ipfsproxy.listen_multiaddress": "CLUSTER_IPFSPROXY_LISTENMULTIADDRESS",
+    "observations.metrics.prometheus_endpoint": "CLUSTER_METRICS_PROMETHEUSENDPOINT",
+}
+
+
+def _config(folder: Path, **environ: str) -> NodeConfig:
+    service = ServiceJSON.default(folder / "service.json")
+    service.set(("api", "ipfsproxy"), "listen_multiaddress", PRESENT)
+    service.write()
+    return load_config(Folder(folder), {"CLUSTER_METRICS_ENABLESTATS": "true", **environ})
+
+
+def _appear_after(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
+    probe, due = late_addresses._why_missing, trio.current_time() + seconds
+
+    async def why_missing(host: str, family: socket.AddressFamily) -> str:
+        return await probe(host, family) if trio.current_time() < due else ""
+
+    monkeypatch.setattr(late_addresses, "_why_missing", why_missing)
+
+
+@pytest.mark.parametrize("setting", SETTINGS)
+async def test_start_waits_for_an_address_and_names_its_setting_once(
+    tmp_path: Path,
+    setting: str,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    autojump_clock: MockClock,
+) -> None:
+    config = _config(tmp_path, **{SETTINGS[setting]: LATE})
+    _appear_after(monkeypatch, 3)
+
+    assert await wait_for_addresses(config, {})
+
+    assert 3 <= trio.current_time() < 4
+    assert caplog.messages == [
+        f"waiting up to 60 s to listen on {LATE} in {setting} (this machine has no address 192.0.2.1)"
+    ]
+
+
+async def test_wait_for_an_address_ends_with_the_exit_code_that_allows_a_restart(
+    tmp_path: Path, autojump_clock: MockClock
+) -> None:
+    with pytest.raises(NodeError, match=r"has no address 192\.0\.2\.1\) after 60 s") as raised:
+        await wait_for_addresses(_config(tmp_path, CLUSTER_LISTENMULTIADDRESS=LATE), {})
+
+    assert (ExitCode.NOT_DONE, WAIT_S) == (raised.value.exit_code, trio.current_time())
+
+
+async def test_port_in_use_causes_no_wait(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        taken = f"/ip4/127.0.0.1/tcp/{other.getsockname()[1]}"
+
+        assert not await wait_for_addresses(_config(tmp_path, CLUSTER_LISTENMULTIADDRESS=taken), {})
+
+
+@pytest.mark.parametrize("is_taken", [False, True])
+async def test_second_address_of_the_swarm_delays_nothing_and_is_used_when_it_appears(
+    tmp_path: Path,
+    is_taken: bool,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    autojump_clock: MockClock,
+) -> None:
+    config = _config(tmp_path, CLUSTER_LISTENMULTIADDRESS=f"{LATE},{PRESENT}")
+    _appear_after(monkeypatch, 2 * WAIT_S)
+    calls = []
+
+    async def listen(multiaddrs: Sequence[str]) -> None:
+        calls.append((trio.current_time(), *multiaddrs))
+        if is_taken:
+            raise ListenFailed("the port is in use")
+
+    assert not await wait_for_addresses(config, {})
+    usable, missing = await without_missing_addresses(config)
+    await listen_when_present(missing, listen)
+
+    assert (PRESENT,) == usable.cluster.listen_multiaddrs
+    assert [(2 * WAIT_S, LATE)] == calls
+    assert is_taken == ("the port is in use" in caplog.text)
