@@ -18,6 +18,7 @@ from node.cli.options import Options, global_options
 _COMMANDS: Final = {
     "init": ("node.cli.init", "Create a folder for a new peer."),
     "daemon": ("node.cli.daemon", "Run the peer of a folder."),
+    "reload": ("node.cli.reload", "Make a running daemon reload its settings."),
     "id": ("node.cli.peers", "Show a peer's ID, name and addresses."),
     "status": ("node.cli.status", "Show the leader, the members and how far they lag."),
     "peers": ("node.cli.peers", "List, add, drain and remove members of the cluster."),

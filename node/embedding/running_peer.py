@@ -10,7 +10,6 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 
 import trio
-from multiaddr import Multiaddr
 
 from node.api.allocator import Allocator
 from node.api.store import AsyncContentStore, ContentStore
@@ -28,7 +27,7 @@ from node.monitoring.events import Events
 from node.peers.absence_note import AbsenceNote
 from node.peers.configured_peers import keep_dialling
 from node.peers.returning import HistoryUnproven, replace_log
-from node.swarm.addresses import SwarmAddresses, own_addresses
+from node.swarm.addresses import SwarmAddresses
 from node.tracker.record import has_entries
 from raft_over_libp2p.host import PeerSwarm, open_swarm
 from raft_over_libp2p.host.limits import MAX_CONNECTIONS
@@ -145,13 +144,11 @@ async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> Asyn
     if config.api.is_enabled:
         member.serve_http(running.servers[REST_API])
     # Listen only now that every protocol is served: Go peers ask for the protocols once.
-    await swarm.listen([Multiaddr(address) for address in config.cluster.listen_multiaddrs])
-    running.addresses.own = own_addresses(
-        config.cluster.announce_multiaddrs,
-        map(str, swarm.listen_addrs),
-        config.cluster.no_announce_multiaddrs,
+    await running.addresses.listen(
+        config.cluster.listen_multiaddrs,
+        announced=config.cluster.announce_multiaddrs,
+        hidden=config.cluster.no_announce_multiaddrs,
     )
-    swarm.advertise(map(Multiaddr, running.addresses.own))
     async with trio.open_nursery() as background:
         async with trio.open_nursery() as serving:
             api_stop = trio.Event()
