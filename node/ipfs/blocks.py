@@ -248,6 +248,10 @@ class BlockCommands(Commands):
             lambda a: RepoStat(size_bytes=int(a["RepoSize"]), max_bytes=int(a["StorageMax"])),
         )
 
+    async def repo_details(self) -> tuple[int, str]:
+        """Return the number of blocks and the version of the repository. The daemon lists all blocks."""
+        return await self._ask("repo/stat", {}, lambda a: (int(a["NumObjects"]), str(a["Version"])))
+
     async def collect_garbage(self) -> AsyncIterator[RemovedBlock]:
         """Remove the blocks that no pin covers, and yield each of them."""
         async with self._http.post(

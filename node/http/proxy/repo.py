@@ -13,6 +13,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.content.garbage import UNLISTED, Refusal
 from node.content.pin_survey import CALL_FAILED
+from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.concurrent import call_each
 from node.http.errors import APIError
@@ -32,8 +33,12 @@ class RepoCommands:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
 
-    async def stat(self, _command: Command, _request: Request) -> ASGIApp:
-        """Sum the repository sizes of the members that respond. A daemon that members share counts once."""
+    async def stat(self, command: Command, _request: Request) -> ASGIApp:
+        """Sum the repository sizes of the members that respond. A daemon that members share counts once.
+
+        Members exchange only sizes. So the number of blocks and the version are those of this peer's daemon.
+        """
+        is_size_only = command.flag("size-only", "s")
         members = self._backend.consensus.peers()
         stats = await call_each(self._stat_of, members)
         daemons = {
@@ -42,12 +47,18 @@ class RepoCommands:
         if not daemons:
             raise APIError(502, "the IPFS daemon of no member answers")
         answered = len(stats) - stats.count(None)
+        blocks, version = 0, ""  # as in Kubo's answer to size-only
+        if not is_size_only:
+            with trio.move_on_after(limits.IPFS_ANSWER_S), suppress(IPFSError):
+                blocks, version = await self._backend.ipfs.repo_details()
         return json_response(
             {
                 "RepoSize": sum(stat.size_bytes for stat in daemons.values()),
                 "StorageMax": sum(stat.max_bytes for stat in daemons.values()),
+                "NumObjects": blocks,
                 # Kubo's command line shows this field, so its user sees that a sum is partial.
                 "RepoPath": f"the cluster: {answered} of {len(members)} members answered",
+                "Version": version,
             }
         )
 
@@ -89,7 +100,7 @@ class RepoCommands:
                 if not (is_silent or block.error)
             ]
             if lists_errors:
-                lines += ({"Error": error} for error in errors)
+                lines += ({"Key": None, "Error": error} for error in errors)
             for batch in in_batches(lines):
                 yield batch
         if failed:

@@ -294,13 +294,18 @@ async def test_stat_says_how_many_members_are_in_its_sum(
     async def repo_stat() -> RepoStat:
         return RepoStat(size_bytes=7, max_bytes=100)
 
-    rig.parts["ipfs"] = SimpleNamespace(repo_stat=repo_stat)
+    async def repo_details() -> tuple[int, str]:
+        return 3, "fs-repo@18"
+
+    rig.parts["ipfs"] = SimpleNamespace(repo_stat=repo_stat, repo_details=repo_details)
     rig.member.holders[THIRD].is_hanging = True
 
     [stat] = lines_of(await rig.ask("repo/stat"))
 
     assert (7, 101) == (stat["RepoSize"], stat["StorageMax"])
     assert "2 of 3 members" in stat["RepoPath"]
+    assert (3, "fs-repo@18") == (stat["NumObjects"], stat["Version"])
+    assert [stat | {"NumObjects": 0, "Version": ""}] == lines_of(await rig.ask("repo/stat?s"))
 
 
 @pytest.mark.parametrize("error", ["", "cannot connect"])
@@ -321,6 +326,8 @@ async def test_gc_lists_the_blocks_and_fails_if_a_member_failed(rig: Rig, error:
     assert [True] * bool(error) == [
         line["Message"].endswith(f"1 of 2 members: other: {error}") for line in others
     ]
+    listed = lines_of(await rig.ask("repo/gc?stream-errors=true"))[1:2]
+    assert [{"Key": None, "Error": f"other: {error}"}] * bool(error) == listed
 
 
 async def test_refused_gc_is_not_done_unless_it_is_forced(rig: Rig) -> None:
