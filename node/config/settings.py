@@ -81,6 +81,8 @@ class IPFSConfig:
     repogc_timeout_s: float
     unpin_disable: bool = False
     """Whether this peer never removes a pin from the daemon."""
+    auth_secret: str = field(default="", repr=False)
+    """This peer's ``AuthSecret`` in the daemon's ``API.Authorizations``."""
 
     @property
     def summary(self) -> str:

@@ -8,6 +8,7 @@ from typing import Final
 
 from keys.errors import InvalidPeerID
 from keys.peer_id import PeerID
+from node.config.auth_secret import authorization_of
 from node.config.durations import parse_duration
 from node.config.endpoint import parse_endpoint
 from node.config.schema import JSONValue, Kind, Setting
@@ -15,7 +16,9 @@ from node.config.users import User, users_from_text, users_of
 from pinstate.multiaddr_check import parse_multiaddr
 
 _HEX_SECRET: Final = re.compile(r"[0-9a-fA-F]{64}")
-_SECRETS: Final = frozenset({Kind.SECRET, Kind.PRIVATE_KEY, Kind.CREDENTIALS, Kind.USERS})
+_SECRETS: Final = frozenset(
+    {Kind.SECRET, Kind.AUTH_SECRET, Kind.PRIVATE_KEY, Kind.CREDENTIALS, Kind.USERS}
+)
 _HEADER_NAME: Final = re.compile(r"[0-9A-Za-z!#$%&'*+.^_`|~-]+")
 _HEADER_VALUE: Final = re.compile(r"[\t\x20-\x7e\x80-\xff]*")
 _ZERO_DURATION: Final = re.compile(r"[-+]?(0|([0.]+[nuµμm]?[smh])+)")
@@ -94,6 +97,7 @@ def _pairs_from_text(text: str) -> JSONValue:
 _FROM_ENVIRONMENT: Final[dict[Kind, Callable[[str], JSONValue]]] = {
     Kind.TEXT: str,
     Kind.SECRET: str,
+    Kind.AUTH_SECRET: str,
     Kind.PRIVATE_KEY: str,
     Kind.DURATION: str,
     Kind.NUMBER: _number_from_text,
@@ -243,6 +247,17 @@ def _secret(setting: Setting, value: JSONValue) -> str:
     return value.lower()
 
 
+def _auth_secret(setting: Setting, value: JSONValue) -> str:
+    secret = str(_check_type(setting, value)).rstrip(
+        "\r\n"
+    )  # A secret from a file ends in a line end.
+    try:
+        authorization_of(secret)
+    except ValueError:
+        raise _not_allowed(setting, value) from None
+    return secret
+
+
 def _credentials(setting: Setting, value: JSONValue) -> dict[str, str] | None:
     if value is None:
         return None
@@ -279,6 +294,7 @@ def _headers(setting: Setting, value: JSONValue) -> dict[str, tuple[str, ...]]:
 _CHECKS: Final[dict[Kind, Callable[[Setting, JSONValue], object]]] = {
     Kind.TEXT: _check_type,
     Kind.SECRET: _secret,
+    Kind.AUTH_SECRET: _auth_secret,
     Kind.PRIVATE_KEY: _check_type,
     Kind.TEXTS: _texts,
     Kind.MULTIADDRS: _multiaddrs,

@@ -12,6 +12,7 @@ from typing import Any, Final, NoReturn, TypeVar
 import trio
 
 from node import limits
+from node.config.auth_secret import authorization_of
 from node.config.endpoint import parse_endpoint
 from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
@@ -78,12 +79,14 @@ def short_question() -> Iterator[None]:
         ) from None
 
 
-def http_client(address: str) -> HTTPClient:
+def http_client(address: str, auth_secret: str = "") -> HTTPClient:
     """Return a client for the API at the multiaddr ``address``, which is empty if there is none."""
     if not address:
         return HTTPClient(_refuse, "")
     endpoint = parse_endpoint(address)
-    return HTTPClient(Dialer(endpoint, _SETTING).connect, endpoint.authority)
+    return HTTPClient(
+        Dialer(endpoint, _SETTING).connect, endpoint.authority, authorization_of(auth_secret)
+    )
 
 
 async def _refuse() -> NoReturn:

@@ -87,7 +87,7 @@ class IPFSDaemon(IntegrityCommands):
     @asynccontextmanager
     async def open(cls, config: IPFSConfig) -> AsyncIterator[IPFSDaemon]:
         """Use the daemon at ``config.node_multiaddr`` until the block ends. It need not run yet."""
-        http = http_client(config.node_multiaddr)
+        http = http_client(config.node_multiaddr, config.auth_secret)
         try:
             yield cls(http, config)
         finally:

@@ -3,6 +3,8 @@
 httpx is not used, because it drops trailers. They contain all errors that occur after the first byte of
 a response. It also reads nothing while it sends, and the daemon stops reading a large upload until its
 output is read.
+
+A daemon that refuses access counts as unavailable. Its refusal says nothing about a pin or a block.
 """
 
 from __future__ import annotations
@@ -39,14 +41,26 @@ _LONG_READ_BYTES: Final = 1024 * 1024
 _GATHER_S: Final = 0.005
 """The pause between reads of pipelined responses. Reading several at once saves processor time."""
 _OK: Final = 200
+_REFUSED: Final = frozenset({401, 403})
+_SECRET_SETTING: Final = "ipfs_connector.ipfshttp.auth_secret"  # noqa: S105 - the name of a setting
 _JSON_OBJECTS: Final = msgspec.json.Decoder(dict[str, Any])
+
+
+class _AccessRefused(IPFSUnavailable):
+    """The daemon answered with a status of ``_REFUSED``, which is the text of this error."""
 
 
 class HTTPClient:
     """Sends commands to one IPFS daemon, and keeps connections for the next ones."""
 
-    def __init__(self, connect: Callable[[], Awaitable[DaemonStream]], host: str) -> None:
-        """``connect`` opens a connection to ``host``, or raises OSError or IPFSUnavailable."""
+    def __init__(
+        self, connect: Callable[[], Awaitable[DaemonStream]], host: str, authorization: str = ""
+    ) -> None:
+        """``connect`` opens a connection to ``host``, or raises OSError or IPFSUnavailable.
+
+        Each request gets the header ``authorization``, unless that is empty.
+        """
+        self._authorization = authorization
         self._connect = connect
         self._host = host
         self._idle: list[DaemonStream] = []
@@ -57,7 +71,7 @@ class HTTPClient:
     @property
     def apart(self) -> HTTPClient:
         """A second client of the same daemon, with connections of its own."""
-        self._apart = self._apart or HTTPClient(self._connect, self._host)
+        self._apart = self._apart or HTTPClient(self._connect, self._host, self._authorization)
         return self._apart
 
     def close(self) -> None:
@@ -82,14 +96,14 @@ class HTTPClient:
         ``timeout_s`` limits the time between two answers.
 
         Raises:
-            IPFSUnavailable: the daemon does not answer.
+            IPFSUnavailable: the daemon does not answer, or refuses access.
             IPFSError: the command failed. The iterator raises this, too.
 
         """
         headers = {"Content-Length": str(len(body))}
         if content_type:
             headers["Content-Type"] = content_type
-        async with self._exchange(timeout_s) as exchange:
+        async with self._exchange(command, timeout_s) as exchange:
             await exchange.send(self._head(command, query, headers) + body)
             yield exchange
 
@@ -111,7 +125,7 @@ class HTTPClient:
         Return the error of each command, which is empty after a success. Raises ``IPFSUnavailable``.
         """
         heads = (self._head(command, query, {"Content-Length": "0"}) for query in queries)
-        async with self._exchange(timeout_s, len(queries)) as exchange:
+        async with self._exchange(command, timeout_s, len(queries)) as exchange:
             await exchange.send(b"".join(heads))
             return await exchange.errors()
 
@@ -123,7 +137,7 @@ class HTTPClient:
         When more than ``max_bytes`` have arrived, the unfinished commands are cancelled and left out.
         """
         heads = (self._head(command, query, {"Content-Length": "0"}) for query in queries)
-        async with self._exchange(timeout_s, len(queries)) as exchange:
+        async with self._exchange(command, timeout_s, len(queries)) as exchange:
             await exchange.send(b"".join(heads))
             return await exchange.bodies(max_bytes)
 
@@ -141,7 +155,7 @@ class HTTPClient:
         Raises the errors of :meth:`post`, and those of ``body``.
         """
         headers = {"Content-Type": content_type, "Transfer-Encoding": "chunked"}
-        async with self._exchange(timeout_s) as exchange:
+        async with self._exchange(command, timeout_s) as exchange:
             await exchange.send(self._head(command, query, headers))
             async for piece in body:
                 if piece and not await exchange.send(b"%x\r\n%b\r\n" % (len(piece), piece)):
@@ -153,18 +167,30 @@ class HTTPClient:
                 yield answer
 
     @asynccontextmanager
-    async def _exchange(self, timeout_s: float, requests: int = 1) -> AsyncIterator[Exchange]:
+    async def _exchange(
+        self, command: str, timeout_s: float, requests: int = 1
+    ) -> AsyncIterator[Exchange]:
         if (stream := self._idle_connection()) is None:
             with _reported(), trio.fail_after(min(timeout_s, limits.IPFS_CONNECT_S)):
                 stream = await self._connect()
         exchange = Exchange(stream, timeout_s, requests)
         try:
             yield exchange
+        except _AccessRefused as error:
+            raise IPFSUnavailable(self._why_refused(command, str(error))) from None
         finally:
             if exchange.is_reusable and len(self._idle) < limits.MAX_IDLE_IPFS_CONNECTIONS:
                 self._idle.append(stream)
             else:
                 socket_of(stream).close()
+
+    def _why_refused(self, command: str, status: str) -> str:
+        advice = (
+            f"correct {_SECRET_SETTING}, or add the path to its AllowedPaths in Kubo's API.Authorizations"
+            if self._authorization
+            else f"set {_SECRET_SETTING} to an AuthSecret of Kubo's API.Authorizations"
+        )
+        return f"the IPFS daemon refuses /api/v0/{command} (HTTP {status}); {advice}"
 
     def _head(self, command: str, query: Query, headers: Mapping[str, str]) -> bytes:
         lines = [
@@ -172,6 +198,8 @@ class HTTPClient:
             f"Host: {self._host}",
             *(f"{name}: {value}" for name, value in headers.items()),
         ]
+        if self._authorization:
+            lines.append(f"Authorization: {self._authorization}")
         return ("\r\n".join(lines) + "\r\n\r\n").encode("ascii")
 
     def _idle_connection(self) -> DaemonStream | None:
@@ -201,6 +229,7 @@ class Exchange:
         """The successful body that :meth:`bodies` is reading. A growing buffer would copy it often."""
         self._keep_bytes = sys.maxsize
         self._status = 0
+        self._refusal_status = 0
         self._keeps_alive = True
         self._stream_error = ""
         self._is_complete = False
@@ -285,8 +314,7 @@ class Exchange:
                 await trio.sleep(_GATHER_S)
                 data = await self._next_data(_LONG_READ_BYTES)
                 max_bytes -= len(data)
-                with _reported():
-                    self._parser.feed_data(data)
+                self._feed(data)
             return bodies
         finally:
             # This object is freed late.
@@ -333,8 +361,13 @@ class Exchange:
     def _parse(self) -> None:
         if self._unparsed:
             data, self._unparsed = self._unparsed, bytearray()
-            with _reported():
-                self._parser.feed_data(data)
+            self._feed(data)
+
+    def _feed(self, data: bytes | bytearray) -> None:
+        with _reported():
+            self._parser.feed_data(data)
+        if self._refusal_status:
+            raise _AccessRefused(str(self._refusal_status))
 
     def _check(self) -> None:
         self._check_size()
@@ -353,6 +386,8 @@ class Exchange:
 
     def on_headers_complete(self) -> None:
         self._status = self._parser.get_status_code()
+        if self._status in _REFUSED:
+            self._refusal_status = self._status
         self._keeps_alive = self._parser.should_keep_alive()
 
     def on_body(self, body: bytes) -> None:

@@ -90,7 +90,7 @@ class StoreConnector(IPFSDaemon):
         cls, store: ContentStore | AsyncContentStore, config: IPFSConfig, own: PeerID
     ) -> AsyncIterator[StoreConnector]:
         """Use ``store`` for the member ``own`` until the block ends."""
-        http = http_client(config.node_multiaddr)
+        http = http_client(config.node_multiaddr, config.auth_secret)
         async with trio.open_nursery() as calls:
             connector = cls(http, config, store, own, calls)
             try:

@@ -26,6 +26,7 @@ _OTHER_VALUES: Final[dict[Kind, JSONValue]] = {
     Kind.TEXT: "/other",
     Kind.SECRET: "ab" * 32,
     Kind.PRIVATE_KEY: "AAAA",
+    Kind.AUTH_SECRET: "bearer:token",
     Kind.TEXTS: ["other"],
     Kind.MULTIADDRS: [_ADDRESS],
     Kind.OPTIONAL_MULTIADDR: "",

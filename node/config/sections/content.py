@@ -15,6 +15,12 @@ from node.config.sections.setting import (
     with_effect,
 )
 
+KUBO_COMMANDS: Final = (
+    "add", "block/get", "block/put", "block/rm", "block/stat", "dag/export", "dag/get", "dag/import",
+    "dag/put", "id", "pin/add", "pin/ls", "pin/rm", "pin/update", "refs", "repo/gc", "repo/stat",
+    "repo/verify", "resolve", "swarm/connect", "swarm/peers",
+)  # fmt: skip
+"""The commands that a peer sends to its IPFS daemon, except ``version``, which every secret allows."""
 IPFSHTTP: Final = Component(
     ("ipfs_connector", "ipfshttp"),
     "CLUSTER_IPFSHTTP",
@@ -26,6 +32,15 @@ IPFSHTTP: Final = Component(
             "/ip4/127.0.0.1/tcp/5001",
             "The HTTP API of the daemon: a TCP port, followed by `/https` for TLS, or a Unix socket such "
             'as `/unix/run/ipfs.sock`. With `""`, this peer holds no content.',
+        ),
+        Setting(
+            "auth_secret",
+            Kind.AUTH_SECRET,
+            "",
+            "For a daemon with `API.Authorizations`: the `AuthSecret` of this peer, such as `bearer:TOKEN` "
+            "or `basic:USER:PASSWORD`. Its `AllowedPaths` are `/api/v0`, or at least "
+            f"{', '.join(f'`/api/v0/{command}`' for command in KUBO_COMMANDS)}. Not in IPFS Cluster.",
+            is_optional=True,
         ),
         duration(
             "ipfs_request_timeout",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, TypeAlias
 
 from node.config.endpoint import Endpoint, TCPEndpoint, parse_endpoint
@@ -48,6 +48,16 @@ IPFSPROXY: Final = Component(
             is_unset_when_zero=True,
         ),
         flag("node_https", "Whether that daemon speaks HTTPS.", is_optional=True),
+        Setting(
+            "node_auth_secret",
+            Kind.AUTH_SECRET,
+            "",
+            "An `AuthSecret` of that daemon for the commands that are passed on. Every client of the proxy "
+            "gets its `AllowedPaths`, and can read all secrets if these include `/api/v0/config`. With "
+            '`""`, a client sends its own secret, which needs a proxy without a password. '
+            "Not in IPFS Cluster.",
+            is_optional=True,
+        ),
         *map(_own, ("basic_auth_credentials", "ssl_cert_file", "ssl_key_file")),
         _own("cors_allowed_origins"),
         *(_OF_REST_API[key] for key in ("read_timeout", "read_header_timeout", "write_timeout")),
@@ -93,12 +103,16 @@ class ProxyTarget:
     extract_headers_extra: tuple[str, ...]
     extract_headers_path: str
     extract_headers_ttl_s: float
+    lent_secret: str = field(default="", repr=False)
+    """The ``AuthSecret`` that the operator has set for the commands of the proxy's clients."""
+    peer_secret: str = field(default="", repr=False)
+    """The peer's own ``AuthSecret``. Empty if the peer uses another daemon."""
 
 
 def proxy_target(tables: _Tables) -> ProxyTarget:
     """Return the daemon that the settings name."""
-    table = tables[IPFSPROXY.path]
-    address = table["node_multiaddress"] or tables[IPFSHTTP.path]["node_multiaddress"]
+    table, connector = tables[IPFSPROXY.path], tables[IPFSHTTP.path]
+    address = table["node_multiaddress"] or connector["node_multiaddress"]
     if table["node_https"] and address and not address.startswith("/unix/"):
         address += "/https"
     return ProxyTarget(
@@ -107,6 +121,8 @@ def proxy_target(tables: _Tables) -> ProxyTarget:
         extract_headers_extra=table["extract_headers_extra"],
         extract_headers_path=table["extract_headers_path"],
         extract_headers_ttl_s=table["extract_headers_ttl"],
+        lent_secret=table["node_auth_secret"],
+        peer_secret=connector["auth_secret"] if address == connector["node_multiaddress"] else "",
     )
 
 

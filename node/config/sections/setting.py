@@ -15,6 +15,7 @@ class Kind(Enum):
     TEXT = "a string"
     SECRET = "64 hexadecimal digits (32 bytes), as a string"  # noqa: S105
     PRIVATE_KEY = "a private key in base64, as a string"
+    AUTH_SECRET = "bearer:TOKEN or basic:USER:PASSWORD, as the AuthSecret in Kubo's configuration"  # noqa: S105
     TEXTS = "a string or a list of strings"
     MULTIADDRS = "a multiaddr such as /ip4/127.0.0.1/tcp/9094, or a list of them"
     OPTIONAL_MULTIADDR = 'a multiaddr such as /ip4/127.0.0.1/tcp/5001, or "" for none'

@@ -60,7 +60,13 @@ def _upstream_of(target: ProxyTarget, *, has_password: bool) -> Upstream:
         return Upstream(refuse, "", has_password=has_password)
     endpoint = parse_endpoint(target.node_multiaddr)
     dialer = Dialer(endpoint, target.setting)
-    return Upstream(dialer.connect, endpoint.authority, has_password=has_password)
+    return Upstream(
+        dialer.connect,
+        endpoint.authority,
+        has_password=has_password,
+        lent_secret=target.lent_secret,
+        peer_secret=target.peer_secret,
+    )
 
 
 class _Proxy:

@@ -9,6 +9,8 @@ Invariants:
 3. An incomplete body stays incomplete: the proxy then closes the connection without the last chunk.
 4. A response may take any time, as that of ``ipfs log tail`` does. A client that disconnects closes the
    connection to the daemon, which cancels the command.
+5. A client gets no rights from the peer's own secret. That secret is sent only with ``version``, which
+   Kubo's command line asks before each command, and which Kubo allows for every secret.
 """
 
 from __future__ import annotations
@@ -24,6 +26,7 @@ from starlette.requests import Request
 from starlette.types import Message, Send
 
 from node import limits
+from node.config.auth_secret import authorization_of
 from node.errors import IPFSUnavailable
 from node.http.body import BodyStream
 from node.http.errors import APIError
@@ -56,15 +59,24 @@ class Upstream:
     """The IPFS daemon behind the proxy."""
 
     def __init__(
-        self, connect: Callable[[], Awaitable[trio.abc.Stream]], host: str, *, has_password: bool
+        self,
+        connect: Callable[[], Awaitable[trio.abc.Stream]],
+        host: str,
+        *,
+        has_password: bool,
+        lent_secret: str = "",
+        peer_secret: str = "",
     ) -> None:
         """``connect`` opens a connection to the IPFS daemon, or raises ``IPFSUnavailable``.
 
-        If the proxy has a password, the Authorization header is not sent on to the daemon.
+        If the proxy has a password, the Authorization header is not sent on to the daemon. A request
+        without that header gets ``lent_secret``.
         """
         self._connect = connect
         self._host = host.encode("ascii")
         self._withheld = _NOT_FOR_DAEMON | ({b"authorization"} if has_password else set())
+        self._lent = authorization_of(lent_secret).encode()
+        self._for_version = self._lent or authorization_of(peer_secret).encode()
 
     async def forward(self, request: Request, target: bytes, send: Send) -> None:
         """Send ``request`` to the path and query ``target``, and pass the response to ``send``.
@@ -110,6 +122,14 @@ class Upstream:
 
     def _head(self, method: str, target: bytes, headers: Headers) -> bytes:
         lines = [(b"host", self._host), (b"connection", b"close"), *headers]
+        is_version = target.partition(b"?")[0] == b"/api/v0/version"
+        authorization = self._for_version if is_version else self._lent
+        if (
+            authorization
+            and target.startswith(b"/api/v0/")
+            and b"authorization" not in dict(headers)
+        ):
+            lines.append((b"authorization", authorization))
         fields = b"".join(b"%b: %b\r\n" % line for line in lines)
         return b"%b %b HTTP/1.1\r\n%b\r\n" % (method.encode("ascii"), target, fields)
 

@@ -116,7 +116,13 @@ class Rig:
         backend = fake_backend(
             member.consensus, config.api, **{"pins": member.pins(), **parts, **self.parts}
         )
-        upstream = Upstream(self._connect, "kubo:5001", has_password=bool(config.proxy.basic_auth))
+        upstream = Upstream(
+            self._connect,
+            "kubo:5001",
+            has_password=bool(config.proxy.basic_auth),
+            lent_secret=config.proxy_target.lent_secret,
+            peer_secret=config.proxy_target.peer_secret,
+        )
         return build_proxy(backend, config.proxy, config.proxy_target, upstream)
 
     async def _connect(self) -> trio.abc.Stream:
@@ -148,7 +154,7 @@ def _config(section: str) -> NodeConfig:
         service = ServiceJSON.default(Path(folder) / "service.json")
         service.set(("api",), "ipfsproxy", json.loads(section))
         service.write()
-        return load_config(Folder(Path(folder)), {})
+        return load_config(Folder(Path(folder)), {"CLUSTER_IPFSHTTP_AUTHSECRET": "of-peer"})
 
 
 async def _send(stream: trio.abc.SendStream, data: bytes) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import posixpath
 import random
+import re
 from pathlib import Path
 from urllib.parse import parse_qs, unquote
 
@@ -77,6 +78,29 @@ async def test_daemon_gets_its_own_password_if_the_proxy_has_none(rig: Rig) -> N
     await rig.ask("id", headers="Authorization: Bearer kubo\r\n")
 
     assert b"\r\nauthorization: Bearer kubo\r\n" in rig.received[0]
+
+
+@pytest.mark.parametrize(
+    ("settings", "target", "own", "sent"),
+    [
+        ({}, "config/show", "", []),
+        ({}, "version/deps", "", []),
+        ({}, "version?all=true", "", ["of-peer"]),
+        ({}, "version", "of-client", ["of-client"]),
+        ({"node_multiaddress": "/ip4/127.0.0.1/tcp/5002"}, "version", "", []),
+        ({"node_auth_secret": "lent"}, "cat", "", ["lent"]),
+        ({"node_auth_secret": "lent"}, "cat", "of-client", ["of-client"]),
+        ({"node_auth_secret": "lent"}, "/debug/vars", "", []),
+    ],
+)
+async def test_client_gets_no_rights_from_the_secret_of_the_peer(
+    rig: Rig, settings: dict[str, str], target: str, own: str, sent: list[str]
+) -> None:
+    rig.settings = settings
+
+    await rig.ask(target, headers=own and f"Authorization: Bearer {own}\r\n")
+
+    assert sent == re.findall(r"authorization: Bearer (\S+)", rig.received[0].decode())
 
 
 @pytest.mark.parametrize(
