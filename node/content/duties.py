@@ -7,7 +7,8 @@ So a member that cannot do it, such as one in follower mode, does not block anyt
 The time is that of a majority (``Clocks``), and each write depends on the pin being unchanged.
 The indexes of the pinset find these pins, so a search takes no time in a healthy cluster.
 
-The member that counts the copies repairs the pins that stay short of them (``Shortages``).
+The member that counts the copies repairs the pins that stay short of them (``Shortages``). A peer that
+joins with a list of founders may replace a lost one, so it repairs the pins of removed holders at once.
 
 Every member retries failed pins, and keeps its IPFS daemon connected to those of the other members.
 """
@@ -15,6 +16,7 @@ Every member retries failed pins, and keeps its IPFS daemon connected to those o
 from __future__ import annotations
 
 import logging
+import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import aclosing
@@ -28,9 +30,11 @@ from node import limits
 from node.config.settings import ClusterConfig
 from node.consensus.interface import pinset_of
 from node.content.allocation import nearest_peers
+from node.content.backlog import wait_for_backlog
 from node.content.cluster_pins import ClusterPins
 from node.content.copies import FAILED
 from node.content.handovers import Handovers
+from node.content.ipfs_connections import keep_connected
 from node.content.known_copies import KnownCopies
 from node.content.planner import Goal, Plan
 from node.content.reconciler import Applied, Reconciler
@@ -56,6 +60,7 @@ RETRY_PAUSE_FACTOR: Final = 100
 IPFS daemon lists all its pins."""
 _LISTED_PIN_S: Final = 0.0001
 """The most that one pin adds to that duration."""
+_RESTORE_RETRY_S: Final = 1.0
 
 _Duty: TypeAlias = Callable[[frozenset[bytes], float], Awaitable[bool]]
 """Takes the live members, and for how many seconds they have been the same. Tells whether all is done."""
@@ -78,6 +83,8 @@ class Duties:
         config: ClusterConfig,
         shortages: Shortages | None = None,
     ) -> None:
+        self.is_restoring = False
+        """Whether :meth:`restore` runs."""
         self._shortages = shortages
         self._consensus = consensus
         self._pins = pins
@@ -105,7 +112,7 @@ class Duties:
                 nursery.start_soon(self._handovers.run)
             nursery.start_soon(self._pins.clocks.run)
             nursery.start_soon(self._retry_pins)
-            nursery.start_soon(self._connect_ipfs_daemons)
+            nursery.start_soon(keep_connected, self._consensus, self._directory, self._ipfs)
 
     async def vacate(self, peer: PeerID) -> None:
         """Add other holders to the pins of ``peer``, before it is removed from the cluster.
@@ -123,6 +130,48 @@ class Duties:
             await self._search(
                 search, lambda _: True, partial(self._repin, leaving={peer.multihash})
             )
+
+    async def restore(self) -> None:
+        """Repair the pins of removed holders once, and wait until this new peer has fetched its pins.
+
+        The repair is left out if the automatic one is off. That one also takes the pins that this misses.
+        """
+        self.is_restoring = True
+        try:
+            while not await self._replace_removed():  # noqa: ASYNC110
+                await trio.sleep(_RESTORE_RETRY_S)
+            if stalled := await wait_for_backlog(self._tracker, time.time_ns()):
+                logger.warning("%d pins get no content; `raft-node pin status` names them", stalled)
+        finally:
+            self.is_restoring = False
+
+    async def _replace_removed(self) -> bool:
+        """Give other holders to the pins of removed members. Tell whether that is done."""
+        own = self._consensus.peer_id.multihash
+        try:
+            await self._pins.latest_state()
+            members = frozenset(peer.multihash for peer in self._consensus.peers())
+            if own not in members:
+                return False
+            if self._pins.is_follower or not self._config.repair_after_s:
+                return True
+            for holder in sorted(await self._consensus.index.allocated_peers() - members):
+                # Without a candidate, a pin would lose the removed holder and get no other.
+                if own not in self._pins.moves.candidates().able or not await self._search(
+                    PinSearch(allocated_to=holder), lambda _: True, partial(self._fill, members)
+                ):
+                    return False
+        except (RaftError, ValueError) as error:
+            logger.debug("the pins of removed holders were not repaired: %s", error)
+            return False
+        return True
+
+    async def _fill(self, members: frozenset[bytes], pins: Sequence[Pin]) -> list[str]:
+        """Fill the free places of the ``pins`` that have a confirmed copy. Silent members keep theirs."""
+        known = KnownCopies(self._consensus, self._pins.holders)
+        plans = await self._reconciler.plan(pins, Goal(spared=members), known)
+        plans = [plan for plan in plans if plan.copies]
+        return _results_of(plans, await self._reconciler.apply(plans, known))
 
     # -- expired pins and lost holders
 
@@ -293,7 +342,7 @@ class Duties:
                 return False
         return True
 
-    # -- failed pins, and IPFS daemons
+    # -- failed pins
 
     async def _retry_pins(self) -> None:
         took_s = 0.0
@@ -308,30 +357,6 @@ class Duties:
                 took_s = min(trio.current_time() - started, most_s)
             except (IPFSError, RaftError) as error:
                 logger.debug("failed pins are not retried: %s", error)
-
-    async def _connect_ipfs_daemons(self) -> None:
-        """Keep the IPFS daemon connected to those of the members, where it finds their content."""
-        pause_s = limits.FIRST_SWARM_CONNECT_PAUSE_S
-        while True:
-            await trio.sleep(pause_s)
-            pause_s = min(2 * pause_s, limits.SWARM_CONNECT_INTERVAL_S)
-            try:
-                connected = {str(peer) for peer in await self._ipfs.swarm_peers()}
-                async with trio.open_nursery() as nursery:
-                    for member in self._consensus.peers():
-                        ipfs = self._directory.latest(member).ipfs
-                        is_other = member != self._consensus.peer_id
-                        if is_other and ipfs.addresses and ipfs.id not in connected:
-                            nursery.start_soon(self._connect, ipfs.addresses)
-            except (IPFSError, RaftError) as error:
-                logger.debug("the IPFS daemons of the members are not connected: %s", error)
-
-    async def _connect(self, addresses: Sequence[str]) -> None:
-        try:
-            with trio.move_on_after(limits.SWARM_CONNECT_S):
-                await self._ipfs.connect(addresses)
-        except IPFSError as error:
-            logger.debug("not connected to the IPFS daemon at %s: %s", addresses, error)
 
 
 def _expired_s(pin: Pin, now: int) -> float:

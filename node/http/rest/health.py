@@ -16,7 +16,7 @@ from node.http.errors import APIError
 from node.http.json_objects import JSONObject, json_response
 from node.http.rest.connection_graph import connection_graph
 from node.http.rest.pin_status import asks_only_this_peer
-from node.http.rest.ready import find_obstacle
+from node.http.rest.ready import content_obstacle, find_obstacle
 from node.ipfs.repo_info import PeerGarbage
 from pinstate.cid import cid_text
 from pinstate.pin_json import time_text
@@ -44,12 +44,15 @@ class HealthHandlers:
     async def _live(self, _: Request) -> Response:
         return Response(status_code=204)
 
-    async def _ready(self, _: Request) -> Response:
+    async def _ready(self, request: Request) -> Response:
+        with_content = _flag(request, "content")
         obstacle = await find_obstacle(
             self._backend.consensus,
             is_removed=self._backend.is_removed(),
             is_disk_full=self._backend.overview.disk().is_full,
         )
+        if obstacle is None and with_content:
+            obstacle = content_obstacle(self._backend)
         if obstacle is None:
             return JSONResponse({"ready": True})
         return JSONResponse({"ready": False, **obstacle._asdict()}, status_code=503)
@@ -70,11 +73,8 @@ class HealthHandlers:
         return json_response(None)
 
     async def _collect_garbage(self, request: Request) -> Response:
-        query = request.query_params
-        if (force := query.get("force", "false")) not in {"true", "false"}:
-            raise APIError(400, f"force is true or false, not {force[:40]!r}")
         found = await self._backend.pins.collect_garbage(
-            is_local=asks_only_this_peer(query), force=force == "true"
+            is_local=asks_only_this_peer(request.query_params), force=_flag(request, "force")
         )
         return json_response(
             {"peer_map": {str(each.peer): _garbage_to_json(each) for each in found}}
@@ -86,6 +86,12 @@ class HealthHandlers:
     async def _metrics(self, request: Request) -> Response:
         latest = self._monitor.latest(request.path_params["name"])
         return json_response([_metric_to_json(latest[peer]) for peer in sorted(latest)])
+
+
+def _flag(request: Request, name: str) -> bool:
+    if (value := request.query_params.get(name, "false")) not in {"true", "false"}:
+        raise APIError(400, f"{name} is true or false, not {value[:40]!r}")
+    return value == "true"
 
 
 def _metric_to_json(metric: Metric) -> JSONObject:

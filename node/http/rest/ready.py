@@ -8,11 +8,22 @@ from node import limits
 from node.monitoring.reachability import reachable_voters
 from raft_over_libp2p.errors import RaftError
 from raft_over_libp2p.raft.status import RaftStatus
+from raft_over_libp2p.types import Suffrage
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
+    from node.http.backend import Backend
 
-Reason: TypeAlias = Literal["not-a-member", "disk-full", "no-quorum", "no-leader", "catching-up"]
+Reason: TypeAlias = Literal[
+    "not-a-member",
+    "disk-full",
+    "no-quorum",
+    "no-leader",
+    "catching-up",
+    "no-ipfs",
+    "draining",
+    "restoring",
+]
 
 
 class Obstacle(NamedTuple):
@@ -35,7 +46,23 @@ async def find_obstacle(
             await consensus.ready(timeout_s=limits.READY_PROBE_S)
         except RaftError as error:
             return Obstacle("catching-up", str(error))
+        # Until this peer has its vote, a restart of another voter may cost the majority.
+        core = consensus.status().core
+        if core.configuration.suffrage(core.server_id) is Suffrage.STAGING:
+            return Obstacle("catching-up", "this peer is joining, and has no vote yet")
     return obstacle
+
+
+def content_obstacle(backend: Backend) -> Obstacle | None:
+    """Return why a ready member should get no uploads, or cannot stand in for another holder."""
+    if backend.tracker.outage:
+        # Without the address in ``outage``: this route needs no password.
+        return Obstacle("no-ipfs", "this peer cannot use its IPFS daemon; see `raft-node status`")
+    if backend.intake.is_draining:
+        return Obstacle("draining", "this peer is drained; remove it, or cancel the drain")
+    if backend.duties.is_restoring:
+        return Obstacle("restoring", "this peer is new, and is still fetching its pins")
+    return None
 
 
 def _current_obstacle(

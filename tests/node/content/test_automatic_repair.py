@@ -42,6 +42,7 @@ CONFIG = SimpleNamespace(
 class FailingTracker(Tracker):
     error: str = ""
     recovered: int = 0
+    outage: str = ""
 
     async def status(self, cid: bytes) -> PinInfo:
         return replace(await super().status(cid), error=self.error)
@@ -62,6 +63,7 @@ class Cluster:
     peers: dict[str, PeerID]
     monitor: MetricStore = field(default_factory=lambda: MetricStore(dict.fromkeys(PEERS, 1)))
     trackers: dict[str, FailingTracker] = field(default_factory=dict)
+    duties: dict[str, Duties] = field(default_factory=dict)
 
     async def pin(self, holders: str, factor: int) -> None:
         allocations = [self.peers[name].multihash for name in holders]
@@ -109,7 +111,9 @@ async def repairing(settings: Sequence[float | None] = (AFTER_S,) * 3) -> AsyncI
             server = RpcServer(methods, streams=services.streams())
             host.serve(PROTOCOL_ID, server.handle)
             nursery.start_soon(census.run)
-            nursery.start_soon(Duties(consensus, pins, *parts, CONFIG, shortages).run)
+            config = SimpleNamespace(**vars(CONFIG), repair_after_s=after_s)
+            cluster.duties[name] = Duties(consensus, pins, *parts, config, shortages)
+            nursery.start_soon(cluster.duties[name].run)
         yield cluster
         nursery.cancel_scope.cancel()
 
@@ -209,3 +213,34 @@ async def test_working_holder_that_failed_to_pin_is_asked_again(autojump_clock) 
             cluster.holders(),
             [t.recovered for t in cluster.trackers.values()],
         )
+
+
+@pytest.mark.parametrize(
+    ("holders", "factor", "after_s", "restored"),
+    [("ax", 2, 600, "ac"), ("ab", 2, 600, "ab"), ("x", 1, 600, "x"), ("ax", 2, 0, "ax")],
+    ids=["removed holder", "silent holder", "no copy", "repair is off"],
+)
+async def test_new_peer_takes_the_pins_of_a_removed_holder_at_once(
+    autojump_clock, holders: str, factor: int, after_s: float, restored: str
+) -> None:
+    async with repairing((after_s,) * 3) as cluster:
+        await cluster.pin(holders, factor)
+        cluster.stop_ipfs("b")
+        with trio.fail_after(5):
+            await cluster.duties["c"].restore()
+
+        assert restored == cluster.holders()
+
+
+async def test_new_peer_restores_only_when_it_can_take_pins(autojump_clock) -> None:
+    async with repairing((600,) * 3) as cluster, trio.open_nursery() as nursery:
+        await cluster.pin("ax", 2)
+        for name in "bc":
+            cluster.stop_ipfs(name)
+        nursery.start_soon(cluster.duties["c"].restore)
+        await trio.sleep(5)
+        assert ("ax", True) == (cluster.holders(), cluster.duties["c"].is_restoring)
+        cluster.start_ipfs("c")
+        await trio.sleep(5)
+
+        assert ("ac", False) == (cluster.holders(), cluster.duties["c"].is_restoring)

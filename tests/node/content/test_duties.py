@@ -605,6 +605,20 @@ async def test_ipfs_daemons_of_members_are_connected_and_reconnected(autojump_cl
     assert [daemons[OTHER].addresses] == member.ipfs.dialled[2:]
 
 
+async def test_ipfs_daemon_with_a_new_address_is_connected_at_once(autojump_clock) -> None:
+    member = Member()
+    member.directory.ipfs = {OTHER: _ipfs(FOURTH)}
+    moved = IPFSDescription(id=str(FOURTH), addresses=(f"/ip4/10.0.0.2/tcp/4001/p2p/{FOURTH}",))
+
+    async with _duties(member):
+        await trio.sleep(130)
+        member.directory.ipfs = {OTHER: moved}
+        await trio.sleep(1.5)
+
+    assert moved.addresses == member.ipfs.dialled[-1]
+    assert len(member.ipfs.dialled) < 10
+
+
 async def test_ipfs_daemons_are_connected_when_the_own_one_is_back(autojump_clock) -> None:
     member = Member()
     member.directory.ipfs = {OTHER: _ipfs(FOURTH)}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import asynccontextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import msgpack
@@ -16,6 +17,7 @@ from node.rpc.client import CallNotSent
 from node.rpc.peer_description import IPFSDescription, PeerDescription, encode_description
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import ProposalRefused
+from raft_over_libp2p.types import Suffrage
 from tests.node.fakes import (
     CID_ABSENT,
     A,
@@ -157,6 +159,28 @@ async def test_member_with_a_leader_is_ready(tmp_path: Path) -> None:
     assert (200, {"ready": True}) == (answer.status_code, answer.json())
 
 
+@pytest.mark.parametrize("reason", [None, "no-ipfs", "draining", "restoring"])
+async def test_only_the_probe_for_content_needs_the_content(
+    tmp_path: Path, reason: str | None
+) -> None:
+    backend = fake_backend(
+        FakeConsensus(),
+        api_config(tmp_path),
+        tracker=SimpleNamespace(outage="10.1.2.3 refused" if reason == "no-ipfs" else ""),
+        intake=SimpleNamespace(is_draining=reason == "draining"),
+        duties=SimpleNamespace(is_restoring=reason == "restoring"),
+    )
+    async with client_of(build_app(backend)) as client:
+        plain, answer, wrong = [
+            await client.get(f"/health/ready{query}")
+            for query in ("", "?content=true", "?content=yes")
+        ]
+
+    assert (200, 400) == (plain.status_code, wrong.status_code)
+    assert (503 if reason else 200, reason) == (answer.status_code, answer.json().get("reason"))
+    assert "10.1.2.3" not in answer.text
+
+
 def _without_leader(**changes: Any) -> FakeConsensus:
     return FakeConsensus(role=Role.FOLLOWER, leader=None, **changes)
 
@@ -169,6 +193,7 @@ def _without_leader(**changes: Any) -> FakeConsensus:
         (FakeConsensus(is_disk_full=True), "disk-full", "free some space"),
         (FakeConsensus(is_removed=True), "not-a-member", "raft-node peers add"),
         (FakeConsensus(error=ProposalRefused("applied 3 of 9")), "catching-up", "applied 3 of 9"),
+        (FakeConsensus(suffrages={A: Suffrage.STAGING}), "catching-up", "has no vote yet"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )

@@ -1,0 +1,41 @@
+"""Waits until this peer has fetched the pins that it was given when it joined.
+
+Invariant: the wait ends if the IPFS daemon works. Later pins do not prolong it, and content that nobody
+has prolongs it by ``STALL_S``.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+import trio
+
+from node.tracker.interface import PinTracker, TrackerStatus
+
+STALL_S: Final = 60.0
+"""The wait ends if neither a pin nor a block has arrived for this time."""
+_POLL_S: Final = 1.0
+_PAUSE_FACTOR: Final = 10
+"""The pause after a listing is this many times its duration. The IPFS daemon lists all its pins for it."""
+_UNFINISHED: Final = (
+    TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING | TrackerStatus.UNEXPECTEDLY_UNPINNED
+)
+
+
+async def wait_for_backlog(tracker: PinTracker, made_before_ns: int) -> int:
+    """Wait until ``tracker`` has stored or given up the older pins. Return the number of stalled ones."""
+    fewest_pins, most_blocks, progress_at = math.inf, 0, trio.current_time()
+    while True:
+        started, pins, blocks = trio.current_time(), 0, 0
+        async for info in tracker.status_all(_UNFINISHED):
+            if (info.pin.timestamp or 0) <= made_before_ns:
+                pins, blocks = pins + 1, blocks + info.blocks
+        now = trio.current_time()
+        if tracker.outage:  # The listing lacks pins.
+            fewest_pins = math.inf
+        elif pins and (pins < fewest_pins or blocks > most_blocks):
+            fewest_pins, most_blocks, progress_at = min(pins, fewest_pins), blocks, now
+        elif not pins or now - progress_at >= STALL_S:
+            return pins
+        await trio.sleep(max(_POLL_S, _PAUSE_FACTOR * (now - started)))
