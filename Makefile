@@ -7,7 +7,7 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-all docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean
+.PHONY: run test test-all test-versions docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean
 
 run: $(VENV)/.run $(VENV)/.demo
 	@$(BIN)/python examples/demo $(ARGS)
@@ -22,6 +22,11 @@ test: $(VENV)/.dev
 test-all: $(VENV)/.dev
 	@$(if $(ARGS),:,$(BIN)/python -m pytest -m alone tests/hostile)
 	@$(BIN)/python -m pytest -n 3 --dist worksteal -m "($(NOT_QUICK)) and not (ipfs_cluster or alone)" $(ARGS)
+
+# The quick tests on Python 3.12 and 3.13, and the contract with Kubo on old and new releases. Downloads them, and
+# needs go. ARGS=--help lists the runs.
+test-versions: $(VENV)/.dev
+	@PYTHONPATH=examples $(BIN)/python -m tests.versions $(ARGS)
 
 # The documentation with the API reference.
 docs: $(VENV)/.dev

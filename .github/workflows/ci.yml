@@ -15,7 +15,8 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    # About twice the time of the stages in docs/testing.md. Downloads and an empty cache of Go add to them.
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
         with:

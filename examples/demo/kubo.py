@@ -15,8 +15,8 @@ from pathlib import Path
 import conda_forge
 from processes import DaemonProcess, run_command
 
-OLDEST_KUBO = (0, 39)
-
+_OLDEST = (0, 39)
+"""The first release that can remove a damaged block."""
 VERSION = "0.40.1"
 """The release that the demo installs."""
 _INSTALL_S = 180
@@ -29,7 +29,7 @@ def kubo_on_path() -> str | None:
         with suppress(OSError, subprocess.SubprocessError):
             said = subprocess.check_output([binary, "version"], text=True, timeout=60)  # noqa: S603
             version = re.search(r"(\d+)\.(\d+)", said)
-            if version and (int(version[1]), int(version[2])) >= OLDEST_KUBO:
+            if version and (int(version[1]), int(version[2])) >= _OLDEST:
                 return str(Path(binary).absolute())
     return None
 
