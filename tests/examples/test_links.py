@@ -23,6 +23,7 @@ _FOLDERS: Final = (
 _FENCED: Final = re.compile(r"^```.*?^```", re.DOTALL | re.MULTILINE)
 _LINK: Final = re.compile(r"\]\((?!\w+:)([^)\s]+)\)")
 _FULL_PATH: Final = re.compile(rf"(?<![\w/.$-])(?:{'|'.join(_FOLDERS)})/[\w/.-]*[\w/]")
+_CREATED_BY_USERS: Final = {"packaging/.env"}
 _MODULE: Final = re.compile(r"`(\w+/[\w/]+\.py)`")
 _PAGE_IN_CODE: Final = re.compile(r"\b(?:benchmarks|docs|tests)/[\w/-]+\.md(?:#[\w-]+)?")
 
@@ -44,7 +45,8 @@ def is_target(link: str, page: Path) -> bool:
 def broken_references(page: Path) -> Iterator[str]:
     text = page.read_text()
     yield from (link for link in _LINK.findall(_FENCED.sub("", text)) if not is_target(link, page))
-    yield from (path for path in _FULL_PATH.findall(text) if not (ROOT / path).exists())
+    paths = (path for path in _FULL_PATH.findall(text) if path not in _CREATED_BY_USERS)
+    yield from (path for path in paths if not (ROOT / path).exists())
     for module in _MODULE.findall(text):
         if not any((ROOT / base / module).exists() for base in ("", "raft_over_libp2p", "node")):
             yield module
