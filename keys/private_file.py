@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import fcntl
 import os
 import stat
 from contextlib import suppress
@@ -11,6 +13,7 @@ from typing import Final
 from keys.errors import UnsafeFile
 
 _ROOT: Final = 0
+_NO_FULL_SYNC: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY})
 
 
 def read_private_file(path: Path, max_bytes: int) -> bytes:
@@ -91,13 +94,24 @@ def _write(descriptor: int, content: str) -> None:
     with os.fdopen(descriptor, "w", encoding="utf-8") as file:
         file.write(content)
         file.flush()
-        os.fsync(descriptor)
+        _sync(descriptor)
 
 
 def _sync_folder(folder: Path) -> None:
     """Sync the folder's entries to disk. Without this, a crash may lose a new file."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        os.fsync(descriptor)
+        _sync(descriptor)
     finally:
         os.close(descriptor)
+
+
+def _sync(descriptor: int) -> None:
+    """Make an open file durable. On macOS, only F_FULLFSYNC flushes the cache of the drive."""
+    os.fsync(descriptor)
+    if (full := getattr(fcntl, "F_FULLFSYNC", None)) is not None:
+        try:
+            fcntl.fcntl(descriptor, full)
+        except OSError as error:
+            if error.errno not in _NO_FULL_SYNC:
+                raise

@@ -30,6 +30,7 @@ from node.api.content_tar import TarEntry, TarReader
 from node.api.content_tree import OPEN_FOLDER, TreeWriter
 from node.api.errors import InvalidRequest, NotDone, OutcomeUnknown
 from node.errors import ExitCode
+from raft_over_libp2p.storage.filesystem import sync_fully
 
 STAGE_PREFIX: Final = ".raft-node-get-"
 _NEW: Final = b"new"
@@ -106,7 +107,7 @@ class Target:
             with _folder(self._final.parent.resolve()) as parent:
                 move = self._replace if self._force else self._create
                 move(self._stage, _NEW, parent, os.fsencode(self._final.name))
-                os.fsync(parent)
+                sync_fully(parent)  # On macOS, this also flushes the files that were synced before.
 
     def discard(self) -> None:
         """Remove the private folder, with all that has no final name."""

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from raft_over_libp2p.limits import SNAPSHOT_SYNC_BYTES
-from raft_over_libp2p.storage.filesystem import RealFileSystem
+from raft_over_libp2p.storage.filesystem import RealFileSystem, sync_fully
 
 
 def write_whole_file(
@@ -34,7 +34,7 @@ def write_whole_file(
                     os.fsync(descriptor)
                     synced_bytes = file.tell()
             file.flush()
-            os.fsync(descriptor)
+            sync_fully(descriptor)
         verify(temporary)
         temporary.replace(path)
         RealFileSystem().sync_directory(str(path.absolute().parent))

@@ -26,6 +26,7 @@ from zlib import crc32
 import msgspec
 
 from node.pinset import limits
+from node.pinset.connections import connect
 from pinstate.limits import PAGE_PINS
 from raft_over_libp2p.errors import DiskFull, StorageError
 
@@ -123,7 +124,7 @@ class Database:
         """Return a new connection. Raises ``sqlite3.Error``."""
         # With unix-excl only this process can open the file, and a read needs no system call to lock it.
         uri = f"{self.path.absolute().as_uri()}?mode=rw&vfs=unix-excl"
-        return sqlite3.connect(uri, uri=True, check_same_thread=False, isolation_level=None)
+        return connect(uri, uri=True, check_same_thread=False, isolation_level=None)
 
     @contextmanager
     def rows(self, query: str, *parameters: object) -> Iterator[sqlite3.Cursor]:

@@ -7,7 +7,6 @@ second file, and SQLite sorts them into each table. The head comes last: a file 
 from __future__ import annotations
 
 import logging
-import os
 import sqlite3
 import time
 from collections.abc import Callable, Iterable
@@ -19,6 +18,7 @@ from typing import Final
 from zlib import crc32
 
 from node.pinset import limits
+from node.pinset.connections import connect, sorting_in
 from node.pinset.database import (
     FORMAT,
     SCHEMA,
@@ -34,6 +34,7 @@ from node.pinset.digest import digest_of, pin_hash
 from node.pinset.terms import terms_of
 from node.pinset.writer import latest_believed_ms
 from pinstate import pin_pb2
+from raft_over_libp2p.storage.filesystem import sync_fully
 
 logger = logging.getLogger(__name__)
 
@@ -44,6 +45,7 @@ _SETUP: Final = f"""
     PRAGMA unsorted.synchronous = OFF;
     PRAGMA cache_size = -{limits.CACHE_KIB};
     PRAGMA threads = 1;
+    PRAGMA temp_store = FILE;
     BEGIN;
     {SCHEMA}
     CREATE TABLE unsorted.records (n INTEGER PRIMARY KEY, second, cid, crc, value);
@@ -93,16 +95,18 @@ def load(
     progress = _Progress(check, "building the database of the pinset")
     try:
         folder.mkdir(mode=0o700, exist_ok=True)
-        with closing(sqlite3.connect(path, isolation_level=None)) as connection:
+        path.touch(mode=0o600)  # SQLite gives its other files the mode of this one.
+        with closing(connect(path, isolation_level=None)) as connection:
             connection.execute("ATTACH ? AS unsorted", (str(unsorted),))
             connection.executescript(_SETUP)
             hash_sum = _store_unsorted(connection, pins, progress)
             connection.set_progress_handler(progress.report, _STEPS_BETWEEN_CHECKS)
-            head = _sort(connection, hash_sum, progress)
+            with sorting_in(folder):
+                head = _sort(connection, hash_sum, progress)
             connection.execute("COMMIT")
         with path.open("rb") as file:
-            os.fsync(file.fileno())
-        with closing(sqlite3.connect(path, isolation_level=None)) as connection:
+            sync_fully(file.fileno())
+        with closing(connect(path, isolation_level=None)) as connection:
             connection.execute("PRAGMA journal_mode = WAL")
             write_head(connection, head)
         progress.end()

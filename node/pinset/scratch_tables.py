@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import trio
 
+from node.pinset.connections import connect
 from raft_over_libp2p.errors import StorageError
 
 MAX_MEMORY_BYTES: Final = 512 * 1024
@@ -98,9 +99,9 @@ class ScratchTables:
 
 def _connect(path: str) -> sqlite3.Connection:
     # The garbage collector may close the database in any thread.
-    database = sqlite3.connect(path, check_same_thread=False, cached_statements=16)
+    database = connect(path, check_same_thread=False, cached_statements=16)
     database.executescript(
         f"""PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA locking_mode = EXCLUSIVE;
-        PRAGMA temp_store = MEMORY; PRAGMA page_size = {_PAGE_BYTES}; PRAGMA cache_size = -{_CACHE_KIB};"""
+        PRAGMA page_size = {_PAGE_BYTES}; PRAGMA cache_size = -{_CACHE_KIB};"""
     )
     return database

@@ -34,7 +34,6 @@ _SETUP: Final = f"""
     PRAGMA cache_size = -{limits.CACHE_KIB};
     PRAGMA wal_autocheckpoint = {limits.WAL_PAGES};
     PRAGMA journal_size_limit = {2 * limits.WAL_PAGES * 4096};
-    PRAGMA temp_store = MEMORY;
 """
 _PURGE: Final = """
     DELETE FROM replaced WHERE (cid, born) IN (SELECT cid, born FROM replaced WHERE died <= ? LIMIT ?)

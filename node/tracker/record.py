@@ -18,6 +18,7 @@ import trio
 from node import limits
 from node.config.folder import PINNED_BY_GO
 from node.consensus.history import History
+from node.pinset.connections import connect
 from node.pinset.database import is_disk_full
 from pinstate.cid import parse_cid
 from pinstate.pin import PinMode
@@ -186,12 +187,12 @@ class PinRecord:
             path.parent.mkdir(mode=0o700, exist_ok=True)
             path.touch(mode=0o600)
             with ExitStack() as on_error:
-                self._writer = sqlite3.connect(path, check_same_thread=False)
+                self._writer = connect(path, check_same_thread=False)
                 on_error.callback(self._writer.close)
                 self._writer.executescript(_SETUP)
                 self._writer.execute("SELECT count(*) FROM pins")  # This finds damaged pages.
                 # The reader never waits for the writer's disk.
-                self._reader = sqlite3.connect(path, check_same_thread=False)
+                self._reader = connect(path, check_same_thread=False)
                 on_error.pop_all()
         except (OSError, sqlite3.Error) as error:
             raise storage_error(f"cannot read {path}", error) from error
@@ -418,9 +419,9 @@ class PinRecord:
 
 def has_entries(path: Path) -> bool:
     """Tell whether a record that is not in use exists at ``path``, and lists any pin."""
-    with suppress(sqlite3.Error):
+    with suppress(sqlite3.Error, OSError):
         if path.exists():
-            with closing(sqlite3.connect(path)) as record:
+            with closing(connect(path)) as record:
                 return bool(record.execute("SELECT 1 FROM pins LIMIT 1").fetchall())
     return False
 

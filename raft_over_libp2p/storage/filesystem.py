@@ -46,7 +46,10 @@ _NO_DESCRIPTOR: Final = frozenset({errno.EMFILE, errno.ENFILE})
 _LOCKED: Final = frozenset({errno.EACCES, errno.EAGAIN})
 _MISSING: Final = frozenset({errno.ENOENT, errno.ENOTDIR})
 _NO_FALLOCATE: Final = frozenset({errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS})
+_NO_FULL_SYNC: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY})
+_OPEN_FLAGS: Final = os.O_CLOEXEC | os.O_NOFOLLOW
 _ZEROS_AT_ONCE: Final = 1 << 20
+_NO_RIGHT: Final = "Check the owners and modes of the folder and its files."
 _DESCRIPTOR_RETRY_S: Final = 0.05
 _DESCRIPTOR_RETRIES: Final = 100
 
@@ -230,11 +233,7 @@ class RealFileSystem:
     """The file system of the operating system, Linux or macOS."""
 
     def open_file(self, path: str, *, create: bool = False) -> File:
-        flags = os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW
-        if create:
-            flags |= os.O_CREAT | os.O_EXCL
-        with _storage_errors("open", path):
-            return _RealFile(path, os.open(path, flags, 0o600))
+        return open_real_file(path, os.O_RDWR | (os.O_CREAT | os.O_EXCL if create else 0))
 
     def rename(self, old: str, new: str) -> None:
         with _storage_errors("rename a file to", new, DurabilityLost):
@@ -257,7 +256,13 @@ class RealFileSystem:
             return sorted(os.listdir(path))  # noqa: PTH208
 
     def exists(self, path: str) -> bool:
-        return os.path.lexists(path)
+        try:
+            os.lstat(path)
+        except PermissionError as error:  # A file in a folder that cannot be entered may exist.
+            raise StorageError(f"cannot inspect {path}: {error.strerror}. {_NO_RIGHT}") from error
+        except (OSError, ValueError):
+            return False
+        return True
 
     def is_directory(self, path: str) -> bool:
         return self.exists(path) and stat.S_ISDIR(os.lstat(path).st_mode)
@@ -291,21 +296,33 @@ class RealFileSystem:
             os.close(descriptor)
 
     def lock(self, path: str, *, across_programs: bool = False) -> Lock:
-        flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW
-        with _storage_errors("open the lock file", path):
-            file = _RealFile(path, os.open(path, flags, 0o600))
-        take = fcntl.lockf if across_programs else fcntl.flock
-        try:
-            take(file.descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError as error:
-            file.close()
-            if error.errno in _LOCKED:
-                raise DataDirLocked(
-                    f"{path} is locked: another peer, Python or Go, is running on this folder. "
-                    "Stop it first."
-                ) from error
-            raise StorageError(f"cannot lock {path}: {error.strerror}") from error
-        return file
+        return lock_file(path, os.O_RDWR | os.O_CREAT, across_programs=across_programs)
+
+
+def open_real_file(path: str, flags: int) -> File:
+    """Open a file of the operating system with ``flags``, without following a link."""
+    with _storage_errors("open", path):
+        return _RealFile(path, os.open(path, flags | _OPEN_FLAGS, 0o600))
+
+
+def lock_file(path: str, flags: int, *, across_programs: bool) -> Lock:
+    """Open ``path`` with ``flags`` and lock it (``FileSystem.lock``). With O_RDONLY, the lock is shared."""
+    with _storage_errors("open the lock file", path):
+        file = _RealFile(path, os.open(path, flags | _OPEN_FLAGS, 0o600))
+    take = fcntl.lockf if across_programs else fcntl.flock
+    try:
+        take(
+            file.descriptor, (fcntl.LOCK_EX if flags & os.O_RDWR else fcntl.LOCK_SH) | fcntl.LOCK_NB
+        )
+    except OSError as error:
+        file.close()
+        if error.errno in _LOCKED:
+            raise DataDirLocked(
+                f"{path} is locked: another peer, Python or Go, is running on this folder. "
+                "Stop it first."
+            ) from error
+        raise StorageError(f"cannot lock {path}: {error.strerror}") from error
+    return file
 
 
 class _RealFile:
@@ -364,14 +381,26 @@ class _RealFile:
             os.close(descriptor)
 
 
-def _sync(descriptor: int, path: str, sync: Callable[[int], None]) -> None:
-    # On macOS, fsync does not flush the cache of the drive. F_FULLFSYNC does.
-    full = getattr(fcntl, "F_FULLFSYNC", None)
-    try:
-        if full is None:
-            sync(descriptor)
-        else:
+def sync_fully(descriptor: int, sync: Callable[[int], None] | None = None) -> None:
+    """Make an open file or directory durable with ``sync``, by default ``os.fsync``. Raises ``OSError``.
+
+    On macOS, fsync does not flush the cache of the drive. So F_FULLFSYNC is used there, unless the file
+    system lacks it.
+    """
+    if (full := getattr(fcntl, "F_FULLFSYNC", None)) is not None:
+        try:
             fcntl.fcntl(descriptor, full)
+        except OSError as error:
+            if error.errno not in _NO_FULL_SYNC:
+                raise
+        else:
+            return
+    (sync or os.fsync)(descriptor)
+
+
+def _sync(descriptor: int, path: str, sync: Callable[[int], None]) -> None:
+    try:
+        sync_fully(descriptor, sync)
     except OSError as error:
         raise DurabilityLost(
             f"cannot make {path} durable: {error.strerror}. Data may be lost; check the disk."
@@ -398,4 +427,5 @@ def _storage_errors(
             raise TooManyOpenFiles(f"{message}. Allow more (ulimit -n), or close some.") from error
         if otherwise is DurabilityLost and error.errno not in _MISSING:
             raise DurabilityLost(f"{message}. Check the disk.") from error
-        raise StorageError(message) from error
+        advice = f". {_NO_RIGHT}" if isinstance(error, PermissionError) else ""
+        raise StorageError(message + advice) from error

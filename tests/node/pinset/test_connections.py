@@ -1,0 +1,114 @@
+"""Where SQLite sorts, and how a peer's files are synced on macOS. A stand-in replaces F_FULLFSYNC."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import sqlite3
+from contextlib import closing, suppress
+from pathlib import Path
+
+import pytest
+
+from keys.identity import Identity
+from node.maintenance.whole_file import write_whole_file
+from node.pinset import limits, loading
+from node.tracker.record import PinRecord
+from pinstate.pin_protobuf import encode_pin
+from raft_over_libp2p.errors import DurabilityLost
+from raft_over_libp2p.storage.filesystem import RealFileSystem, replace_file
+from tests.node.maintenance.stopped_peer import pin
+
+F_FULLFSYNC = 51
+
+
+def stand_in(monkeypatch: pytest.MonkeyPatch, error: int = 0) -> list[int]:
+    """Add F_FULLFSYNC to ``fcntl``, and return the inodes for which it is called."""
+    synced: list[int] = []
+
+    def control(descriptor: int, command: int) -> None:
+        assert F_FULLFSYNC == command
+        if error:
+            raise OSError(error, os.strerror(error))
+        synced.append(os.fstat(descriptor).st_ino)
+
+    monkeypatch.setattr(fcntl, "F_FULLFSYNC", F_FULLFSYNC, raising=False)
+    monkeypatch.setattr(fcntl, "fcntl", control)
+    return synced
+
+
+def test_own_files_and_their_names_get_a_full_sync(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    synced = stand_in(monkeypatch)
+    Identity.generate().save(tmp_path / "key")
+    write_whole_file(tmp_path / "export", [b"pins"])
+    replace_file(RealFileSystem(), f"{tmp_path}/vote", b"vote")
+    with closing(loading.load(tmp_path, [])) as database:
+        names = ["key", ".", "export", ".", "vote", ".", database.path]
+        assert [(tmp_path / name).stat().st_ino for name in names] == synced
+
+
+def test_file_system_without_full_sync_is_usable_but_a_failed_sync_is_an_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stand_in(monkeypatch, errno.ENOTSUP)
+    Identity.generate().save(tmp_path / "key")
+    replace_file(RealFileSystem(), f"{tmp_path}/vote", b"vote")
+
+    stand_in(monkeypatch, errno.EIO)
+    with pytest.raises(OSError, match="Input/output"):
+        Identity.generate().save(tmp_path / "other")
+    with pytest.raises(DurabilityLost):
+        replace_file(RealFileSystem(), f"{tmp_path}/vote", b"vote")
+
+
+def test_each_connection_to_a_durable_database_asks_for_full_syncs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    settings: list[tuple[int]] = []
+    connect = sqlite3.connect
+
+    class Watched(sqlite3.Connection):
+        def close(self) -> None:
+            if self.execute("PRAGMA database_list").fetchone()[2]:
+                settings.extend(self.execute("PRAGMA fullfsync"))
+            super().close()
+
+    monkeypatch.setattr(sqlite3, "connect", lambda *a, **k: connect(*a, **k, factory=Watched))
+    loading.load(tmp_path, []).close()
+    of_pinset = len(settings)
+    record = PinRecord(tmp_path / "record", lambda: 0, inline=True)
+    record._reader.close()
+    record._writer.close()
+
+    assert of_pinset > 2
+    assert [(1,)] * (of_pinset + 2) == settings
+
+
+@pytest.mark.skipif(not Path("/proc/self/fd").is_dir(), reason="lists the open files in /proc")
+def test_sqlite_sorts_in_the_folder_of_the_database(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("SQLITE_TMPDIR", raising=False)
+    monkeypatch.setattr(loading, "_SETUP", loading._SETUP.replace(f"-{limits.CACHE_KIB}", "-1"))
+    monkeypatch.setattr(loading, "_STEPS_BETWEEN_CHECKS", 1000)
+    places: set[Path] = set()
+
+    def note_temporary_files() -> None:
+        for descriptor in Path("/proc/self/fd").iterdir():
+            with suppress(OSError):
+                if (path := descriptor.readlink()).name.startswith("etilqs_"):
+                    places.add(path.parent)
+
+    pins = [pin(str(number), metadata={"long": "x" * 8000}) for number in range(300)]
+    with closing(sqlite3.connect(":memory:")) as other:
+        other.execute(
+            "PRAGMA temp_store_directory = ''"
+        )  # A daemon in this process may have set it.
+        records = [(each.cid, encode_pin(each)) for each in pins]
+        loading.load(tmp_path, records, note_temporary_files).close()
+
+        assert {tmp_path} == places
+        assert [] == other.execute("PRAGMA temp_store_directory").fetchall()
