@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, BinaryIO
 import click
 
 from node.cli.console import print_fields, print_json, warn
+from node.cli.folder_owner import owned
 from node.cli.options import Options, folder_options
 from node.cli.recovery import progress_lines, storage_errors
 from node.cli.state import RUN_AGAIN, warn_about_pins
@@ -54,7 +55,7 @@ def from_crdt_command(
     from node.maintenance.export_files import ExportFile
     from node.maintenance.from_crdt import Role, convert, raft_settings
 
-    peer = Folder.find(folder)
+    peer = owned(Folder.find(folder), only_reads=dry_run)
     if options.config and options.folder().path.resolve() != peer.path.resolve():
         raise click.UsageError(
             "from-crdt converts FOLDER in place, so -c cannot name another folder"

@@ -83,7 +83,6 @@ def cli(_options: Options) -> None:
 def main(arguments: Sequence[str] | None = None) -> NoReturn:
     """Run the command line and exit with a code of ``node.errors.ExitCode``."""
     from node.errors import ExitCode, NodeError
-    from node.escaping import escape_controls
 
     # httpx works without its own command line, whose import takes half of httpx's import time.
     sys.modules.setdefault("httpx._main", None)  # type: ignore[arg-type]
@@ -97,14 +96,25 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
         click.echo("aborted", err=True)
         code = ExitCode.NOT_DONE
     except NodeError as error:
-        click.secho("error: ", fg="red", nl=False, err=True)
-        click.echo("\n".join(map(escape_controls, str(error).splitlines())), err=True)
+        _print_error(str(error))
         code = error.exit_code
     except BrokenPipeError:
         # The reader of the output ended (`pin ls | head`). Python would report it once more at exit.
         sys.stderr.close()
         code = ExitCode.DONE
+    except OSError as error:
+        from node.config.folder_access import explain
+
+        _print_error(explain(error))
+        code = ExitCode.USAGE if isinstance(error, PermissionError) else ExitCode.NOT_DONE
     sys.exit(int(code or 0))
+
+
+def _print_error(message: str) -> None:
+    from node.escaping import escape_controls
+
+    click.secho("error: ", fg="red", nl=False, err=True)
+    click.echo("\n".join(map(escape_controls, message.splitlines())), err=True)
 
 
 if __name__ == "__main__":

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from node.cli.console import print_fields, print_json, warn
+from node.cli.folder_owner import owned
 from node.cli.from_crdt import from_crdt_command
 from node.cli.options import Options, folder_options
 
@@ -75,9 +76,10 @@ def _migrate(
     from node.migration.steps import find_unfinished, resume
     from node.migration.to_go import migrate_to_go
     from raft_over_libp2p.storage.filesystem import RealFileSystem
+    from raft_over_libp2p.storage.read_only import ReadOnlyFileSystem
 
-    fs = RealFileSystem()
-    folder = Folder(Path(os.path.realpath(Folder.find(source).path)))
+    fs = ReadOnlyFileSystem() if dry_run else RealFileSystem()
+    folder = owned(Folder(Path(os.path.realpath(Folder.find(source).path))), only_reads=dry_run)
     if not folder.path.is_dir():
         raise FolderError(f"{folder.path} is not a folder. Nothing was changed.")
     base = str(folder.path)
@@ -101,7 +103,9 @@ def _migrate(
         stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         if direction == "to-go":
             check_variables_for_go(os.environ)
-            summary, migration = migrate_to_go(fs, peer, target, stamp, is_rehearsal=dry_run)
+            summary, migration = migrate_to_go(
+                RealFileSystem(), peer, target, stamp, is_rehearsal=dry_run
+            )
         elif dry_run:
             summary, migration = plan_from_go(fs, peer, target, stamp)
         else:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from node.cli.console import print_fields, print_json, warn
+from node.cli.folder_owner import owned
 from node.cli.options import Options, folder_options
 from node.escaping import escape_controls
 
@@ -32,7 +33,8 @@ def recover_cluster_command(options: Options, *, peers_json: str, dry_run: bool)
     from node.maintenance.recover import recover
 
     with storage_errors(), progress_lines():
-        recovery = recover(options.folder(), peers_json, is_rehearsal=dry_run)
+        folder = owned(options.folder(), only_reads=dry_run)
+        recovery = recover(folder, peers_json, is_rehearsal=dry_run)
     _print_recovery(recovery, options, dry_run=dry_run)
 
 

@@ -12,6 +12,7 @@ import click
 from node import limits
 from node.api.errors import ClusterError
 from node.cli.console import new_console, print_fields, print_json, progress_bar, warn
+from node.cli.folder_owner import owned
 from node.cli.options import Options, api_options, folder_options
 from node.cli.recovery import progress_lines, storage_errors
 from node.errors import NodeError
@@ -153,7 +154,7 @@ def restore_command(options: Options, *, snapshot: Path) -> None:
     from node.maintenance.recover import restore
 
     with storage_errors(), progress_lines():
-        peer = restore(options.folder(), snapshot)
+        peer = restore(owned(options.folder()), snapshot)
     if peer.pins_with_expiry:
         warn(
             f"{peer.pins_with_expiry} of the pins expire at the time in the backup, even if they were "

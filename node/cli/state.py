@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
 from node.cli.console import print_fields, print_json, warn
+from node.cli.folder_owner import as_owner, owned
 from node.cli.list_options import dialect_of, dialect_options
 from node.cli.options import Options, folder_option, folder_options
 from node.cli.recovery import progress_lines, storage_errors
@@ -49,7 +51,10 @@ def export_command(options: Options, *, file: Path | None) -> None:
     """
     from node.maintenance.state_export import stored_pins
 
-    with storage_errors(), progress_lines(), stored_pins(options.folder()) as stored:
+    folder = options.folder()
+    with storage_errors(), progress_lines(), ExitStack() as held:
+        with as_owner(folder, only_reads=True):  # The export itself belongs to the caller.
+            stored = held.enter_context(stored_pins(folder))
         if file is None:
             sys.stdout.buffer.writelines(stored.lines())
             sys.stdout.buffer.flush()
@@ -149,7 +154,7 @@ def import_command(
     )
     export = ExportFile(file, warn, overrides, dialect_of(flags))
     with storage_errors(disk_full=RUN_AGAIN, disk_failed=RUN_AGAIN), progress_lines():
-        reset, tally = import_pins(options.folder(), export)
+        reset, tally = import_pins(owned(options.folder()), export)
     warn_about_pins(tally)
     if reset.remembers_cluster:
         warn(
@@ -204,7 +209,7 @@ def cleanup_command(options: Options, *, force: bool, forget_cluster: bool) -> N
     if not (force or options.force):
         _confirm(options, "forgets its pins, its members and its votes")
     with storage_errors(disk_full=RUN_AGAIN, disk_failed=RUN_AGAIN):
-        reset = clean_up(options.folder(), forgets_cluster=forget_cluster)
+        reset = clean_up(owned(options.folder()), forgets_cluster=forget_cluster)
     backup = str(reset.backup) if reset.backup else None
     if options.is_json:
         print_json({"id": reset.peer_id, "backup": backup, "must_join": reset.remembers_cluster})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import stat
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,6 +13,7 @@ from typing import Final
 from keys.errors import InvalidIdentity
 from keys.identity import Identity
 from node import limits
+from node.config.folder_access import explain
 from node.config.identity_variables import identity_of_environment
 from node.config.service_json import ServiceJSON
 from node.errors import ConfigError, FolderError
@@ -89,6 +91,23 @@ class Folder:
         """Exists while this peer accepts no new pins (``raft-node peers drain``)."""
         return self.path / "draining"
 
+    def owner(self) -> os.stat_result | None:
+        """Return the status of a file of the user who runs this peer. Return None if that may be root.
+
+        That user owns the Raft data. Before the first start, the settings may be root's, as in a mounted
+        Secret. Then the user is the only one who can write to the folder, or to its nearest parent.
+
+        Raises:
+            FolderError: the folder cannot be entered.
+
+        """
+        if used := _statuses(self.raft, self.member_file):
+            return used[0] if used[0].st_uid else None
+        nearest = _statuses(self.path, *self.path.parents)[:1]
+        private = [each for each in nearest if not each.st_mode & (stat.S_IWGRP | stat.S_IWOTH)]
+        candidates = (*_statuses(self.identity_json, self.service_json), *private)
+        return next((each for each in candidates if each.st_uid), None)
+
     def load_identity(self, environ: Mapping[str, str] = os.environ) -> Identity:
         """Return the identity in CLUSTER_ID and CLUSTER_PRIVATEKEY, else that in ``identity.json``.
 
@@ -104,13 +123,15 @@ class Folder:
     def _read_identity(self) -> Identity:
         try:
             return Identity.load(self.identity_json)
+        except PermissionError as error:
+            raise FolderError(explain(error)) from error
         except (InvalidIdentity, OSError) as error:
             raise FolderError(str(error)) from error
 
     def check_no_migration(self) -> None:
-        """Raise FolderError if a migration of this folder is unfinished."""
+        """Raise FolderError if a migration of this folder is unfinished, or it cannot be entered."""
         journal = self.path / "migration.json"
-        if journal.exists():
+        if _statuses(journal):
             raise FolderError(
                 f"the migration of this folder is not finished ({journal}). Run the same `raft-node "
                 "migrate` command again; until then the folder cannot be used."
@@ -181,6 +202,19 @@ class Folder:
 def _folder_at(path: str | Path) -> Folder:
     # Unlike Path.expanduser, this works in a container whose user has no home.
     return Folder(Path(os.path.expanduser(path)).absolute())  # noqa: PTH111
+
+
+def _statuses(*paths: Path) -> list[os.stat_result]:
+    """Return the status of each of ``paths`` that exists. Raises FolderError if one is out of reach."""
+    found = []
+    for path in paths:
+        try:
+            found.append(path.stat())
+        except (FileNotFoundError, NotADirectoryError):
+            continue
+        except OSError as error:
+            raise FolderError(explain(error)) from error
+    return found
 
 
 def _has_peer(folder: Folder) -> bool:

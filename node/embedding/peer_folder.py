@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 from keys.cluster_secret import ClusterSecret
 from keys.errors import InvalidClusterSecret
 from node.config import Folder, NodeConfig, ServiceJSON, load_config
+from node.config.folder_access import explain
 from node.config.founders import FOUNDERS
 from node.config.schema import JSONValue
 from node.config.sections.proxy import PROXY_LISTEN
@@ -24,6 +25,7 @@ from node.config.settings import NON_VOTER, APIConfig
 from node.embedding.stored_peer import StoredPeer, check_not_running
 from node.errors import ConfigError, FolderError
 from node.maintenance.folder_setup import NewPeer, create_folder, is_fresh, is_unused
+from node.maintenance.own_files import check_not_taken_by_root
 
 _SOURCE: Final = "ClusterPeer.open"
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
@@ -71,12 +73,20 @@ def open_folder(folder: Folder, arguments: PeerArguments) -> StoredPeer:
         ConfigError, FolderError: an argument or the folder cannot be used.
 
     """
+    try:
+        return _open(folder, arguments)
+    except OSError as error:
+        raise FolderError(explain(error)) from error
+
+
+def _open(folder: Folder, arguments: PeerArguments) -> StoredPeer:
     settings, secret_hex = _settings_of(arguments), _secret_hex(arguments.secret)
     with _as_argument_error(settings):
         if is_unused(folder):
             _create(folder, settings, secret_hex, has_store=arguments.has_store)
         folder.check_initialised()
         config = load_config(folder, {}, settings=settings)
+        check_not_taken_by_root(config)
         if secret_hex and secret_hex != config.cluster.secret_hex.lower():
             _replace_secret(config, secret_hex)
             config = load_config(folder, {}, settings=settings)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 from keys.cluster_secret import ClusterSecret
@@ -11,7 +12,7 @@ from keys.peer_id import PeerID
 from node.config import NodeConfig
 from node.errors import FolderError
 from node.maintenance.lost_state import check_for_loss
-from node.maintenance.own_files import make_private
+from node.maintenance.own_files import make_private, remove_temporary_files
 from node.maintenance.raft_folder import locked
 from node.peers.returning import settle_replacement
 from node.swarm.addresses import Peerstore
@@ -38,8 +39,10 @@ class StoredPeer:
         identity = folder.load_identity(environ)
         folder.check_not_go(config.data_folder)
         config.check_no_go_log_elsewhere()
-        check_not_running(config)
-        make_private(config)
+        with _stopped(config):
+            folder.check_no_migration()  # One may have failed since the caller checked.
+            make_private(config)
+            remove_temporary_files(config)
         settle_replacement(config)
         own = str(identity.peer_id)
         configured = Peerstore.of(config.cluster.peer_addresses, source=folder.service_json)
@@ -74,8 +77,14 @@ def check_not_running(config: NodeConfig) -> None:
     This check releases the locks at once, and serves only to give a clear error. ``DataFolder.open``
     takes them again and holds them, which is what keeps a second peer out.
     """
+    with _stopped(config):
+        pass
+
+
+@contextmanager
+def _stopped(config: NodeConfig) -> Iterator[None]:
     try:
         with locked(config):
-            pass
+            yield
     except StorageError as error:
         raise FolderError(str(error)) from error

@@ -27,7 +27,9 @@ from node.errors import ConfigError, FolderError
 from node.maintenance.saved_variables import save_variables
 from node.swarm.addresses import Peerstore
 from pinstate.multiaddr_check import parse_multiaddr
+from raft_over_libp2p.errors import StorageError
 from raft_over_libp2p.host.endpoint import why_cannot_dial, why_cannot_listen
+from raft_over_libp2p.storage.filesystem import RealFileSystem
 
 NO_SECRET_WARNING: Final = (
     "no cluster secret: whoever can connect to this peer's libp2p port can become a member, and can "  # noqa: S105
@@ -122,7 +124,8 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
             new.service_json.replace(folder.service_json)
         if created.members or config.founders:  # The operator allows a new cluster.
             folder.member_file.unlink(missing_ok=True)
-    except OSError as error:
+        RealFileSystem().sync_directory(str(folder.path))
+    except (OSError, StorageError) as error:
         raise FolderError(f"cannot create a peer in {folder.path}: {error}") from error
     if stored and stored != identity:
         unsaved = (*created.unsaved_variables, *sorted(IDENTITY_VARIABLES))
@@ -179,15 +182,15 @@ def _data_folders(folder: Folder, environ: Mapping[str, str]) -> list[Path]:
 
 def is_fresh(folder: Folder, path: Path, environ: Mapping[str, str]) -> bool:
     """Tell whether the peer in ``folder`` was never a member of a cluster."""
-    from raft_over_libp2p.errors import StorageError
     from raft_over_libp2p.storage.data_folder import DataFolder
+    from raft_over_libp2p.storage.read_only import ReadOnlyFileSystem
     from raft_over_libp2p.types import ServerID
 
     if not folder.identity_json.exists():
         return False
     own = ServerID(str(folder.load_identity(environ).peer_id))
     try:
-        with DataFolder.open(path, own) as data:
+        with DataFolder.open(path, own, fs=ReadOnlyFileSystem()) as data:
             return data.is_fresh
     except StorageError as error:
         raise FolderError(f"{error} Nothing was changed.") from error

@@ -107,7 +107,7 @@ def convert(
     data = config.data_folder.absolute()
     raft_folder.check_movable(data)
     with (
-        raft_folder.locked(config),
+        raft_folder.locked(config, only_reads=is_rehearsal),
         raft_folder.workspace(data) as workspace,
         collected(workspace, [export.pins(config.cluster) for export in exports]) as (pins, tally),
     ):

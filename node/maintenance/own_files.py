@@ -1,4 +1,4 @@
-"""Makes the files of a starting peer private again.
+"""Prepares the files of a starting peer: makes them private again, and deletes what a kill left.
 
 Kubernetes gives a group all rights on a volume at each start of a pod (``fsGroup``). The rules are:
 
@@ -12,11 +12,14 @@ from __future__ import annotations
 
 import logging
 import os
+import re
+import shutil
 import stat
 from contextlib import suppress
 from pathlib import Path
 
 from node.config import NodeConfig
+from node.config.folder_access import user_name
 from node.errors import FolderError
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 
@@ -40,12 +43,55 @@ def make_private(config: NodeConfig) -> None:
         folder.path / "cluster.lock",
         config.cluster.peerstore,
         *(f"{record}{suffix}" for record in records for suffix in ("", "-wal", "-shm")),
-        *(path for path in data.parent.glob("*.*-*Z*") if path.name.startswith(f"{data.name}.")),
+        *_matching(data.parent, rf"{re.escape(data.name)}\.[a-z-]+-\d{{8}}T\d{{6}}Z.*"),  # Backups
+        *_matching(folder.path, r"(service\.json|identity\.json)\..+"),
     ):
         fs.take_group_rights(str(path))
     for path in (folder.service_json, folder.identity_json):
         with suppress(FileNotFoundError):  # The identity may be in the environment.
             _check_group(path)
+
+
+def remove_temporary_files(config: NodeConfig) -> None:
+    """Delete the temporary files of a killed peer or command. The caller holds the locks of the peer.
+
+    No migration may be unfinished, because its new data has a temporary name.
+    """
+    folder, data, peerstore = config.folder.path, config.data_folder, config.cluster.peerstore
+    unfinished = r"(importing|exporting|taking-over|handing-over)\.tmp(\.pinset|\.lock)?"
+    for parent, pattern in (
+        (folder, r"\.init-\w{8}|\.service\.json\.\d+\.tmp"),
+        (peerstore.parent, rf"\.{re.escape(peerstore.name)}\.\d+\.tmp"),
+        (data.parent, rf"{re.escape(data.name)}\.{unfinished}"),
+        (data, r"scratch\.tmp"),
+    ):
+        for path in _matching(parent, pattern):
+            shutil.rmtree(path, ignore_errors=True)
+            with suppress(OSError):
+                path.unlink()
+    # A scratch file loses its name before it is written. So a file with content is the operator's.
+    for path in _matching(folder, r"scratch-\w{8}"):
+        with suppress(OSError):
+            if not path.lstat().st_size:
+                path.unlink()
+
+
+def check_not_taken_by_root(config: NodeConfig) -> None:
+    """Raise ``FolderError`` if this process is root, and another user ran the peer last."""
+    with suppress(FileNotFoundError, NotADirectoryError):
+        user = (config.data_folder / "vote").stat().st_uid  # Each start writes this file anew.
+        if user and not os.geteuid():
+            raise FolderError(
+                f"{config.data_folder} belongs to user {user_name(user)}, who could not use files "
+                "that root creates. Nothing was changed. Run this program as that user."
+            )
+
+
+def _matching(parent: Path, pattern: str) -> list[Path]:
+    try:
+        return [path for path in parent.iterdir() if re.fullmatch(pattern, path.name)]
+    except OSError:
+        return []
 
 
 def _check_group(path: Path) -> None:

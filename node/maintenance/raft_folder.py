@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import shutil
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Final
 
 from node.config import NodeConfig
 from node.errors import FolderError
-from node.migration.scratch import check_pinset_space
+from node.migration.scratch import check_pinset_space, scratch_folder
 from pinstate.state import PinState
 from raft_over_libp2p.core.ready import SnapshotMeta
 from raft_over_libp2p.raft.recover_cluster import restore_chunks
@@ -19,6 +18,7 @@ from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.storage.go.convert import prevent_go_from_starting
 from raft_over_libp2p.storage.go.folder import GO_STORE_NAME
+from raft_over_libp2p.storage.read_only import ReadOnlyFileSystem
 from raft_over_libp2p.types import Configuration, Index, ServerID, Term
 
 _FIRST_INDEX: Final = Index(2)
@@ -38,17 +38,24 @@ def is_of_go(data: Path) -> bool:
 
 
 @contextmanager
-def locked(config: NodeConfig) -> Iterator[None]:
-    """Keep Python and Go peers from running on the folder of ``config``. Raises ``DataDirLocked``."""
-    fs, own_lock = RealFileSystem(), config.data_folder / "LOCK"
+def locked(config: NodeConfig, *, only_reads: bool = False) -> Iterator[None]:
+    """Keep Python and Go peers from running on the folder of ``config``. Raises ``DataDirLocked``.
+
+    With ``only_reads``, no lock file is created.
+    """
+    fs = ReadOnlyFileSystem() if only_reads else RealFileSystem()
+    own_lock = config.data_folder / "LOCK"
     with ExitStack() as held:
         # Only LOCK detects a peer in this process. If there is one, closing cluster.lock here
         # would release that peer's POSIX lock, which keeps Go's commands out of the folder.
-        if own_lock.exists():
+        if fs.exists(str(own_lock)):
             held.enter_context(closing(fs.lock(str(own_lock))))
         held.enter_context(
             closing(fs.lock(f"{config.folder.path}/cluster.lock", across_programs=True))
         )
+        # Go deletes cluster.lock when it stops, but it also locks its log.
+        if only_reads and is_of_go(config.data_folder):
+            held.enter_context(closing(fs.lock(str(config.data_folder / GO_STORE_NAME))))
         yield
 
 
@@ -61,19 +68,9 @@ def check_movable(data: Path) -> None:
         )
 
 
-@contextmanager
-def workspace(data: Path) -> Iterator[Path]:
-    """Yield an empty folder beside ``data``, and delete it afterwards.
-
-    The caller holds the locks, so an existing folder is that of a killed command.
-    """
-    path = data.with_name(f"{data.name}.importing.tmp")
-    shutil.rmtree(path, ignore_errors=True)
-    RealFileSystem().mkdir(str(path))
-    try:
-        yield path
-    finally:
-        shutil.rmtree(path, ignore_errors=True)
+def workspace(data: Path) -> AbstractContextManager[Path]:
+    """Yield an empty folder beside ``data``, and delete it afterwards. The caller holds the locks."""
+    return scratch_folder(data.with_name(f"{data.name}.importing.tmp"))
 
 
 def build(parent: Path, own: ServerID, pinset: PinState | None) -> Path:

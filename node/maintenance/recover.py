@@ -36,6 +36,7 @@ from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.storage.interface import SnapshotReader
 from raft_over_libp2p.storage.peers_json import read_peers_json
 from raft_over_libp2p.storage.progress import snapshot_chunks
+from raft_over_libp2p.storage.read_only import ReadOnlyFileSystem
 from raft_over_libp2p.storage.recovery import stored_bytes
 from raft_over_libp2p.types import Configuration, ServerID
 
@@ -63,7 +64,7 @@ class RestoredPeer:
 def recover(folder: Folder, peers_json: str, *, is_rehearsal: bool) -> Recovery:
     """Replace the members of the cluster by those in the file ``peers_json`` (``recover_cluster``).
 
-    A rehearsal changes nothing, except what every start of the daemon would write.
+    A rehearsal changes nothing.
 
     Raises:
         FolderError: ``folder`` is not a peer's, or the file is missing or malformed, or gives this peer
@@ -85,7 +86,7 @@ def recover(folder: Folder, peers_json: str, *, is_rehearsal: bool) -> Recovery:
                 "away and start this peer: it gets the log from the leader."
             )
         with (
-            open_data(config, peer_id) as stores,
+            open_data(config, peer_id, only_reads=is_rehearsal) as stores,
             replayed(stores, configuration, is_rehearsal=is_rehearsal) as (recovered, _),
         ):
             if not is_rehearsal:  # A peer that had left is a member now.
@@ -220,10 +221,11 @@ def read_stopped_peer(folder: Folder) -> tuple[ServerID, NodeConfig]:
     return peer_id, config
 
 
-def open_data(config: NodeConfig, peer_id: ServerID) -> DataFolder:
-    """Open the Raft folder of a stopped peer, or create it."""
+def open_data(config: NodeConfig, peer_id: ServerID, *, only_reads: bool = False) -> DataFolder:
+    """Open the Raft folder of a stopped peer, or create it. With ``only_reads``, the disk stays as it is."""
+    fs = ReadOnlyFileSystem() if only_reads else RealFileSystem()
     member_file = MemberFile(str(config.folder.member_file))
-    return DataFolder.open(config.data_folder, peer_id, member_file=member_file)
+    return DataFolder.open(config.data_folder, peer_id, fs=fs, member_file=member_file)
 
 
 def _check_peer_ids(configuration: Configuration) -> None:

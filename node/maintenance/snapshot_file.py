@@ -25,6 +25,7 @@ from raft_over_libp2p.errors import CorruptSnapshot, RemoteProtocolError, Storag
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.storage.interface import SnapshotInfo, SnapshotReader
 from raft_over_libp2p.storage.progress import snapshot_chunks
+from raft_over_libp2p.storage.read_only import ReadOnlyFileSystem
 from raft_over_libp2p.storage.snapshot_meta import MAX_META_BYTES, encode_meta, with_checksum
 from raft_over_libp2p.storage.snapshot_store import open_snapshot_folder, parse_info
 from raft_over_libp2p.storage.space import check_free_space
@@ -70,7 +71,7 @@ def open_snapshot(path: Path) -> SnapshotReader:
 
     """
     if not path.is_file():
-        return open_snapshot_folder(RealFileSystem(), str(path.absolute()))
+        return open_snapshot_folder(ReadOnlyFileSystem(), str(path.absolute()))
     try:
         file = path.open("rb")
     except OSError as error:

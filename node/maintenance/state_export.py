@@ -22,9 +22,9 @@ from pinstate.pin_json import pin_to_json
 from pinstate.pin_lines import json_lines
 from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
-from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.storage.go.folder import GoFolder
 from raft_over_libp2p.storage.progress import Progress
+from raft_over_libp2p.storage.read_only import ReadOnlyFileSystem
 from raft_over_libp2p.types import Configuration
 
 
@@ -64,12 +64,13 @@ def stored_pins(folder: Folder) -> Iterator[StoredPins]:
     data = config.data_folder.absolute()
     with ExitStack() as held:
         if is_of_go(data):
-            held.enter_context(locked(config))
-            go = held.enter_context(GoFolder(RealFileSystem(), str(data)))
+            held.enter_context(locked(config, only_reads=True))
+            go = held.enter_context(GoFolder(ReadOnlyFileSystem(), str(data)))
             _, pinset = held.enter_context(summarise(go, own, f"{data}.exporting.tmp"))
             members = go.state.configuration
         elif (
-            has_files(data) and not (stores := held.enter_context(open_data(config, own))).is_fresh
+            has_files(data)
+            and not (stores := held.enter_context(open_data(config, own, only_reads=True))).is_fresh
         ):
             rehearsal = replayed(stores, Configuration.of_voters(own), is_rehearsal=True)
             recovered, pinset = held.enter_context(rehearsal)

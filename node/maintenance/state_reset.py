@@ -34,6 +34,7 @@ from raft_over_libp2p.errors import DataDirLocked, StorageError
 from raft_over_libp2p.storage.bootstrap import get_configuration
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.storage.go.folder import GoFolder
+from raft_over_libp2p.storage.read_only import ReadOnlyFileSystem
 from raft_over_libp2p.types import ServerID
 
 
@@ -120,10 +121,13 @@ def _had_others(config: NodeConfig, own: ServerID) -> bool:
     data, members = config.data_folder.absolute(), tuple[ServerID, ...]()
     try:
         if raft_folder.is_of_go(data):
-            with raft_folder.locked(config), GoFolder(RealFileSystem(), str(data)) as go:
+            with (
+                raft_folder.locked(config, only_reads=True),
+                GoFolder(ReadOnlyFileSystem(), str(data)) as go,
+            ):
                 members = go.state.configuration.ids
         elif raft_folder.has_files(data):
-            with open_data(config, own) as stores:
+            with open_data(config, own, only_reads=True) as stores:
                 members = get_configuration(stores).ids
                 # The peer has voted, but has no log entries yet.
                 if not members and not stores.is_fresh:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -20,6 +22,7 @@ def check_pinset_space(fs: FileSystem, directory: str, raft_bytes: int, purpose:
     """Raise ``DiskFull`` unless ``raft_bytes`` of snapshot and log fit, and a database of their pins."""
     if raft_bytes > limits.SMALL_SNAPSHOT_BYTES:
         needed_bytes = int(raft_bytes * (1 + DATABASE_SIZE_RATIO))
+        directory = tempfile.gettempdir() if is_read_only(directory) else directory
         check_free_space(fs, directory, needed_bytes, f"{purpose} and the database of its pins")
 
 
@@ -27,8 +30,7 @@ def check_pinset_space(fs: FileSystem, directory: str, raft_bytes: int, purpose:
 def empty_pinset(folder: Path, raft_bytes: int) -> Iterator[PinState]:
     """Yield an empty pinset that can take the pins in ``raft_bytes`` of snapshot and log.
 
-    A large one is in the new ``folder`` until the block ends. The caller holds the lock of the peer, so
-    an existing ``folder`` is that of a killed command, and is deleted.
+    A large one is in the :func:`scratch_folder` ``folder`` until the block ends.
 
     Raises:
         StorageError: ``folder`` cannot be written.
@@ -37,13 +39,35 @@ def empty_pinset(folder: Path, raft_bytes: int) -> Iterator[PinState]:
     if raft_bytes <= limits.SMALL_SNAPSHOT_BYTES:
         yield PinState()
         return
-    shutil.rmtree(folder, ignore_errors=True)
+    with scratch_folder(folder) as path, scratch_pinset(path) as state:
+        yield state
+
+
+@contextmanager
+def scratch_folder(folder: Path) -> Iterator[Path]:
+    """Create ``folder``, yield it and delete it. If its parent is read-only, use a new folder in TMPDIR.
+
+    The caller holds the lock of the peer, so an existing ``folder`` is that of a killed command, and is
+    deleted.
+
+    Raises:
+        StorageError: the folder cannot be created.
+
+    """
     try:
-        folder.mkdir(mode=0o700)
+        if is_read_only(str(folder.parent)):
+            folder = Path(tempfile.mkdtemp(prefix="raft-node-"))
+        else:
+            shutil.rmtree(folder, ignore_errors=True)
+            folder.mkdir(mode=0o700)
     except OSError as error:
         raise storage_error(folder, error) from error
     try:
-        with scratch_pinset(folder) as state:
-            yield state
+        yield folder
     finally:
         shutil.rmtree(folder, ignore_errors=True)
+
+
+def is_read_only(directory: str) -> bool:
+    """Tell whether ``directory`` exists, and this process cannot write to it."""
+    return os.access(directory, os.F_OK) and not os.access(directory, os.W_OK)

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 from node.config.folder import Folder
 from node.errors import FolderError
 from node.migration.go_settings import adapt_in_place, files_for_go
 from node.migration.peer_folder import PeerFolder
-from node.migration.scratch import check_pinset_space
+from node.migration.scratch import check_pinset_space, scratch_folder
 from node.migration.steps import (
     Migration,
     begin,
-    discard_staged,
     finish,
     parent_of,
     plan_migration,
@@ -28,6 +28,7 @@ from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.filesystem import FileSystem
 from raft_over_libp2p.storage.go.convert import export_to_go
 from raft_over_libp2p.storage.go.folder import GoFolder
+from raft_over_libp2p.storage.read_only import ReadOnlyFileSystem
 from raft_over_libp2p.storage.recovery import stored_bytes
 from raft_over_libp2p.types import Suffrage
 
@@ -46,8 +47,7 @@ def migrate_to_go(
     On return the new data is durable and was compared with the old data. The old data is a backup
     whose name contains ``stamp``. This program cannot start on the old folder.
 
-    A rehearsal builds and checks the new data, and deletes it again. It opens the old data as a
-    daemon does, which repairs what a crash left.
+    A rehearsal builds and checks the new data, and deletes it again. It does not change the old data.
 
     Raises:
         FolderError: ``peer`` has no data of this program or is a non-voter, or ``target`` cannot be
@@ -64,7 +64,9 @@ def migrate_to_go(
         )
     migration = plan_migration(fs, peer, "to-go", target, stamp)
     files, notes = files_for_go(peer.files)
-    with _open(fs, peer, segment_bytes) as folder:
+    with ExitStack() as held:
+        reading = ReadOnlyFileSystem() if is_rehearsal else fs
+        folder = held.enter_context(_open(reading, peer, segment_bytes))
         if get_configuration(folder).suffrage(peer.peer_id) is Suffrage.NONVOTER:
             raise FolderError(
                 f"{peer.peer_id} is a non-voter, and a Go peer without a vote does not start. Nothing "
@@ -73,20 +75,22 @@ def migrate_to_go(
         check_pinset_space(
             fs, parent_of(migration.staged), stored_bytes(folder), "the converted folder"
         )
-        with staging(fs, migration, files) as path:
+        built = migration
+        if is_rehearsal:
+            scratch = held.enter_context(scratch_folder(Path(migration.staged)))
+            built = replace(migration, raft=f"{scratch}/raft", target=None)
+        with staging(fs, built, files) as path:
             export_to_go(fs, folder, path)
             with (
                 GoFolder(fs, path) as go,
-                summarise(go, peer.peer_id, migration.scratch) as (summary, _),
+                summarise(go, peer.peer_id, built.scratch) as (summary, _),
             ):
                 summary.notes.extend(notes)
             if not is_rehearsal:
                 if target is None:
                     adapt_in_place(fs, peer, files_for_go)
                 begin(fs, migration)
-        if is_rehearsal:
-            discard_staged(fs, migration)
-        else:
+        if not is_rehearsal:
             finish(fs, migration)
     return summary, migration
 
