@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import re
 from collections.abc import (
@@ -46,6 +47,10 @@ __all__ = [
     "short_question",
 ]
 
+logger = logging.getLogger(__name__)
+
+_FIRST_KUBO_THAT_HEALS: Final = 39
+"""Since 0.39, ``repo/verify`` can drop an altered block."""
 _FIRST_KUBO_WITH_NAMES: Final = 38
 """Since 0.38, ``pin/ls`` tells the name of a single pin."""
 _MAX_ORIGINS: Final = 10
@@ -103,6 +108,8 @@ class IPFSDaemon(IntegrityCommands):
         self.pin_timeout_s = config.pin_timeout_s
         self.tells_names = True
         """False if :meth:`identity` found a daemon that is too old for the names of pins."""
+        self._release = math.inf
+        """The N of Kubo 0.N, as :meth:`identity` last found it."""
         self._pin_counts = dict.fromkeys(PinMode, math.inf)
         """About how many pins the daemon has. This decides only how it is asked."""
 
@@ -345,7 +352,16 @@ class IPFSDaemon(IntegrityCommands):
         # Other commands close their connections when they are cancelled, which would hide a restart.
         answer = await self._ask("id", {}, dict, http=self._http.apart)
         version = re.match(r"(?:kubo|go-ipfs)/0\.(\d{1,4})\.", str(answer.get("AgentVersion")))
-        self.tells_names = not version or int(version[1]) >= _FIRST_KUBO_WITH_NAMES
+        release = int(version[1]) if version else math.inf
+        self.tells_names = release >= _FIRST_KUBO_WITH_NAMES
+        if release < _FIRST_KUBO_THAT_HEALS and release != self._release:
+            logger.warning(
+                "Kubo 0.%d is too old: this peer stores pins on it, but cannot replace damaged blocks. "
+                "Upgrade Kubo to 0.%d or later.",
+                release,
+                _FIRST_KUBO_THAT_HEALS,
+            )
+        self._release = release
         with checked("id", answer):
             return _read_identity(answer)
 

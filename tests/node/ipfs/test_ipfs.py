@@ -117,6 +117,24 @@ async def test_block_is_freed_without_the_cycle_collector() -> None:
         assert not any(value for value in vars(exchange).values() if isinstance(value, bytearray))
 
 
+@pytest.mark.parametrize(("version", "warnings"), [("0.38.2", 1), ("0.39.0", 0), ("1.0.0", 0)])
+async def test_kubo_that_cannot_heal_gets_one_warning(caplog, version: str, warnings: int) -> None:
+    async with fake_ipfs() as (fake, client):
+        fake.version = version
+        await client.identity()
+        await client.identity()
+
+    assert warnings == caplog.text.count("Upgrade Kubo to 0.39 or later")
+
+
+@pytest.mark.go
+async def test_real_kubo_gets_a_warning_if_it_cannot_drop_blocks(kubo: Kubo, caplog) -> None:
+    async with IPFSDaemon.open(replace(CONFIG, node_multiaddr=kubo.api_multiaddr)) as client:
+        await client.identity()
+
+    assert ("--drop" not in kubo.run("repo", "verify", "--help")) == ("is too old" in caplog.text)
+
+
 # -- the contract of both
 
 
