@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from node.cli.folder_owner import owned
 from node.cli.options import Options, daemon_options, split_commas
 
 if TYPE_CHECKING:
@@ -83,7 +84,7 @@ def daemon_command(
             logger.warning("--tracing has no effect: this peer sends no traces")
         run_daemon(
             Daemon(
-                folder=options.folder(),
+                folder=owned(options.folder()),
                 log=log,
                 environ={**os.environ, **{name: "true" for name in flags if flags[name]}},
                 listen_multiaddrs=listen,

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from node.cli.console import print_fields, print_json, warn
+from node.cli.folder_owner import owned
 from node.cli.options import Options, folder_options, split_commas
 
 if TYPE_CHECKING:
@@ -148,7 +149,7 @@ def init_command(
     has_founders = bool(founders or split_commas(os.environ.get("CLUSTER_RAFTNODE_FOUNDERS", "")))
     if non_voter and not (split_commas(join) or has_founders):
         raise click.UsageError("--non-voter needs --join or --founders")
-    folder = options.folder()
+    folder = owned(options.folder())
     keeps_secret = force and folder.service_json.exists()
     needs_secret = bool(join or wait or has_founders) and not keeps_secret
     peer = NewPeer(
