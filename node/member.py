@@ -308,6 +308,8 @@ class Member:
             nursery.start_soon(self._finder.run)
             if self.founders:
                 nursery.start_soon(self.founders.run)
+                if self.founders.is_new and self.backend.ipfs.is_configured:
+                    nursery.start_soon(self._duties.restore)
             nursery.start_soon(self._placement.run)
             if self._config.cluster.mdns_interval_s:
                 listening = own_addresses((), map(str, self._swarm.listen_addrs))

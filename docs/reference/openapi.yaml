@@ -1132,6 +1132,13 @@ paths:
       summary: Check that this peer can do the work of a member
       description: Python only.
       security: []
+      parameters:
+        - name: content
+          in: query
+          description: >-
+            This peer must also be able to use its IPFS daemon, and must not be drained. A peer that has just joined
+            with a list of founders must have fetched its pins.
+          schema: {type: boolean, default: false}
       responses:
         "200":
           description: This peer is a member, knows a leader and has caught up.
@@ -2294,7 +2301,7 @@ components:
       required: [ready]
       properties:
         ready: {type: boolean}
-        reason: {enum: [not-a-member, disk-full, no-quorum, no-leader, catching-up]}
+        reason: {enum: [not-a-member, disk-full, no-quorum, no-leader, catching-up, no-ipfs, draining, restoring]}
         message: {type: string, description: One sentence for the operator.}
     ConnectionGraph:
       description: Connections between peers. Each key is a peer ID.
