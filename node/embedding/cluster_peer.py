@@ -50,6 +50,7 @@ class ClusterPeer(QueuedCluster):
         non_voter: bool = False,
         secret: ClusterSecret | str | None = None,
         ipfs: str | None = None,
+        ipfs_auth: str | None = None,
         name: str | None = None,
         api: str | None = None,
         pinning_api: str | None = None,
@@ -77,6 +78,8 @@ class ClusterPeer(QueuedCluster):
             secret: The cluster's secret, 64 hexadecimal digits. A new cluster gets a random one.
             ipfs: The multiaddr or URL of Kubo's API, or ``"none"``. The default is
                 ``/ip4/127.0.0.1/tcp/5001``, and none with a ``store``.
+            ipfs_auth: This peer's ``AuthSecret`` in Kubo's ``API.Authorizations``, such as
+                ``bearer:TOKEN`` or ``basic:USER:PASSWORD``.
             name: The name for people. The default is the machine's name.
             api: Serve the HTTP API and the web page at this multiaddr.
             pinning_api: Serve the pinning service at this multiaddr.
@@ -107,6 +110,7 @@ class ClusterPeer(QueuedCluster):
             non_voter=non_voter,
             secret=secret,
             ipfs=ipfs,
+            ipfs_auth=ipfs_auth,
             name=name,
             api=api,
             pinning_api=pinning_api,

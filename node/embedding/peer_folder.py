@@ -30,6 +30,7 @@ from node.maintenance.own_files import check_not_taken_by_root
 _SOURCE: Final = "ClusterPeer.open"
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 _IPFS: Final = "ipfs_connector.ipfshttp.node_multiaddress"
+_IPFS_AUTH: Final = "ipfs_connector.ipfshttp.auth_secret"
 _API: Final = "api.restapi.http_listen_multiaddress"
 _PINNING_API: Final = "api.pinsvcapi.http_listen_multiaddress"
 _JOIN: Final = "consensus.raft_node.join_multiaddresses"
@@ -38,6 +39,7 @@ _ARGUMENTS: Final = {
     "cluster.listen_multiaddress": "listen",
     "cluster.secret": "secret",
     _IPFS: "ipfs",
+    _IPFS_AUTH: "ipfs_auth",
     _API: "api",
     _PINNING_API: "pinning_api",
     PROXY_LISTEN: "proxy",
@@ -58,6 +60,7 @@ class PeerArguments:
     non_voter: bool = False
     secret: ClusterSecret | str | None = field(repr=False)
     ipfs: str | None
+    ipfs_auth: str | None = field(default=None, repr=False)
     name: str | None
     api: str | None
     pinning_api: str | None
@@ -103,6 +106,7 @@ def _settings_of(arguments: PeerArguments) -> dict[str, JSONValue]:
         "cluster.peername": arguments.name,
         "cluster.listen_multiaddress": _texts(arguments.listen),
         _IPFS: None if arguments.ipfs is None else _ipfs_multiaddr(str(arguments.ipfs)),
+        _IPFS_AUTH: arguments.ipfs_auth,
         _API: _texts(arguments.api),
         _PINNING_API: _texts(arguments.pinning_api),
         PROXY_LISTEN: _texts(arguments.proxy),

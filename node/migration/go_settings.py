@@ -77,6 +77,11 @@ def _change_for_go(service: ServiceJSON) -> Iterator[str]:
             "service.json has no informer, and ipfs-cluster-service does not start without one. Its "
             "default (disk, freespace) is added."
         )
+    if service.table(IPFSHTTP.path).get("auth_secret"):
+        yield (
+            f"ipfs-cluster-service ignores {IPFSHTTP.name}.auth_secret. Remove API.Authorizations from "
+            "Kubo's configuration before you start it."
+        )
     given = service.table(RAFT_NODE.path).get("api_users")
     users = users_of(given) if isinstance(given, dict) else {}
     yield from _change_proxy_for_go(service, has_users=bool(users))

@@ -37,6 +37,12 @@ def test_new_folder_saves_the_arguments_for_the_daemon(tmp_path: Path) -> None:
     assert config.api.listen_multiaddrs
 
 
+def test_secret_for_kubo_is_an_argument(tmp_path: Path) -> None:
+    assert "bearer:a" == opened(tmp_path, ipfs_auth="bearer:a").config.ipfs.auth_secret
+    with pytest.raises(ConfigError, match=r"ipfs_auth: the value \(not shown\)"):
+        opened(tmp_path, ipfs_auth="ann:sesame")
+
+
 def test_existing_folder_is_not_rewritten_and_its_apis_stay_off(tmp_path: Path) -> None:
     create_folder(Folder(tmp_path), NewPeer(peername="old", secret_hex=SECRET))
     before = files(tmp_path)
