@@ -64,10 +64,21 @@ class Change(NamedTuple):
     name: str
     options: dict[str, tuple[object, object]]
     """The old and the new value of each option that changes."""
+    read: dict[str, object]
+    """The options that the list and the flags give."""
 
     def as_json(self) -> dict[str, object]:
-        options = {name: {"old": old, "new": new} for name, (old, new) in self.options.items()}
-        return {"line": self.line, "cid": self.cid, "change": self.kind, "options": options}
+        changes = self.options
+        if self.kind in {"new", "unresolved"}:
+            changes = {name: (None, value) for name, value in self.read.items()}
+        options = {name: {"old": old, "new": new} for name, (old, new) in changes.items()}
+        return {
+            "line": self.line,
+            "cid": self.cid,
+            "change": self.kind,
+            "options": options,
+            "read": self.read,
+        }
 
 
 def check_addition(entry: Entry) -> None:
@@ -111,12 +122,19 @@ def changes_of(
                 pinset.load()
             for entry in entries:
                 if not entry.pin.cid:
-                    yield Change("unresolved", entry.line, entry.fields["cid"], entry.pin.name, {})
+                    yield Change(
+                        "unresolved",
+                        entry.line,
+                        entry.fields["cid"],
+                        entry.pin.name,
+                        {},
+                        _read(entry),
+                    )
                     continue
                 cid = entry.pin.cid_text
                 old = pinset.get(cid)
                 if is_removal and old and old.type in _PARTS:
-                    yield Change("refused", entry.line, cid, old.name, {})
+                    yield Change("refused", entry.line, cid, old.name, {}, {})
                     continue
                 new = None if is_removal else _pin_after(entry, old)
                 pinset.put(cid, new)
@@ -213,7 +231,14 @@ def _change(entry: Entry, old: Pin | None, new: Pin | None, pinset: _Pinset) -> 
         kind = "new" if new else "unchanged"
     else:
         kind = "removed" if new is None else "changed" if options else "unchanged"
-    return Change(kind, entry.line, entry.fields["cid"], (new or old or _NO_PIN).name, options)
+    return Change(
+        kind, entry.line, entry.fields["cid"], (new or old or _NO_PIN).name, options, _read(entry)
+    )
+
+
+def _read(entry: Entry) -> dict[str, object]:
+    names = (*_OPTIONS, EXPIRE_IN, "allocations", "user_allocations")
+    return {name: entry.fields[name] for name in names if entry.fields.get(name)}
 
 
 def _options_of(pin: Pin) -> dict[str, object]:

@@ -154,9 +154,10 @@ def pin_update(options: Options, *, old: str, new: str, **flags: object) -> None
 def pin_import(options: Options, *, file: BinaryIO, **flags: object) -> None:
     """Pin everything in a list.
 
-    The list has CIDs, IPFS paths or gateway URLs with optional names; or it is CSV, an export in JSON, or
-    the output of `ipfs pin ls`, `ipfs add`, `ipfs pin remote ls` or `ipfs-cluster-ctl pin ls`. The whole
-    list is checked before the first pin is sent. Indirect and expired pins are skipped and counted.
+    The list has CIDs, IPFS paths or gateway URLs with optional names; or it is CSV, an export in JSON, the
+    JSON of a pinning service, or the output of `ipfs pin ls`, `ipfs add`, `ipfs pin remote ls` or
+    `ipfs-cluster-ctl pin ls`. The whole list is checked before the first pin is sent. Indirect and expired
+    pins are skipped and counted.
 
     A CID that is pinned already keeps the options that the list does not give. An exported pin gives
     all options. Parts of sharded pins are refused.

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from node.pinlist.limits import MAX_NOTES
 from node.pinlist.records import Form, PinListError, Record, Skip, shown
+from node.pinlist.services import service_record
 from pinstate.pin import Pin
 from pinstate.pin_json import TYPE_NAMES, pin_to_json
 
@@ -36,6 +37,8 @@ def record_of_json(line: int, value: object) -> Record:
         return Record(line, Form.JSON, {"cid": value})
     if not isinstance(value, dict):
         raise PinListError(line, 'expected a CID in quotes, or an object with a "cid"')
+    if record := service_record(line, value):
+        return record
     # Go matches the keys without regard to case.
     fields: dict[str, Any] = {key.lower(): item for key, item in value.items()} | {
         key: item for key, item in value.items() if key.islower()

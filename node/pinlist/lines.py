@@ -25,6 +25,7 @@ from node.pinlist.json_pins import added_in_json, record_of_json
 from node.pinlist.json_values import take_values
 from node.pinlist.limits import MAX_HEAD_LINES
 from node.pinlist.records import Dialect, Form, PinListError, Record, Skip, shown
+from node.pinlist.services import Pages
 from node.pinlist.targets import is_target, resembles_target, target_of
 from node.pinlist.text import Text, check_length
 
@@ -61,8 +62,9 @@ class _Item(NamedTuple):
 class LineReader:
     """One pass over a text."""
 
-    def __init__(self, text: Text, dialect: Dialect) -> None:
+    def __init__(self, text: Text, dialect: Dialect, pages: Pages) -> None:
         self._text = text
+        self._pages = pages
         self._dialect = dialect
         self._columns: list[str] = []
         self._roots = ((index, name) for index, name in self._added_names() if "/" not in name)
@@ -80,7 +82,8 @@ class LineReader:
             elif item.text:
                 records = self._records_of(item.line, item.text)
             else:
-                records = [record_of_json(item.line, item.value)]
+                entries = self._pages.entries_of(item.line, item.value)
+                records = [record_of_json(item.line, entry) for entry in entries]
             if item.text and records and "name" in records[0].fields and not self._is_plain:
                 self._check_line_ends(records[0], is_first=index == 0)
             yield from records
@@ -118,7 +121,7 @@ class LineReader:
         return _plain(line, text)
 
     def _check_command(self) -> None:
-        head = list(islice(self._items(), MAX_HEAD_LINES))
+        head = [item._replace(value=None) for item in islice(self._items(), MAX_HEAD_LINES)]
         if command := listings.command_without_names([item.text for item in head]):
             raise PinListError(
                 head[0].line,
@@ -213,6 +216,12 @@ def _is_path_in_folder(word: str) -> bool:
     return False
 
 
+def _is_no_target(word: str) -> bool:
+    with suppress(ValueError):
+        return not target_of(word)
+    return not resembles_target(word)
+
+
 def _plain(line: int, text: str) -> list[Record]:
     words = text.split()
     if text.startswith(f"{words[0]}\t") and "\t" in text[len(words[0]) :].lstrip():
@@ -228,6 +237,12 @@ def _plain(line: int, text: str) -> list[Record]:
     if len(words) > _PAIR and len(set(words)) > 1 and all(map(is_target, reversed(words))):
         return [_named(line, word) for word in words]
     second = "".join(words[1:2])
+    if is_target(second) and _is_no_target(words[0]):
+        raise PinListError(
+            line,
+            f"{shown(words[0])} stands before the CID. Begin each line with its CID, or save the list "
+            "as CSV with a header",
+        )
     # A URL or a path after a CID serves as that CID's name.
     if second != words[0] and is_target(second) and ("/" in words[0] or "/" not in second):
         raise PinListError(

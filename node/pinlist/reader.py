@@ -22,6 +22,7 @@ from node.pinlist.limits import MAX_NOTES
 from node.pinlist.lines import LineReader
 from node.pinlist.owner_mark import OWNER_MARK
 from node.pinlist.records import Dialect, Form, PinListError, Record, Skip
+from node.pinlist.services import Pages
 from node.pinlist.sheets import separator_of, sheet_records
 from node.pinlist.targets import target_of
 from node.pinlist.text import Text
@@ -69,11 +70,12 @@ class PinList:
         self.forms: Counter[Form] = Counter()
         self.skipped: Counter[Skip] = Counter()
         self.notes: list[str] = []
+        self._pages = Pages()
 
     def __iter__(self) -> Iterator[Entry]:
         """Yield the pins from the beginning. Raises ``PinListError``."""
         self.forms, self.skipped, self.notes = Counter(), Counter(), []
-        position = 0
+        self._pages, position = Pages(), 0
         for record in self._records():
             position = max(position + 1, record.line)
             self.forms[record.form] += 1
@@ -92,12 +94,14 @@ class PinList:
         lines = [f"read as: {', '.join(self.forms) or 'an empty list'}{encoding}"]
         if self.skipped:
             lines.append(f"skipped: {', '.join(f'{n} {why}' for why, n in self.skipped.items())}")
+        if warning := self._pages.warning:
+            lines.append(f"warning: {warning}")
         return lines + [f"note: {note}" for note in self.notes]
 
     def _records(self) -> Iterator[Record]:
         if separator := separator_of(self._text, self._dialect):
             return sheet_records(self._text, separator, self._dialect)
-        return LineReader(self._text, self._dialect).records()
+        return LineReader(self._text, self._dialect, self._pages).records()
 
     def _entry(self, record: Record, position: int) -> Entry:
         text = record.fields.get("cid")

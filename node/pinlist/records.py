@@ -48,6 +48,9 @@ class Form(StrEnum):
     CTL_LS = "output of `ipfs-cluster-ctl pin ls`"
     OWN_TABLE = "table of `raft-node pin ls`"
     JSON = "pins in JSON"
+    SERVICE = "list of a pinning service"
+    PINATA = "list of Pinata"
+    LIGHTHOUSE = "list of Lighthouse"
     OLD_EXPORT = "export of an IPFS Cluster before 1.0"
     CSV = "CSV"
     TSV = "TSV"
@@ -59,6 +62,7 @@ class Skip(StrEnum):
     INDIRECT = "indirect"
     INSIDE = "inside a listed folder"
     EXPIRED = "expired"
+    UNPINNED = "unpinned at the service"
     COMMENT = "in a comment"
 
 

@@ -134,6 +134,17 @@ def test_dry_run_after_an_import_finds_nothing_to_change(pin: Command, name: str
     assert ({"new"}, 0, {"unchanged"}) == (changes(), pin(text, "import").code, changes())
 
 
+def test_dry_run_in_json_shows_the_options_that_were_read(pin: Command) -> None:
+    pin(f"{A} site", "import")
+
+    ran = pin(f"{A} site\n{B} notes", "add", "--dry-run", "--json", "--metadata", "k=v")
+
+    old, new = map(json.loads, ran.out.splitlines())
+    assert {"name": "site", "metadata": {"k": "v"}} == old["read"]
+    assert ["metadata"] == list(old["options"])
+    assert {"old": None, "new": "notes"} == new["options"]["name"]
+
+
 def test_dry_run_shows_other_holders(pin: Command, consensus: FakeConsensus) -> None:
     pin(A, "add", "-r", "1")
     other = json.dumps({"cid": A, "allocations": [str(consensus.peers()[-1])]})

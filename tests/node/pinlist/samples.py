@@ -65,7 +65,55 @@ _BOTH: list[dict[str, Any]] = [SITE, NOTES]
 _WITH_MODES = [SITE | RECURSIVE, NOTES | DIRECT]
 _WHOLE = [SITE | {"type": "pin"}, NOTES | {"type": "pin"}]
 _BARE = [{"cid": A}, {"cid": B}, {"cid": C}]
+_ALBUM = {"metadata": {"album": "spring", "year": "2024"}}
+_ORIGINS = {"origins": EXPORTED["origins"]}
+_RESULTS = [
+    {
+        "requestid": "r",
+        "status": "pinned",
+        "created": "2024-01-01T00:00:00Z",
+        "pin": pin,
+        "info": {},
+    }
+    for pin in (
+        SITE | _ORIGINS | {"meta": _ALBUM["metadata"]},
+        NOTES | {"meta": None, "origins": []},
+    )
+]
+_OF_SERVICE = [SITE | _ORIGINS | _ALBUM, NOTES]
+_KEY_VALUES = {"keyvalues": {"album": "spring", "year": 2024, "none": None}}
+_PINATA_ROWS = [
+    {"ipfs_pin_hash": A, "date_unpinned": None, "metadata": {"name": "site"} | _KEY_VALUES},
+    {"ipfs_pin_hash": B, "size": 5, "metadata": {"name": None, "keyvalues": None}},
+    {"ipfs_pin_hash": C, "date_unpinned": "2024-04-05T11:19:51.122Z", "metadata": {}},
+]
+_PINATA_FILES = [SITE | _KEY_VALUES, NOTES | {"id": "f", "keyvalues": {}}]
 SAMPLES = {
+    "service pages": Sample(
+        _lines([{"count": 2, "results": _RESULTS[:1]}, {"results": _RESULTS[1:], "count": 1}], 2),
+        Form.SERVICE,
+        _OF_SERVICE,
+    ),
+    "service pages in an array": Sample(
+        json.dumps([{"count": 2, "results": _RESULTS}, {"count": 0, "results": None}]),
+        Form.SERVICE,
+        _OF_SERVICE,
+    ),
+    "service entries": Sample(_lines([_RESULTS[0]["pin"], _RESULTS[1]]), Form.SERVICE, _OF_SERVICE),
+    "pinata rows": Sample(
+        json.dumps({"count": 3, "rows": _PINATA_ROWS}),
+        Form.PINATA,
+        [SITE | _ALBUM, {"cid": B}],
+        (Skip.UNPINNED,),
+    ),
+    "pinata files": Sample(
+        json.dumps({"data": {"files": _PINATA_FILES}}), Form.PINATA, [SITE | _ALBUM, NOTES]
+    ),
+    "lighthouse": Sample(
+        json.dumps({"fileList": [{"cid": A, "fileName": "site"}], "totalFiles": 1}),
+        Form.LIGHTHOUSE,
+        [SITE],
+    ),
     "plain": Sample(f"{A} site\n\n  {B}   notes  ", Form.PLAIN, _BOTH),
     "plain names like other forms": Sample(
         f"{A} direct mail\n{B} a,b;{C} # c\n{C} {C}\n",

@@ -65,6 +65,37 @@ def test_name_that_a_peer_gave_its_pin_on_kubo_is_not_read(listing: str) -> None
     assert [{"cid": A, "mode": "recursive"}] == fields_in(listing % (A, NAME_PREFIX + PEER_IDS[0]))
 
 
+@pytest.mark.parametrize(
+    ("pages", "warning"),
+    [
+        ([{"count": 2, "results": [A]}], "only 1 of the service's 2 pins"),
+        ([{"count": 2, "results": [A]}, {"count": 1, "results": [B]}], ""),
+        ([{"count": 0, "results": []}], ""),
+        ([{"files": [A], "next_page_token": "t"}], "may have more pins"),
+        ([{"files": [A], "next_page_token": "t"}, {"files": [], "next_page_token": "t"}], ""),
+    ],
+)
+def test_missing_pages_of_a_service_cause_a_warning(pages: list[object], warning: str) -> None:
+    pins = pin_list("".join(map(json.dumps, pages)))
+
+    assert list(pins) == list(pins)
+    assert [True] * bool(warning) == [warning in line for line in pins.summary()[1:]]
+
+
+@pytest.mark.parametrize(
+    ("data", "problem"),
+    [
+        ('{"error": {"reason": "UNAUTHORIZED"}}', "an error of the service.*UNAUTHORIZED"),
+        ('{"results": 5}', "expected one array of pins in results"),
+        (json.dumps({"pin": {"cid": A, "meta": "a"}}), "'a' is not an object"),
+        (f"4096 {A}", "'4096' stands before the CID"),
+    ],
+)
+def test_bad_list_of_a_service_is_refused_with_its_cause(data: str, problem: str) -> None:
+    with pytest.raises(PinListError, match=problem):
+        fields_in(data)
+
+
 def test_exported_pin_keeps_every_field() -> None:
     assert [EXPORTED] == [pin_to_json(entry.pin) for entry in pin_list(json.dumps(EXPORTED))]
 
