@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, TypeAlias
 
 import click
 
+from node.cli.pipes import guard_pipes
+
 if TYPE_CHECKING:
     from ssl import SSLContext
 
@@ -246,6 +248,7 @@ def _with(command: _Command, *options: _Decorator) -> _Command:
     @wraps(command)
     def run(**arguments: object) -> None:
         context = click.get_current_context()
+        guard_pipes(context)
         given = {name: arguments.pop(name) for name in _NAMES & arguments.keys()}
         shared = context.meta.setdefault(_KEY, {})
         shared.update({name: value for name, value in given.items() if value})

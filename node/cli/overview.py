@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import sys
 import textwrap
 from collections.abc import Sequence
 from datetime import datetime
@@ -19,7 +20,8 @@ if TYPE_CHECKING:
 
 
 _DEFAULT_SIZE: Final = (80, 24)
-"""The columns and lines of a terminal, and of output that goes to a file."""
+"""The columns and lines of a terminal that does not tell its size."""
+_NO_LIMIT: Final = sys.maxsize
 _COLUMNS: Final = ("member", "role", "reached", "lag", "disk", "ipfs", "version")
 _CONTENT_COLUMNS: Final = ("member", "used", "free", "damaged", "healed", "scrub", "oldest check")
 _MIN_NAME: Final = 8
@@ -32,9 +34,10 @@ _LABEL: Final = len("leader  ")
 def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
     """Print who leads, how many members may fail, the members, their content and the problems.
 
-    Unless ``is_verbose``, a long field is cut, and a long problem goes on in further lines.
+    On a terminal, a long field is cut and a long problem is wrapped, unless ``is_verbose``.
     """
-    width = 10_000 if is_verbose else shutil.get_terminal_size(_DEFAULT_SIZE).columns
+    is_whole = is_verbose or not sys.stdout.isatty()
+    width = _NO_LIMIT if is_whole else shutil.get_terminal_size(_DEFAULT_SIZE).columns
     fields = {"leader": _leader(body)}
     if body["leader"] and body["leader"]["reason"]:
         fields["reason"] = body["leader"]["reason"]
@@ -80,7 +83,7 @@ def _fitted(
     others = sum(
         max(map(len, column)) + len("  ") for column in [*zip(columns, *rows, strict=True)][1:]
     )
-    name_width = max(_MIN_NAME, min(_MAX_NAME, width - others))
+    name_width = width if width == _NO_LIMIT else max(_MIN_NAME, min(_MAX_NAME, width - others))
     return [(_cut(name, name_width), *cells) for name, *cells in rows]
 
 

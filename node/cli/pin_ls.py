@@ -65,7 +65,7 @@ _conditions = combined(
 )
 
 
-@click.command("ls")
+@click.command("ls", short_help="List or search the pins.")
 @click.argument("cids", nargs=-1, metavar="[CID...]")
 @click.option(
     "--filter",

@@ -15,8 +15,10 @@ from node.api.waiting import FAILED, reason_of
 from node.cli.console import warn
 from node.cli.options import Options, api_options
 from node.cli.sizes import size_text
+from node.cli.status import find_overview
 from node.cli.waiting import status_of, survey
 from node.client.daemons import pin_path
+from node.errors import NodeError
 from node.escaping import escape_controls, json_text
 
 _LOCAL = click.option("--local", is_flag=True, help="Only on the contacted peer.")
@@ -65,9 +67,16 @@ def recover_command(options: Options, *, cids: tuple[str, ...], local: bool) -> 
 
     Peers retry by themselves from time to time. This command makes them retry now, and shows the new
     status. The holders of a given CID also verify and heal their copies. `raft-node pin verify` waits
-    for that.
+    for that. Exit code 1 if a member, or its IPFS daemon, could not be asked.
     """
     params = {"local": "true"} if local else {}
+    silent: set[str] = set()
+
+    def noted(status: dict[str, Any]) -> dict[str, Any]:
+        peers = status_of(status).peers.items()
+        silent.update(peer.peername or key for key, peer in peers if peer.status == "cluster_error")
+        return status
+
     with options.client(is_local=local) as client:
         if cids:
             found: Iterable[dict[str, Any]] = (
@@ -75,8 +84,18 @@ def recover_command(options: Options, *, cids: tuple[str, ...], local: bool) -> 
             )
         else:
             found = survey(client, "/pins/recover", params, method="POST")
-        _print(
-            found, is_json=options.is_json, batch_pins=1 if cids else limits.MAX_STREAM_CHUNK_PINS
+        batch_pins = 1 if cids else limits.MAX_STREAM_CHUNK_PINS
+        _print(map(noted, found), is_json=options.is_json, batch_pins=batch_pins)
+        # A member whose IPFS daemon is down lists no pins.
+        if not cids and (overview := find_overview(client)):
+            silent.update(
+                member["name"]
+                for member in overview["members"]
+                if member["ipfs"] == "down" and (member["id"] == overview["id"] or not local)
+            )
+    if silent:
+        raise NodeError(
+            f"nothing was retried on {', '.join(sorted(silent))}; see `raft-node status`"
         )
 
 

@@ -202,6 +202,30 @@ def test_pin_recover_shows_the_new_status(
     assert f"POST {path}" == daemon.requests[0].name
 
 
+@pytest.mark.parametrize(("status", "code"), [("cluster_error", 1), ("pin_queued", 0)])
+def test_pin_recover_fails_if_a_member_could_not_be_asked(
+    run: Run, daemon: FakeDaemon, status: str, code: int
+) -> None:
+    peers = {"A": {"status": "pinned"}, "B": {"peername": "node-b", "status": status}}
+    daemon.answers["POST /pins/recover"] = ndjson({"cid": CID_V0, "peer_map": peers})
+
+    ran = run("--host", daemon.url, "pin", "recover")
+
+    assert (code, bool(code)) == (ran.code, "nothing was retried on node-b" in ran.err)
+    assert status in ran.out
+
+
+@pytest.mark.parametrize(("flags", "code"), [((), 1), (("--local",), 0)])
+def test_pin_recover_fails_if_an_ipfs_daemon_is_down(
+    run: Run, daemon: FakeDaemon, flags: tuple[str, ...], code: int
+) -> None:
+    members = [{"id": "A", "name": "a", "ipfs": "ok"}, {"id": "B", "name": "b", "ipfs": "down"}]
+    daemon.answers["POST /pins/recover"] = ndjson()
+    daemon.answers["GET /raft/overview"] = ndjson({"id": "A", "members": members})
+
+    assert code == run("--host", daemon.url, "pin", "recover", *flags).code
+
+
 def test_pin_ls_prints_a_table(run: Run, daemon: FakeDaemon) -> None:
     heading, row, _ = run("--host", daemon.url, "pin", "ls").out.splitlines()
 

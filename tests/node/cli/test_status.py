@@ -69,12 +69,23 @@ def test_no_line_of_status_is_longer_than_the_terminal(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    monkeypatch.setenv("TERM", "dumb")  # No colours.
     member = _member(LONG, role="nonvoter", lag_entries=10**9, lag_s=10**6, version="0.3 or older")
     leader = LeaderView(id=A, name=LONG, term=3, since=None, reason=LONG)
 
     print_overview(_body(member, leader=leader, peername=LONG, problems=[LONG]), is_verbose=False)
 
     assert max(map(len, capsys.readouterr().out.splitlines())) <= 80
+
+
+def test_status_in_a_pipe_is_neither_cut_nor_wrapped(capsys: pytest.CaptureFixture[str]) -> None:
+    text = " ".join(["word"] * 200)
+    leader = LeaderView(id=A, name="a", term=3, since=None, reason=text)
+
+    print_overview(_body(_member(text), leader=leader, problems=[text]), is_verbose=False)
+
+    assert 3 == capsys.readouterr().out.count(text)
 
 
 def test_status_without_a_quorum_tells_how_many_voters_work(
