@@ -1,4 +1,4 @@
-"""README's instructions for a cluster on two machines, followed to the letter in two namespaces."""
+"""README's instructions for a first file and a second machine, followed in two namespaces."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ import pytest
 
 from tests.chaos.namespaces import Namespace, missing_for_namespaces
 from tests.chaos.network import open_network
+from tests.interop.go_build import build_ipfs
 
 pytestmark = [pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(180)]
 
@@ -79,7 +80,8 @@ class Machine:
 
     def _environment(self) -> dict[str, str]:
         tools = Path(sys.executable).parent
-        return {"HOME": str(self.home), "PATH": f"{tools}:{os.environ['PATH']}"}
+        path = f"{tools}:{self.home}/bin:{os.environ['PATH']}"
+        return {"HOME": str(self.home), "PATH": path, "IPFS_TELEMETRY": "off"}
 
 
 def _read(descriptor: int) -> bytes:
@@ -104,10 +106,10 @@ def machines(tmp_path: Path) -> Iterator[tuple[Machine, Machine]]:
         yield made[0], made[1]
 
 
-def _instructions() -> list[list[str]]:
-    """Return the commands of README's section, a list for each machine."""
-    section = _README.read_text().split("## A cluster of your own\n")[1].split("\n## ")[0]
-    blocks = re.findall(r"```\n(.*?)```", section, re.DOTALL)
+def _instructions(heading: str) -> list[list[str]]:
+    """Return the commands of a section of the README, a list for each block."""
+    section = _README.read_text().split(f"## {heading}\n")[1].split("\n## ")[0]
+    blocks = re.findall(r"```\w*\n(.*?)```", section, re.DOTALL)
     return [[line.partition("#")[0].strip() for line in block.splitlines()] for block in blocks]
 
 
@@ -122,13 +124,30 @@ def _wait_for(log: Path, text: str) -> str:
         time.sleep(0.1)
 
 
+@pytest.mark.go
+def test_file_comes_back_by_following_the_readme(machines: tuple[Machine, Machine]) -> None:
+    machine, _ = machines
+    (machine.home / "bin").mkdir()
+    (machine.home / "bin/ipfs").symlink_to(build_ipfs())
+    _, terminals, commands, _ = _instructions("The first minutes")
+    (ipfs_init, ipfs_daemon), (init, daemon) = (line.split(" && ") for line in terminals)
+
+    assert 0 == machine.run(f"{ipfs_init} && ipfs config profile apply autoconf-off").returncode
+    _wait_for(machine.start(ipfs_daemon), "Daemon is ready")
+    assert 0 == machine.run(init).returncode
+    _wait_for(machine.start(daemon), "leader: ")
+    ran = machine.run(" && ".join(["cd", *commands]))
+
+    assert 0 == ran.returncode, ran.stderr
+    assert "hello\n" == (machine.home / "copy.txt").read_text()
+
+
 def test_two_machines_make_a_cluster_by_following_the_readme(
     machines: tuple[Machine, Machine],
 ) -> None:
     first, second = machines
-    on_first, on_second = _instructions()
-    init, daemon, *others = on_first
-    join, second_daemon = on_second
+    init, daemon = _instructions("The first minutes")[1][1].split(" && ")
+    (join, second_daemon), others = _instructions("A cluster of your own")
 
     assert 0 == first.run(init).returncode
     log = first.start(daemon)
