@@ -95,7 +95,7 @@ class Folder:
         """Return the status of a file of the user who runs this peer. Return None if that may be root.
 
         That user owns the Raft data. Before the first start, the settings may be root's, as in a mounted
-        Secret. Then the user is the only one who can write to the folder, or to its nearest parent.
+        Secret. Then the user owns the folder or its nearest parent, unless everybody can write to that.
 
         Raises:
             FolderError: the folder cannot be entered.
@@ -104,7 +104,7 @@ class Folder:
         if used := _statuses(self.raft, self.member_file):
             return used[0] if used[0].st_uid else None
         nearest = _statuses(self.path, *self.path.parents)[:1]
-        private = [each for each in nearest if not each.st_mode & (stat.S_IWGRP | stat.S_IWOTH)]
+        private = [each for each in nearest if not each.st_mode & stat.S_IWOTH]
         candidates = (*_statuses(self.identity_json, self.service_json), *private)
         return next((each for each in candidates if each.st_uid), None)
 

@@ -454,8 +454,8 @@ def test_file_without_secrets_may_be_a_link_that_all_can_read_but_not_change(
     patch = _patch("cluster.secret", "")
 
     assert "ab" * 32 == _load(tmp_path, patch, 0o644, CLUSTER_SECRET="ab" * 32).cluster.secret_hex
-    with pytest.raises(ConfigError, match=r"others can change it \(mode 0664\)"):
-        _load(tmp_path, patch, 0o664)
+    with pytest.raises(ConfigError, match=r"others can change it \(mode 0666\)"):
+        _load(tmp_path, patch, 0o666)
     with pytest.raises(ConfigError, match="has secrets"):
         _load(tmp_path, patch | _patch("api.restapi.basic_auth_credentials", PASSWORD), 0o644)
 
