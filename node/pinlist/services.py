@@ -9,12 +9,14 @@ https://docs.lighthouse.storage.
 from __future__ import annotations
 
 import json
+import re
 from typing import Any, Final
 
 from node.pinlist.records import Form, PinListError, Record, Skip, shown
 
 _LISTS: Final = ("results", "rows", "files", "fileList")
 _TOTALS: Final = ("count", "totalFiles")
+_COUNT: Final = re.compile(r"(\d{1,18})(?:\.0)?")
 _FAILED_NOTE: Final = (
     "the list has pins that the service failed to store; their content may be lost"
 )
@@ -42,8 +44,8 @@ class Pages:
         if len(keys) > 1 or not isinstance(entries, list):
             raise PinListError(line, f"expected one array of pins in {' or '.join(keys)}")
         self._entries += len(entries)
-        totals = (int(text) for key in _TOTALS if _is_count(text := str(page.get(key))))
-        self._total = max([self._total, *totals])
+        counts = (_COUNT.fullmatch(str(page.get(key))) for key in _TOTALS)
+        self._total = max([self._total, *(int(count[1]) for count in counts if count)])
         self._has_next = bool(entries and page.get("next_page_token"))
         return entries
 
@@ -58,10 +60,6 @@ class Pages:
         if self._has_next:
             return "the last page has a next_page_token, so the service may have more pins"
         return ""
-
-
-def _is_count(text: str) -> bool:
-    return text.isdecimal() and len(text) < len(str(2**63))
 
 
 def service_record(line: int, entry: dict[str, Any]) -> Record | None:

@@ -70,6 +70,7 @@ def test_name_that_a_peer_gave_its_pin_on_kubo_is_not_read(listing: str) -> None
     [
         ([{"count": 2, "results": [A]}], "only 1 of the service's 2 pins"),
         ([{"count": 2, "results": [A]}, {"count": 1, "results": [B]}], ""),
+        ([{"count": 3.0, "rows": [A]}], "only 1 of the service's 3 pins"),
         ([{"count": 0, "results": []}], ""),
         ([{"files": [A], "next_page_token": "t"}], "may have more pins"),
         ([{"files": [A], "next_page_token": "t"}, {"files": [], "next_page_token": "t"}], ""),
