@@ -70,10 +70,11 @@ def recover_command(options: Options, *, cids: tuple[str, ...], local: bool) -> 
     for that. Exit code 1 if a member, or its IPFS daemon, could not be asked.
     """
     params = {"local": "true"} if local else {}
-    silent: set[str] = set()
+    asked, silent = set[str](), set[str]()
 
     def noted(status: dict[str, Any]) -> dict[str, Any]:
-        peers = status_of(status).peers.items()
+        peers = status_of(status).holders.items()
+        asked.update(key for key, _ in peers)
         silent.update(peer.peername or key for key, peer in peers if peer.status == "cluster_error")
         return status
 
@@ -86,12 +87,13 @@ def recover_command(options: Options, *, cids: tuple[str, ...], local: bool) -> 
             found = survey(client, "/pins/recover", params, method="POST")
         batch_pins = 1 if cids else limits.MAX_STREAM_CHUNK_PINS
         _print(map(noted, found), is_json=options.is_json, batch_pins=batch_pins)
-        # A member whose IPFS daemon is down lists no pins.
-        if not cids and (overview := find_overview(client)):
+        # A member whose IPFS daemon is down may list no pin, or report only an error of the pin.
+        if overview := find_overview(client):
             silent.update(
                 member["name"]
                 for member in overview["members"]
-                if member["ipfs"] == "down" and (member["id"] == overview["id"] or not local)
+                if member["ipfs"] == "down"
+                and (member["id"] in asked if cids else member["is_self"] or not local)
             )
     if silent:
         raise NodeError(

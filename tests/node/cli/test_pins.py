@@ -215,13 +215,18 @@ def test_pin_recover_fails_if_a_member_could_not_be_asked(
     assert status in ran.out
 
 
-@pytest.mark.parametrize(("flags", "code"), [((), 1), (("--local",), 0)])
+@pytest.mark.parametrize(("flags", "code"), [((), 1), (("--local",), 0), ((CID_V0,), 1)])
 def test_pin_recover_fails_if_an_ipfs_daemon_is_down(
     run: Run, daemon: FakeDaemon, flags: tuple[str, ...], code: int
 ) -> None:
-    members = [{"id": "A", "name": "a", "ipfs": "ok"}, {"id": "B", "name": "b", "ipfs": "down"}]
+    members = [
+        {"is_self": True, "ipfs": "ok"},
+        {"is_self": False, "id": "B", "name": "b", "ipfs": "down"},
+    ]
     daemon.answers["POST /pins/recover"] = ndjson()
-    daemon.answers["GET /raft/overview"] = ndjson({"id": "A", "members": members})
+    failed = {"cid": CID_V0, "peer_map": {"B": {"status": "pin_error"}}}
+    daemon.answers[f"POST /pins/{CID_V0}/recover"] = ndjson(failed)
+    daemon.answers["GET /raft/overview"] = ndjson({"members": members})
 
     assert code == run("--host", daemon.url, "pin", "recover", *flags).code
 
