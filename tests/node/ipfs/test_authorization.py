@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -14,8 +16,11 @@ from node.config import Folder, NodeConfig, ServiceJSON, load_config
 from node.config.auth_secret import authorization_of
 from node.config.sections.content import KUBO_COMMANDS
 from node.errors import ConfigError, IPFSUnavailable
+from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.http_client import HTTPClient
-from tests.node.fake_ipfs import socket_streams
+from tests.interop.go_build import build_ipfs, go_command
+from tests.interop.kubo import Kubo
+from tests.node.fake_ipfs import CONFIG, socket_streams
 
 
 def _config(folder: Path, secret: str) -> NodeConfig:
@@ -47,6 +52,30 @@ def test_malformed_secret_is_refused_and_not_shown(tmp_path: Path, secret: str) 
         _config(tmp_path, secret)
 
     assert "sesame" not in str(raised.value)
+
+
+class _GuardedKubo(Kubo):
+    def _answers(self) -> bool:
+        return "Daemon is ready" in (self.folder / "daemon.log").read_text()
+
+
+@pytest.mark.go
+async def test_kubo_accepts_both_kinds_of_secret_for_their_paths(tmp_path: Path) -> None:
+    if go_command() is None:
+        pytest.skip("go is not installed: no Kubo to test against")
+    kubo, secrets = _GuardedKubo(build_ipfs(), tmp_path), ("bearer:token", "basic:ann:sesame")
+    users = {secret: {"AuthSecret": secret, "AllowedPaths": ["/api/v0/id"]} for secret in secrets}
+    kubo.run("config", "--json", "API.Authorizations", json.dumps(users))
+    config = replace(CONFIG, node_multiaddr=kubo.api_multiaddr)
+    try:
+        kubo.start()
+        for secret in secrets:
+            async with IPFSDaemon.open(replace(config, auth_secret=secret)) as ipfs:
+                assert kubo.peer_id == (await ipfs.identity()).id
+                with pytest.raises(IPFSUnavailable, match=r"repo/stat .* AllowedPaths"):
+                    await ipfs.repo_stat()
+    finally:
+        kubo.stop()
 
 
 async def _post(http: HTTPClient) -> object:
