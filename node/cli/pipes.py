@@ -33,13 +33,16 @@ def guard_pipes(context: click.Context) -> None:
     if name in {"", "daemon"}:
         return
     is_listing = name in _LISTINGS or bool(context.params.get("watch"))
-    if sys.stdout is sys.__stdout__:
-        sys.stdout = _guarded(sys.stdout, ends_command=is_listing)
-    if sys.stderr is sys.__stderr__:
-        sys.stderr = _guarded(sys.stderr, ends_command=False)
+    sys.stdout = _guarded(sys.stdout, ends_command=is_listing)
+    sys.stderr = _guarded(sys.stderr, ends_command=False)
 
 
 def _guarded(stream: TextIO, *, ends_command: bool) -> TextIO:
+    if stream not in (
+        sys.__stdout__,
+        sys.__stderr__,
+    ):  # It is guarded, or a program has replaced it.
+        return stream
     with suppress(OSError):
         if isinstance(stream, io.TextIOWrapper) and _is_pipe(stream.fileno()):
             stream.flush()
