@@ -15,7 +15,7 @@ import click
 from node.cli.console import print_json, print_table
 from node.cli.options import Options, api_options
 from node.errors import NodeError
-from node.escaping import escape_controls
+from node.escaping import escape_controls, json_text
 
 _NS_PER_S: Final = 1_000_000_000
 _UNLISTED: Final = re.compile(r"(\d{1,20}) more blocks are not listed")
@@ -60,7 +60,7 @@ def health_graph(options: Options, *, file: TextIO, all_ipfs_peers: bool) -> Non
     with options.client() as client:
         graph = client.get("/health/graph")
     if options.is_json:
-        print_json(graph)
+        click.echo(json_text(graph), file=file)
     else:
         file.writelines(f"{line}\n" for line in _dot(graph, is_complete=all_ipfs_peers))
 

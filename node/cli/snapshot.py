@@ -27,7 +27,7 @@ def snapshot_command() -> None:
     """Save, check and restore a backup of the cluster."""
 
 
-@snapshot_command.command("save")
+@snapshot_command.command("save", short_help="Save the pinset and the members to a file.")
 @click.argument("file", metavar="FILE", type=click.Path(path_type=Path))
 @click.option("--stale", is_flag=True, help="Accept that the latest writes are missing.")
 @api_options

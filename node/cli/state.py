@@ -34,7 +34,7 @@ def state_command() -> None:
     """
 
 
-@state_command.command("export")
+@state_command.command("export", short_help="Write the pins of a stopped peer.")
 @click.option(
     "--file",
     "-f",
@@ -189,7 +189,7 @@ def warn_about_pins(tally: PinTally) -> None:
         )
 
 
-@state_command.command("cleanup")
+@state_command.command("cleanup", short_help="Rename the Raft data to a backup.")
 @_FORCE
 @click.option(
     "--forget-cluster",

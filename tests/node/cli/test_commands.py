@@ -103,6 +103,11 @@ def test_every_command_explains_itself(run: Run, command: str) -> None:
     assert "--help" in ran.out
 
 
+@pytest.mark.parametrize("group", ["pin", "peers", "health", "ipfs", "snapshot", "state"])
+def test_help_of_a_group_cuts_no_summary(run: Run, group: str) -> None:
+    assert "..." not in run(group, "--help").out.partition("Commands:")[2]
+
+
 # -- init
 
 
