@@ -30,7 +30,7 @@ x-peer: &peer
   healthcheck:
     test: [CMD, raft-node, health, ready]
     interval: 15s
-    timeout: 10s
+    timeout: 30s
     retries: 3
     start_period: 2m
 
