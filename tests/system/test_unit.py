@@ -27,17 +27,32 @@ def systemd(tmp_path: Path) -> Iterator[socket.socket]:
         yield listener
 
 
-def _start(daemon: Daemon, systemd: socket.socket) -> None:
+def _start(daemon: Daemon, systemd: socket.socket | None = None) -> None:
     """Start ``daemon`` with its log file in the place of the journal."""
     daemon.log.touch()
     log = daemon.log.stat()
     daemon.environment["JOURNAL_STREAM"] = f"{log.st_dev}:{log.st_ino}"
-    daemon.environment["NOTIFY_SOCKET"] = systemd.getsockname()
+    if systemd is not None:
+        daemon.environment["NOTIFY_SOCKET"] = systemd.getsockname()
     daemon.start()
 
 
 def test_restarts_by_hand_cannot_reach_a_start_limit() -> None:
     assert "0" == _UNIT["Unit"]["StartLimitIntervalSec"]
+
+
+@pytest.mark.slow
+def test_traceback_of_a_crash_reaches_the_journal_as_critical(tmp_path: Path) -> None:
+    crash = (
+        "import sys, types; from node.cli.main import main;"
+        "sys.modules['node.daemon.run'] = types.SimpleNamespace(Daemon=dict, run_daemon=int); main()"
+    )
+    daemon = Daemon(tmp_path / "peer", "", "", program=(sys.executable, "-c", crash))
+    _start(daemon)
+
+    assert 1 == daemon.wait()
+    assert {"<2>"} == {line[:3] for line in daemon.said().splitlines()}
+    assert "\n<2>TypeError" in daemon.said()
 
 
 @_ON_LINUX
