@@ -91,6 +91,13 @@ spec:
             - name: CLUSTER_ANNOUNCEMULTIADDRESS
               value: /dns4/$(CLUSTER_PEERNAME).raft-node-peers/tcp/9096
             - {name: CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS, value: /ip4/0.0.0.0/tcp/9094}
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
+            # Under these names, the API asks a client for its password. It refuses under others.
+            - name: CLUSTER_RAFTNODE_APIHOSTNAMES
+              value: "raft-node,raft-node.$(NAMESPACE),raft-node.$(NAMESPACE).svc,\
+                raft-node.$(NAMESPACE).svc.cluster.local"
             - {name: CLUSTER_MDNSINTERVAL, value: 0s}
           ports:
             - {name: api, containerPort: 9094}
