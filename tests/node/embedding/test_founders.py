@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from node import ClusterPeer, ConfigError, Unavailable
-from tests.node.embedding.peers import cid, local
+from tests.node.embedding.peers import SetStore, cid, local
 from tests.system.daemons import free_ports
 
 SECRET = "ab" * 32
@@ -42,6 +42,28 @@ async def test_founder_names_whom_it_waits_for_and_founds_when_opened_again(tmp_
         nursery.start_soon(run, 1)
 
     assert (2, members[0]) == (len(members[0]), members[1])
+
+
+@pytest.mark.slow
+async def test_successor_of_a_lost_founder_gets_its_copies_without_a_repair(tmp_path: Path) -> None:
+    ports, store = free_ports(3), SetStore()
+
+    async def stay(number: int) -> None:
+        async with ClusterPeer.open(tmp_path / str(number), **arguments(ports, number)):
+            await trio.sleep_forever()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(stay, 0)
+        nursery.start_soon(stay, 1)
+        async with ClusterPeer.open(tmp_path / "lost", **arguments(ports, 2)) as lost:
+            await lost.pin(cid(1), replication=3, wait=True)
+        async with ClusterPeer.open(tmp_path / "new", **arguments(ports, 2) | {"store": store}):
+            with trio.move_on_after(60):  # The automatic repair would take ten minutes.
+                while not store.cids:  # noqa: ASYNC110
+                    await trio.sleep(0.05)
+        nursery.cancel_scope.cancel()
+
+    assert {cid(1)} == store.cids
 
 
 async def test_founders_need_a_secret(tmp_path: Path) -> None:
