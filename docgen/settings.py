@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from docgen.markdown import link, page, table
-from node.config.schema import COMPONENTS, Component, Effect, Setting
+from node.config.schema import COMPONENTS, Component, Effect, Kind, Setting
 from node.config.values import from_environment
 
 _INTRODUCTION: Final = """\
@@ -67,7 +67,8 @@ def _row(component: Component, setting: Setting) -> list[str]:
 
 def _has_variable(setting: Setting) -> bool:
     try:
-        from_environment(setting, "1")  # This text converts to every kind that has a variable.
+        # The text converts to every kind that has a variable.
+        from_environment(setting, "ann:read:1" if setting.kind is Kind.USERS else "1")
     except ValueError:
         return False
     return True
