@@ -97,8 +97,10 @@ async def only_file(body: AsyncIterable[bytes], boundary: str) -> AsyncGenerator
 def _check_disposition(headers: Message) -> None:
     text = str(headers.get("Content-Disposition", ""))
     if _DISPOSITION.fullmatch(text):
-        names = _PARAMETER.findall(text)
-        if len(names) == len(set(map(str.lower, names))):
+        names = [name.lower() for name in _PARAMETER.findall(text)]
+        # Go ignores `filename*0` beside `filename*`. Python fails or joins them, depending on its release.
+        continued = {f"{name.partition('*')[0]}*" for name in names if "*" in name[:-1]}
+        if len(names) == len(set(names)) and continued.isdisjoint(names):
             return
     raise BadUpload(f"the header Content-Disposition is malformed or absent: {text[:200]!r}")
 
