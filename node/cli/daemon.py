@@ -13,6 +13,7 @@ from node.cli.folder_owner import owned
 from node.cli.options import Options, daemon_options, split_commas
 
 if TYPE_CHECKING:
+    from node.errors import NodeError
     from node.monitoring.log_levels import LogLevels
 
 logger = logging.getLogger("node.daemon")
@@ -71,7 +72,7 @@ def daemon_command(
     """
     from node.daemon.run import Daemon, run_daemon
     from node.daemon.systemd import report_status
-    from node.errors import ExitCode, NodeError
+    from node.errors import ExitCode
     from node.monitoring.journal import is_journal
     from node.monitoring.log_output import LogOutput
 
@@ -93,19 +94,31 @@ def daemon_command(
                 log_levels=_log_levels(options),
             )
         )
-    except NodeError as error:
-        report_status(os.environ, str(error))
+    except Exception as error:
+        if expected := _for_operator(error):
+            report_status(os.environ, str(expected))
         if not (is_json or is_in_unit):
             raise
-        log.failed(str(error))
-        sys.exit(error.exit_code)
-    except Exception:
-        if not (is_json or is_in_unit):
-            raise
-        logger.critical("the daemon ends because of an unexpected error", exc_info=True)
-        sys.exit(ExitCode.NOT_DONE)
+        if expected is None:
+            logger.critical("the daemon ends because of an unexpected error", exc_info=True)
+            sys.exit(ExitCode.NOT_DONE)
+        log.failed(str(expected))
+        sys.exit(expected.exit_code)
     finally:
         log.close()
+
+
+def _for_operator(error: Exception) -> NodeError | None:
+    """Return ``error`` with the message and the exit code that ``main`` gives it, or None for a bug."""
+    from node.config.folder_access import explain
+    from node.errors import ExitCode, NodeError
+
+    if isinstance(error, click.ClickException):
+        return NodeError(error.format_message(), ExitCode.USAGE)
+    if isinstance(error, OSError):
+        is_denied = isinstance(error, PermissionError)
+        return NodeError(explain(error), ExitCode.USAGE if is_denied else ExitCode.NOT_DONE)
+    return error if isinstance(error, NodeError) else None
 
 
 def _log_levels(options: Options) -> LogLevels:
