@@ -15,7 +15,8 @@ from node.cli.options import Options, folder_option
 def reload_command(options: Options) -> None:
     """Make the running daemon of a folder reload service.json, and wait for the result.
 
-    Run it on Linux, as the daemon's user or as root. SIGHUP causes the same reload, but has no result.
+    Run it on Linux, as the daemon's user or as root, and in the daemon's container if it has one. SIGHUP
+    causes the same reload, but has no result.
 
     Exit codes: 0 if the settings are in effect, except those named as needing a restart; 1 if the daemon
     refused them and changed nothing; 3 if it did not answer; 5 if it does not run.
@@ -25,15 +26,14 @@ def reload_command(options: Options) -> None:
     from node.escaping import escape_controls
     from node.monitoring.journal import is_journal, with_priority
 
-    is_in_unit = is_journal(2, os.environ)
     try:
         report = request_reload(options.folder().path)
     except NodeError as error:
-        if not is_in_unit:
+        if not is_journal(2, os.environ):
             raise
         lines = "\n".join(map(escape_controls, f"the reload failed: {error}".splitlines()))
         click.echo(with_priority("error", lines), err=True)
         sys.exit(error.exit_code)
-    if not is_in_unit:  # The daemon has written its report to the journal.
+    if not is_journal(1, os.environ):  # The daemon has written its report to the journal.
         for line in report:
             click.echo(escape_controls(line))

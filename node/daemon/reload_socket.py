@@ -18,7 +18,7 @@ import socket
 import struct
 import sys
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
@@ -51,8 +51,10 @@ async def serve_reloads(
     if sys.platform != "linux":
         task_status.started()
         return
-    with trio.socket.socket(socket.AF_UNIX) as listener:
+    with ExitStack() as stack:
         try:
+            # A unit may forbid Unix sockets with RestrictAddressFamilies=.
+            listener = stack.enter_context(trio.socket.socket(socket.AF_UNIX))
             await listener.bind(_name(folder))
             listener.listen(_BACKLOG)
         except OSError as error:
@@ -95,8 +97,8 @@ def request_reload(folder: Path) -> list[str]:
             daemon.connect(name)
         except OSError as error:
             raise NodeError(
-                f"no daemon of {folder} takes requests: it is stopped, still starting, or of an earlier "
-                "release, which needs SIGHUP",
+                f"no daemon of {folder} takes requests: it is stopped, still starting, in another "
+                "container, or of an earlier release, which needs SIGHUP",
                 ExitCode.UNREACHABLE,
             ) from error
         if (user := _user_of(daemon)) not in {_ROOT, os.geteuid(), owner}:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import sys
 from pathlib import Path
 
@@ -78,5 +79,18 @@ async def test_daemon_runs_on_if_the_name_of_its_socket_is_taken(
 ) -> None:
     await nursery.start(serve_reloads, tmp_path, _must_not_reload)
     await nursery.start(serve_reloads, tmp_path, _must_not_reload)
+
+    assert "send SIGHUP" in caplog.text
+
+
+async def test_daemon_runs_on_if_its_unit_forbids_unix_sockets(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    def forbidden(_family: int) -> None:
+        raise OSError(errno.EAFNOSUPPORT, "Address family not supported by protocol")
+
+    monkeypatch.setattr(trio.socket, "socket", forbidden)
+
+    await serve_reloads(tmp_path, _must_not_reload)
 
     assert "send SIGHUP" in caplog.text
