@@ -124,22 +124,31 @@ async def _missing_of_swarm(multiaddrs: Sequence[str]) -> list[MissingAddress]:
 
 
 async def _why_missing(host: str, family: socket.AddressFamily) -> str:
-    """Return why this machine has no address ``host``, or "" if it has one."""
+    """Return why this machine cannot listen on ``host`` yet, or "" if it can.
+
+    A name may have several addresses. An HTTP server binds the first one of its ``family``. The swarm
+    (``AF_UNSPEC``) binds all of them, except those of a family that the kernel does not support.
+    """
     try:
         found = await trio.socket.getaddrinfo(host, 0, family, socket.SOCK_STREAM)
     except (OSError, UnicodeError):
         return "the name cannot be resolved"
-    reason = ""
-    for kind, _, _, _, address in found:
-        try:
-            with socket.socket(kind) as probe:
-                probe.bind(address)
-        except OSError as error:
-            if error.errno in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}:
-                reason = reason or f"this machine has no address {address[0]!s}"
-                continue
-        return ""
-    return reason
+    needed = found if family == socket.AF_UNSPEC else found[:1]
+    faults = {str(address[0]): _errno_of_bind(kind, address) for kind, *_, address in needed}
+    is_unsupported = set(faults.values()) == {errno.EAFNOSUPPORT}
+    for address, fault in faults.items():
+        if is_unsupported or fault == errno.EADDRNOTAVAIL:
+            return f"this machine has no address {address}"
+    return ""
+
+
+def _errno_of_bind(family: socket.AddressFamily, address: tuple[object, ...]) -> int | None:
+    try:
+        with socket.socket(family) as probe:
+            probe.bind(address)
+    except OSError as error:
+        return error.errno
+    return None
 
 
 def _listed(missing: Sequence[MissingAddress]) -> str:

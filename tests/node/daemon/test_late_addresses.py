@@ -76,6 +76,33 @@ async def test_wait_for_an_address_ends_with_the_exit_code_that_allows_a_restart
     assert (ExitCode.NOT_DONE, WAIT_S) == (raised.value.exit_code, trio.current_time())
 
 
+@pytest.mark.parametrize(
+    ("setting", "found", "is_missing"),
+    [
+        ("CLUSTER_LISTENMULTIADDRESS", ["127.0.0.1", "192.0.2.1"], True),
+        ("CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS", ["192.0.2.1", "127.0.0.1"], True),
+        ("CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS", ["127.0.0.1", "192.0.2.1"], False),
+    ],
+)
+async def test_start_waits_for_each_address_of_a_name_that_will_be_bound(
+    tmp_path: Path,
+    setting: str,
+    found: list[str],
+    is_missing: bool,
+    monkeypatch: pytest.MonkeyPatch,
+    autojump_clock: MockClock,
+) -> None:
+    async def resolve(host: str, *_: int) -> list[tuple[object, ...]]:
+        hosts = found if host == "peer.example" else ["127.0.0.1"]
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (each, 0)) for each in hosts]
+
+    config = _config(tmp_path, **{setting: "/dns4/peer.example/tcp/9000"})
+    monkeypatch.setattr(trio.socket, "getaddrinfo", resolve)
+    _appear_after(monkeypatch, 3)
+
+    assert is_missing == await wait_for_addresses(config, {})
+
+
 async def test_port_in_use_causes_no_wait(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as other:
         taken = f"/ip4/127.0.0.1/tcp/{other.getsockname()[1]}"
