@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import logging
 from datetime import UTC, datetime
 from io import BytesIO, RawIOBase
 from typing import Final
 
-from node.escaping import escape_controls
+from node.escaping import escape_controls, json_text
 from node.monitoring.events import EVENT_TIME
 from node.monitoring.journal import with_priority
 from node.monitoring.log_levels import LogLevels
@@ -126,7 +125,7 @@ class _JSONFormatter(logging.Formatter):
         }
         if record.exc_info:
             fields["traceback"] = self.formatException(record.exc_info)
-        return json.dumps(fields, ensure_ascii=False)
+        return json_text(fields)
 
 
 def _time(record: logging.LogRecord) -> str:

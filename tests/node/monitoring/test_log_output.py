@@ -79,6 +79,21 @@ def test_json_for_the_journal_has_a_priority_and_keeps_its_fields() -> None:
     assert {"time", "level", "component", "text"} == set(json.loads(stream.getvalue()[3:]))
 
 
+@pytest.mark.parametrize("is_json", [False, True])
+@pytest.mark.parametrize("letter", ["a", "\N{GRINNING FACE}", "\ud800"], ids=ascii)
+def test_journal_need_not_split_a_long_line_whose_text_would_then_be_a_priority(
+    letter: str, is_json: bool
+) -> None:
+    log = LogOutput(stream := io.BytesIO(), is_json=is_json, is_journal=True)
+
+    logging.getLogger("node.peers").warning("%s<0>\x9b", letter * 50_000)
+    log.close()
+
+    lines = stream.getvalue().splitlines()
+    assert {(b"<4>", True)} == {(line[:3], len(line) < 48 * 1024) for line in lines}
+    assert b"<0>\\" in b"".join(line[3:] for line in lines)
+
+
 def test_inherited_variable_does_not_make_another_stream_the_journal() -> None:
     journal, other = socket.socketpair()
     with journal, other:
