@@ -141,10 +141,13 @@ class TCPTransport(ITransport):
         endpoint = _endpoint(maddr)
         if self._previous_secret is None:
             return RawConnection(await self._connect(endpoint, self._secret, warn), initiator=True)
+        of_new_secret: list[Mismatch | None] = []
         try:
-            connection = await self._connect(endpoint, self._secret, lambda _: None)
+            connection = await self._connect(endpoint, self._secret, of_new_secret.append)
         except ConnectionClosedError:
-            connection = await self._connect(endpoint, self._previous_secret, warn)
+            # If the first connection was only lost, the other peer may well have the new secret.
+            verdict: Verdict = warn if any(of_new_secret) else lambda _: None
+            connection = await self._connect(endpoint, self._previous_secret, verdict)
         return RawConnection(connection, initiator=True)
 
     async def _connect(

@@ -76,6 +76,25 @@ async def test_change_of_the_secret_causes_no_warning(
     assert [] == _warnings(caplog)
 
 
+async def test_lost_connection_does_not_put_the_blame_on_the_new_secret(
+    caplog: pytest.LogCaptureFixture, nursery: trio.Nursery
+) -> None:
+    answers = [b"", bytes(64)]  # The second one stands for the bytes of a peer with the new secret.
+
+    async def serve(stream: trio.SocketStream) -> None:
+        await stream.receive_some()
+        await stream.send_all(answers.pop(0))
+
+    listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    await nursery.start(trio.serve_listeners, serve, listeners)
+    address = Multiaddr(f"/ip4/127.0.0.1/tcp/{listeners[0].socket.getsockname()[1]}")
+    async with open_swarm(Identity.generate(), NEW, previous_secret=OLD) as one:
+        with pytest.raises(DialFailed):
+            await one.connect(Identity.generate().peer_id, [address], timeout_s=30)
+
+    assert ([], []) == (answers, _warnings(caplog))
+
+
 @pytest.mark.parametrize("secret", [NEW, None])
 @pytest.mark.parametrize("answer", [TEXT, b""], ids=["text", "nothing"])
 async def test_program_that_is_no_peer_is_not_blamed_for_its_secret(
