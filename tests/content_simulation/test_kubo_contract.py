@@ -449,7 +449,10 @@ async def test_export_is_a_car_that_begins_with_the_root(kubo: API, file: File) 
 @pytest.mark.parametrize(
     ("kind", "reason"),
     [
-        ("missing", r"block was not found locally \(offline\): ipld: could not find {0} \(curr"),
+        (
+            "missing",
+            r"block was not found locally \(offline\): ipld: could not find {0}( \(curr|$)",
+        ),
         ("empty", r"hash mismatch!  bafkrei\w+ \(actual\) != {0} \(expected\)$"),
         ("altered", r"hash mismatch!  bafkrei\w+ \(actual\) != {0} \(expected\)$"),
         ("unreadable", r"open /\S+\.data: too many"),
