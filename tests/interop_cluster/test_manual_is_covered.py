@@ -36,6 +36,7 @@ _WITHOUT_PROCEDURE = {
     "What is migrated",
     "What is refused",
     "Refused settings",
+    "Files and their owners",
     "Why it is safe",
     "Time and space",
     "Many members",
