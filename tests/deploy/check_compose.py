@@ -81,10 +81,12 @@ def test_compose_file_is_valid_for_docker_and_needs_a_secret(machine):
 
 def test_compose_commands_of_the_manual_give_a_cluster_that_answers_to_its_names(machine):
     machine.run(_MAKE_SECRET)
-    machine.run(_UP, timeout_s=2400)
+    # One build at a time, so that the second and third find the layers of the first.
+    machine.run(f"COMPOSE_PARALLEL_LIMIT=1 {_UP}", timeout_s=2400)
     machine.wait_until_healthy()
 
-    status = machine.run(_STATUS).stdout
+    # This process has no terminal. Docker notices that by itself, and podman-compose needs -T.
+    status = machine.run(_STATUS.replace(" exec ", " exec -T ")).stdout
     assert all(peer in status for peer in PEERS)
     machine.add_file()
     machine.check_files()
