@@ -98,17 +98,15 @@ def run_daemon(daemon: Daemon) -> None:
     """
     extract_old_identity(daemon.folder)
     daemon.folder.check_initialised()
-    config, _ = check_files(daemon.folder, daemon.environ, daemon.read_config)
-    daemon.log.set_levels(daemon.log_levels, config.log_level)
-    peer = StoredPeer.read(config, daemon.environ)
-    connections = allow_connections(has_proxy=config.proxy.is_enabled)
+    peer = _read_peer(daemon)
+    connections = allow_connections(has_proxy=peer.config.proxy.is_enabled)
     sort_in(daemon.folder.path, daemon.environ)
     has_started = trio.Event()
     try:
         with single_error():
             trio.run(_run, daemon, peer, connections, has_started, strict_exception_groups=True)
     except ListenFailed as error:
-        raise _listen_error(error, config) from error
+        raise _listen_error(error, peer.config) from error
     except DurabilityLost as error:
         raise NodeError(f"the disk failed: {error}", ExitCode.DURABILITY_LOST) from error
     except (CorruptLog, CorruptSnapshot) as error:
@@ -156,11 +154,12 @@ async def _run(
                 logger.warning("%s. %s", error, next_steps.pop(type(error)))
             if signals.stop.is_set():
                 return
-            peer = _read_again(daemon)
+            peer = _read_peer(daemon)
 
 
-def _read_again(daemon: Daemon) -> StoredPeer:
+def _read_peer(daemon: Daemon) -> StoredPeer:
     config, _ = check_files(daemon.folder, daemon.environ, daemon.read_config)
+    daemon.log.set_levels(daemon.log_levels, config.log_level)
     return StoredPeer.read(config, daemon.environ)
 
 
@@ -177,8 +176,8 @@ async def _run_once(
 ) -> None:
     async with trio.open_nursery() as outer:
         waiting = await outer.start(_watch_start, signals, outer.cancel_scope)
-        if await wait_for_addresses(peer.config, os.environ):
-            peer = _read_again(daemon)  # The folder was not locked during the wait.
+        while await wait_for_addresses(peer.config, os.environ):
+            peer = _read_peer(daemon)  # The folder was not locked during the wait.
         config, missing = await without_missing_addresses(peer.config)
         with bind_servers(config, max_connections=connections.api) as servers:
             async with (

@@ -96,13 +96,19 @@ def test_reload_returns_its_result_and_damaged_data_fails_the_unit(
 @pytest.mark.slow
 @pytest.mark.root
 @pytest.mark.skipif(os.geteuid() != 0, reason="makes a network namespace")
-def test_daemon_starts_when_its_address_appears(tmp_path: Path, systemd: socket.socket) -> None:
+def test_daemon_starts_with_its_latest_settings_when_its_address_appears(
+    tmp_path: Path, systemd: socket.socket
+) -> None:
     with made_peers(tmp_path, address="192.0.2.1") as [daemon]:
         in_own_network = ("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
         daemon.program = (*in_own_network, *daemon.program)
+        with daemon.settings() as settings:
+            settings["consensus"]["raft_node"]["log_level"] = "error"
         _start(daemon, systemd)
         assert "this machine has no address 192.0.2.1" in systemd.recv(4096).decode()
 
+        with daemon.settings() as settings:  # The last line of this test needs the new level.
+            settings["consensus"]["raft_node"]["log_level"] = "info"
         inside = ["nsenter", "--net", "--target", str(daemon.process.pid)]
         subprocess.run([*inside, "ip", "address", "add", "192.0.2.1/32", "dev", "lo"], check=True)
 
