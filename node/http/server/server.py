@@ -205,7 +205,7 @@ def _tls_context(config: APIConfig) -> ssl.SSLContext | None:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     try:
         context.load_cert_chain(config.ssl_cert_file, config.ssl_key_file)
-    except (OSError, ssl.SSLError) as error:
+    except (OSError, ValueError) as error:  # A path with a zero byte causes ValueError.
         problem = f"{config.ssl_cert_file}: {error}"
         raise ConfigError(config.section, "ssl_cert_file", problem) from error
     return context

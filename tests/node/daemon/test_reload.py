@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import httpx
+import pytest
 import trio
 
 from node.config import Folder, ServiceJSON, load_config
@@ -110,12 +111,15 @@ async def test_the_log_level_changes(tmp_path: Path) -> None:
     assert ["debug"] == peer.levels
 
 
-async def test_one_wrong_setting_leaves_all_others_as_they_were(tmp_path: Path) -> None:
+@pytest.mark.parametrize("key_file", ["missing.pem", "zero\0.pem"], ids=["missing", "zero-byte"])
+async def test_one_wrong_setting_leaves_all_others_as_they_were(
+    tmp_path: Path, key_file: str
+) -> None:
     async with a_peer(tmp_path) as peer:
         peer.set(OWN, "log_level", "debug")
         peer.set(RESTAPI, "basic_auth_credentials", {"ann": "secret"})
         peer.set(RESTAPI, "ssl_cert_file", "missing.pem")
-        peer.set(RESTAPI, "ssl_key_file", "missing.pem")
+        peer.set(RESTAPI, "ssl_key_file", key_file)
         [(level, text)] = await peer.said_of_reload()
         answer = await peer.client.get("/id")
 
