@@ -9,13 +9,10 @@
 set -eu
 
 # Linux drops a signal for process 1 unless it has a handler. A shell runs its handler at once only in `wait`.
-child=
-trap 'kill $child 2>/dev/null || :; exit 143' TERM INT
+trap 'kill ${!:-} 2>/dev/null || :; exit 143' TERM INT
 step() {
     "$@" &
-    child=$!
-    wait $child
-    child=
+    wait $!
 }
 
 become_raft_node() {
