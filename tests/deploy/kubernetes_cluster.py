@@ -3,8 +3,10 @@
 import json
 import re
 import sys
+import tempfile
 import time
 from contextlib import contextmanager
+from pathlib import Path
 
 from tests.deploy import kubernetes_client
 from tests.deploy.base_system import PROJECT
@@ -26,8 +28,7 @@ class Cluster:
 
     def __init__(self, sandbox, name, service, password):
         self.sandbox, self.name, self.password = sandbox, name, password
-        self._folder = sandbox.folder / f"client-{name}"
-        self._folder.mkdir()
+        self._folder = Path(tempfile.mkdtemp(prefix="client-", dir=sandbox.folder))
         address = self.kubectl(f"get service {service} -o jsonpath={{.spec.clusterIP}}")
         self._url = f"http://{address}:9094"
 
