@@ -23,6 +23,7 @@ from node.errors import ConfigError
 
 _SECRET_KEYS: Final = frozenset(
     {"secret", "previous_secret", "private_key", "basic_auth_credentials", "api_users"}
+    | {"auth_secret", "node_auth_secret"}
 )
 
 
@@ -53,10 +54,10 @@ def read_document(path: Path, findings: Findings) -> dict[str, JSONValue]:
     """
     content, mode = _read(path)
     document = parse_document(content, path, findings)
-    has_secrets = _has_secrets(document)
+    is_secret = has_secrets(document)
     # The group may have rights. A peer takes them off when it starts (maintenance/own_files).
-    if mode & (stat.S_IRWXO if has_secrets else stat.S_IWOTH):
-        danger = "has secrets, but other users can access" if has_secrets else "others can change"
+    if mode & (stat.S_IRWXO if is_secret else stat.S_IWOTH):
+        danger = "has secrets, but other users can access" if is_secret else "others can change"
         findings.refuse(path, "", f"{danger} it (mode {mode:04o}); run: chmod 600 {path}")
     return document
 
@@ -87,12 +88,13 @@ def _read(path: Path) -> tuple[bytes, int]:
         raise ConfigError(path, "", f"cannot be read: {error.strerror}") from error
 
 
-def _has_secrets(value: JSONValue, depth: int = 3) -> bool:
+def has_secrets(value: JSONValue, depth: int = 3) -> bool:
+    """Tell whether the document ``value`` contains a secret, a key or a password."""
     return (
         bool(depth)
         and isinstance(value, dict)
         and any(
-            (key.lower() in _SECRET_KEYS and bool(below)) or _has_secrets(below, depth - 1)
+            (key.lower() in _SECRET_KEYS and bool(below)) or has_secrets(below, depth - 1)
             for key, below in value.items()
         )
     )

@@ -189,6 +189,21 @@ def test_settings_of_a_program_must_be_known_and_well_formed(tmp_path: Path) -> 
         load_config(Folder(tmp_path), {}, settings=settings)
 
 
+@pytest.mark.parametrize(
+    "section",
+    [
+        {"ipfs_connector": {"ipfshttp": {"auth_secret": "bearer:a"}}},
+        {"api": {"ipfsproxy": {"node_auth_secret": "bearer:a"}}},
+    ],
+)
+def test_secret_for_kubo_must_not_be_readable_by_everybody(
+    tmp_path: Path, section: dict[str, Any]
+) -> None:
+    _load(tmp_path, {"cluster": {"secret": ""}}, 0o644)
+    with pytest.raises(ConfigError, match="has secrets, but other users can access it"):
+        _load(tmp_path, {"cluster": {"secret": ""}} | section, 0o644)
+
+
 def test_all_reasons_are_given_at_once(tmp_path: Path) -> None:
     patch = {
         "source": "http://localhost/service.json",
