@@ -91,6 +91,11 @@ class Folder:
         """Exists while this peer accepts no new pins (``raft-node peers drain``)."""
         return self.path / "draining"
 
+    def has_run(self) -> bool:
+        """Tell whether a Python or Go peer has left data here."""
+        own = (self.raft, self.member_file, self.ipfs_pins, self.store_pins)
+        return any(map(os.path.lexists, (*own, *(self.path / name for name in _GO_DATA))))
+
     def owner(self) -> os.stat_result | None:
         """Return the status of a file of the user who runs this peer. Return None if that may be root.
 
@@ -101,8 +106,8 @@ class Folder:
             FolderError: the folder cannot be entered.
 
         """
-        if used := _statuses(self.raft, self.member_file):
-            return used[0] if used[0].st_uid else None
+        if used := _statuses(self.raft, self.member_file):  # ``raft`` may be root's mount point.
+            return next((each for each in used if each.st_uid), None)
         nearest = _statuses(self.path, *self.path.parents)[:1]
         private = [each for each in nearest if not each.st_mode & stat.S_IWOTH]
         candidates = (*_statuses(self.identity_json, self.service_json), *private)

@@ -6,6 +6,8 @@ service.json is written last. After a crash before that, the folder has no peer,
 from __future__ import annotations
 
 import json
+import os
+import re
 import shutil
 import tempfile
 from collections.abc import Mapping
@@ -37,6 +39,7 @@ NO_SECRET_WARNING: Final = (
     "a firewall"
 )
 _TEMPORARY_PREFIX: Final = ".init-"
+_TEMPORARY_FILE: Final = re.compile(r"identity\.json|service\.json|\.service\.json\.\d+\.tmp")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -107,8 +110,7 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
     _check_supported(peer, founders, to_join)
     try:
         folder.path.mkdir(parents=True, exist_ok=True, mode=0o700)
-        for interrupted in folder.path.glob(f"{_TEMPORARY_PREFIX}*"):
-            shutil.rmtree(interrupted, ignore_errors=True)
+        remove_interrupted_inits(folder)
         with tempfile.TemporaryDirectory(prefix=_TEMPORARY_PREFIX, dir=folder.path) as temporary:
             new = Folder(Path(temporary))
             created = _write(new, peer, identity, founders, to_join, earlier)
@@ -121,6 +123,7 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
                 stored.save(folder.identity_json)
             if not stored:  # Never overwrite a stored key with CLUSTER_PRIVATEKEY.
                 new.identity_json.replace(folder.identity_json)
+                RealFileSystem().sync_directory(str(folder.path))
             new.service_json.replace(folder.service_json)
         if created.members or config.founders:  # The operator allows a new cluster.
             folder.member_file.unlink(missing_ok=True)
@@ -131,6 +134,14 @@ def create_folder(folder: Folder, peer: NewPeer) -> CreatedPeer:
         unsaved = (*created.unsaved_variables, *sorted(IDENTITY_VARIABLES))
         return replace(created, unsaved_variables=unsaved)
     return created
+
+
+def remove_interrupted_inits(folder: Folder) -> None:
+    """Delete the temporary folders of killed ``init`` commands. A folder with any other file stays."""
+    for path in folder.path.glob(f"{_TEMPORARY_PREFIX}????????"):
+        with suppress(OSError):
+            if all(_TEMPORARY_FILE.fullmatch(each.name) for each in path.iterdir()):
+                shutil.rmtree(path)
 
 
 def _stored_identity(folder: Folder, earlier: ServiceJSON | None) -> Identity | None:
@@ -147,14 +158,18 @@ def _stored_identity(folder: Folder, earlier: ServiceJSON | None) -> Identity | 
 
 def is_unused(folder: Folder) -> bool:
     """Tell whether ``folder`` has no peer. An interrupted ``init`` may have left an identity there."""
-    has_run = folder.member_file.exists() or folder.raft.exists()
-    return not folder.service_json.exists() and not (has_run and folder.identity_json.exists())
+    # A link counts even without its target, which may be a volume that is not mounted yet.
+    if os.path.lexists(folder.service_json):
+        return False
+    if not folder.identity_json.exists():
+        return not folder.identity_json.is_symlink()
+    return not folder.has_run()
 
 
 def _check_unused(folder: Folder, peer: NewPeer) -> None:
     folder.check_no_migration()
     for file in (folder.identity_json, folder.service_json):
-        if file.exists() and not (peer.is_rewritten or is_unused(folder)):
+        if os.path.lexists(file) and not (peer.is_rewritten or is_unused(folder)):
             raise FolderError(
                 f"{file} exists already: {folder.path} belongs to a peer. Nothing was changed. "
                 "Choose another folder with -c, or replace the configuration with --force, "

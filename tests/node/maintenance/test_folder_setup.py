@@ -35,11 +35,31 @@ def test_init_that_was_killed_at_any_rename_can_run_again(
         assert {f.name for f in folder.iterdir()} == {f.name for f in crashed.path.iterdir()}
 
 
-def test_init_refuses_a_member_that_has_only_lost_its_service_json(tmp_path: Path) -> None:
+@pytest.mark.parametrize("data", ["raft.member", "ipfs-pins.sqlite", "pebble"])
+def test_init_refuses_a_peer_that_has_only_lost_its_service_json(tmp_path: Path, data: str) -> None:
     folder = Folder(tmp_path)
     create_folder(folder, NewPeer())
-    folder.member_file.touch()
+    (tmp_path / data).touch()
     folder.service_json.unlink()
 
     with pytest.raises(FolderError, match="belongs to a peer"):
         create_folder(folder, NewPeer())
+
+
+@pytest.mark.parametrize("name", ["service.json", "identity.json"])
+def test_init_keeps_a_link_to_a_volume_that_is_not_mounted(tmp_path: Path, name: str) -> None:
+    (tmp_path / name).symlink_to(tmp_path / "volume" / name)
+
+    with pytest.raises(FolderError, match=f"{name} exists already"):
+        create_folder(Folder(tmp_path), NewPeer())
+
+
+def test_init_deletes_no_folder_of_the_operator(tmp_path: Path) -> None:
+    files = [tmp_path / ".init-d/service.json", tmp_path / ".init-services/start.sh"]
+    for file in files:
+        file.parent.mkdir()
+        file.touch()
+
+    create_folder(Folder(tmp_path), NewPeer())
+
+    assert all(file.exists() for file in files)
