@@ -25,7 +25,7 @@ from node.config.settings import NON_VOTER, APIConfig
 from node.embedding.stored_peer import StoredPeer, check_not_running
 from node.errors import ConfigError, FolderError
 from node.maintenance.folder_setup import NewPeer, create_folder, is_fresh, is_unused
-from node.maintenance.own_files import check_not_taken_by_root
+from node.maintenance.own_files import warn_if_taken_by_root
 
 _SOURCE: Final = "ClusterPeer.open"
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
@@ -89,7 +89,7 @@ def _open(folder: Folder, arguments: PeerArguments) -> StoredPeer:
             _create(folder, settings, secret_hex, has_store=arguments.has_store)
         folder.check_initialised()
         config = load_config(folder, {}, settings=settings)
-        check_not_taken_by_root(config)
+        warn_if_taken_by_root(config)
         if secret_hex and secret_hex != config.cluster.secret_hex.lower():
             _replace_secret(config, secret_hex)
             config = load_config(folder, {}, settings=settings)

@@ -108,7 +108,7 @@ def convert(
     raft_folder.check_movable(data)
     with (
         raft_folder.locked(config, only_reads=is_rehearsal),
-        raft_folder.workspace(data) as workspace,
+        raft_folder.workspace(data, only_reads=is_rehearsal) as workspace,
         collected(workspace, [export.pins(config.cluster) for export in exports]) as (pins, tally),
     ):
         if not is_rehearsal:

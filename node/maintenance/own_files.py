@@ -6,6 +6,7 @@ Kubernetes gives a group all rights on a volume at each start of a pod (``fsGrou
 2. Only the files that a peer creates are changed, and no link is followed. The folder itself keeps its mode,
    because it may hold a socket or files that the operator shares with a group.
 3. If the mode of a file with secrets stays, as in a mounted Secret, its group must be one of this process.
+4. Root does not change its own files in the folder of another user, who reads them through the group.
 """
 
 from __future__ import annotations
@@ -18,9 +19,11 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
-from node.config import NodeConfig
+from node.config import NodeConfig, ServiceJSON
+from node.config.document import has_secrets
 from node.config.folder_access import user_name
 from node.errors import FolderError
+from node.maintenance.folder_setup import remove_interrupted_inits
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 
 logger = logging.getLogger(__name__)
@@ -34,6 +37,7 @@ def make_private(config: NodeConfig) -> None:
 
     """
     folder, data, fs = config.folder, config.data_folder, RealFileSystem()
+    owner = None if os.geteuid() else folder.owner()
     records = (folder.ipfs_pins, folder.store_pins)
     for path in (
         folder.service_json,
@@ -46,10 +50,13 @@ def make_private(config: NodeConfig) -> None:
         *_matching(data.parent, rf"{re.escape(data.name)}\.[a-z-]+-\d{{8}}T\d{{6}}Z.*"),  # Backups
         *_matching(folder.path, r"(service\.json|identity\.json)\..+"),
     ):
-        fs.take_group_rights(str(path))
+        with suppress(OSError):
+            if owner is None or os.lstat(path).st_uid:
+                fs.take_group_rights(str(path))
+    groups = {os.getegid(), *os.getgroups(), *([owner.st_gid] if owner else [])}
     for path in (folder.service_json, folder.identity_json):
         with suppress(FileNotFoundError):  # The identity may be in the environment.
-            _check_group(path)
+            _check_group(path, groups)
 
 
 def remove_temporary_files(config: NodeConfig) -> None:
@@ -58,9 +65,10 @@ def remove_temporary_files(config: NodeConfig) -> None:
     No migration may be unfinished, because its new data has a temporary name.
     """
     folder, data, peerstore = config.folder.path, config.data_folder, config.cluster.peerstore
+    remove_interrupted_inits(config.folder)
     unfinished = r"(importing|exporting|taking-over|handing-over)\.tmp(\.pinset|\.lock)?"
     for parent, pattern in (
-        (folder, r"\.init-\w{8}|\.service\.json\.\d+\.tmp"),
+        (folder, r"\.service\.json\.\d+\.tmp"),
         (peerstore.parent, rf"\.{re.escape(peerstore.name)}\.\d+\.tmp"),
         (data.parent, rf"{re.escape(data.name)}\.{unfinished}"),
         (data, r"scratch\.tmp"),
@@ -76,14 +84,15 @@ def remove_temporary_files(config: NodeConfig) -> None:
                 path.unlink()
 
 
-def check_not_taken_by_root(config: NodeConfig) -> None:
-    """Raise ``FolderError`` if this process is root, and another user ran the peer last."""
+def warn_if_taken_by_root(config: NodeConfig) -> None:
+    """Log a warning if this process is root, and another user ran the peer last."""
     with suppress(FileNotFoundError, NotADirectoryError):
         user = (config.data_folder / "vote").stat().st_uid  # Each start writes this file anew.
         if user and not os.geteuid():
-            raise FolderError(
-                f"{config.data_folder} belongs to user {user_name(user)}, who could not use files "
-                "that root creates. Nothing was changed. Run this program as that user."
+            logger.warning(
+                "%s belongs to user %s, who may not be able to use files that root creates",
+                config.data_folder,
+                user_name(user),
             )
 
 
@@ -94,13 +103,13 @@ def _matching(parent: Path, pattern: str) -> list[Path]:
         return []
 
 
-def _check_group(path: Path) -> None:
+def _check_group(path: Path, groups: set[int]) -> None:
     status = path.stat()
     mode, group = stat.S_IMODE(status.st_mode), status.st_gid
-    # A file that everybody may read has no secrets, or it was refused when it was read.
-    if not mode & (stat.S_IWGRP if mode & stat.S_IROTH else stat.S_IRWXG):
+    if not mode & stat.S_IRWXG:
         return
-    if group not in {os.getegid(), *os.getgroups()}:
+    is_secret = path.name != "service.json" or has_secrets(ServiceJSON.read(path).document)
+    if group not in groups and (is_secret or mode & stat.S_IWGRP):
         raise FolderError(
             f"group {group} can access {path} (mode {mode:04o}), and this peer is not in that group; "
             f"run: chmod 600 {path}"

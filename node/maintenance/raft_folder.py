@@ -68,9 +68,11 @@ def check_movable(data: Path) -> None:
         )
 
 
-def workspace(data: Path) -> AbstractContextManager[Path]:
+def workspace(data: Path, *, only_reads: bool = False) -> AbstractContextManager[Path]:
     """Yield an empty folder beside ``data``, and delete it afterwards. The caller holds the locks."""
-    return scratch_folder(data.with_name(f"{data.name}.importing.tmp"))
+    # A reader may have found no lock to hold, so it must not use the folder of a command that writes.
+    purpose = "exporting" if only_reads else "importing"
+    return scratch_folder(data.with_name(f"{data.name}.{purpose}.tmp"), is_fixed=not only_reads)
 
 
 def build(parent: Path, own: ServerID, pinset: PinState | None) -> Path:

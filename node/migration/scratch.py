@@ -44,18 +44,18 @@ def empty_pinset(folder: Path, raft_bytes: int) -> Iterator[PinState]:
 
 
 @contextmanager
-def scratch_folder(folder: Path) -> Iterator[Path]:
+def scratch_folder(folder: Path, *, is_fixed: bool = False) -> Iterator[Path]:
     """Create ``folder``, yield it and delete it. If its parent is read-only, use a new folder in TMPDIR.
 
     The caller holds the lock of the peer, so an existing ``folder`` is that of a killed command, and is
-    deleted.
+    deleted. With ``is_fixed``, TMPDIR is never used, so that files can be renamed into the parent.
 
     Raises:
         StorageError: the folder cannot be created.
 
     """
     try:
-        if is_read_only(str(folder.parent)):
+        if not is_fixed and is_read_only(str(folder.parent)):
             folder = Path(tempfile.mkdtemp(prefix="raft-node-"))
         else:
             shutil.rmtree(folder, ignore_errors=True)

@@ -1,16 +1,19 @@
-"""Opens the SQLite databases of a peer, and keeps SQLite's temporary files in the peer's folder."""
+"""Opens the SQLite databases of a peer.
+
+SQLite has one temporary folder for the whole process, and changing it is not safe while another thread
+uses SQLite. So only the command line sets it (``daemon/interpreter``), and a library never does.
+"""
 
 from __future__ import annotations
 
 import os
 import sqlite3
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
 _SETUP: Final = "PRAGMA fullfsync = ON; PRAGMA temp_store = MEMORY;"
 """Without ``fullfsync``, SQLite does not flush the cache of the drive on macOS. Other systems ignore it."""
+_TEMPORARY_FOLDERS: Final = ("/var/tmp", "/usr/tmp", "/tmp", ".")  # noqa: S108 - SQLite's own list
 
 
 def connect(database: Path | str, **options: Any) -> sqlite3.Connection:  # noqa: ANN401
@@ -24,21 +27,9 @@ def connect(database: Path | str, **options: Any) -> sqlite3.Connection:  # noqa
     return connection
 
 
-@contextmanager
-def sorting_in(folder: Path) -> Iterator[None]:
-    """Let SQLite put its temporary files into ``folder``, unless the operator or the program chose a place.
-
-    The files have no names. SQLite has one such setting for the process, so it is reset after the block.
-    """
-    with closing(sqlite3.connect(":memory:")) as connection:
-        is_chosen = connection.execute("PRAGMA temp_store_directory").fetchall()
-        if is_chosen or "SQLITE_TMPDIR" in os.environ:
-            yield
-            return
-        quoted = str(folder.absolute()).replace("'", "''")
-        with suppress(sqlite3.Error, UnicodeError):  # SQLite then uses its default place.
-            connection.execute(f"PRAGMA temp_store_directory = '{quoted}'")
-        try:
-            yield
-        finally:
-            connection.execute("PRAGMA temp_store_directory = ''")
+def allow_large_sorts(connection: sqlite3.Connection) -> None:
+    """Let ``connection`` sort in temporary files. If SQLite can write them nowhere, it sorts in memory."""
+    chosen = [folder for (folder,) in connection.execute("PRAGMA temp_store_directory")]
+    chosen += [os.environ.get(name, "") for name in ("SQLITE_TMPDIR", "TMPDIR")]
+    if any(os.access(folder, os.W_OK | os.X_OK) for folder in (*chosen, *_TEMPORARY_FOLDERS)):
+        connection.execute("PRAGMA temp_store = FILE")

@@ -18,7 +18,7 @@ from typing import Final
 from zlib import crc32
 
 from node.pinset import limits
-from node.pinset.connections import connect, sorting_in
+from node.pinset.connections import allow_large_sorts, connect
 from node.pinset.database import (
     FORMAT,
     SCHEMA,
@@ -45,7 +45,6 @@ _SETUP: Final = f"""
     PRAGMA unsorted.synchronous = OFF;
     PRAGMA cache_size = -{limits.CACHE_KIB};
     PRAGMA threads = 1;
-    PRAGMA temp_store = FILE;
     BEGIN;
     {SCHEMA}
     CREATE TABLE unsorted.records (n INTEGER PRIMARY KEY, second, cid, crc, value);
@@ -98,11 +97,11 @@ def load(
         path.touch(mode=0o600)  # SQLite gives its other files the mode of this one.
         with closing(connect(path, isolation_level=None)) as connection:
             connection.execute("ATTACH ? AS unsorted", (str(unsorted),))
+            allow_large_sorts(connection)
             connection.executescript(_SETUP)
             hash_sum = _store_unsorted(connection, pins, progress)
             connection.set_progress_handler(progress.report, _STEPS_BETWEEN_CHECKS)
-            with sorting_in(folder):
-                head = _sort(connection, hash_sum, progress)
+            head = _sort(connection, hash_sum, progress)
             connection.execute("COMMIT")
         with path.open("rb") as file:
             sync_fully(file.fileno())

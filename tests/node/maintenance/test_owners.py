@@ -228,11 +228,45 @@ def test_root_that_cannot_create_files_for_the_owner_only_reads(
     monkeypatch.setattr(folder_owner, "_create_files_as", lambda *_: False)
 
     refused, exported = run(*arguments), run("state", "export")
-    with pytest.raises(FolderError, match="Run this program as that user"):
-        open_embedded(peer)
 
     assert (2, 0) == (refused.code, exported.code)
     assert "Run this command as that user" in refused.err
+    assert before == look(peer)
+
+
+@pytest.mark.root
+@needs_root
+def test_embedded_peer_of_root_runs_on_a_users_folder_and_keeps_the_settings_readable(
+    run: Run, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    prepare(run, tmp_path, "member", "")
+    folder = Folder(tmp_path / "peer")
+    give_away(folder.path)
+    os.chown(folder.service_json, 0, USER)
+    folder.service_json.chmod(0o640)
+
+    open_embedded(folder.path)
+
+    assert 0o640 == folder.service_json.stat().st_mode & 0o777
+    assert "files that root creates" in caplog.text
+
+
+def test_import_that_cannot_rename_the_raft_folder_changes_nothing(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    arguments = prepare(run, tmp_path, "member", "state import -f {out}/pins.json")
+    peer = tmp_path / "peer"
+    (peer / "cluster.lock").touch()
+    peer.chmod(0o500)
+    # access(2) counts the capabilities that root can take back.
+    monkeypatch.setattr("node.migration.scratch.is_read_only", lambda path: path == str(peer))
+    before = look(peer)
+
+    with without_capabilities():
+        ran = run(*arguments)
+
+    assert 2 == ran.code, ran.err
+    assert "raft.importing.tmp" in ran.err
     assert before == look(peer)
 
 
@@ -282,9 +316,7 @@ def test_embedded_peer_takes_the_rights_of_the_group_off_and_deletes_what_a_kill
     peer = tmp_path / "peer"
     prepare(run, tmp_path, "member", "")
     left = ["scratch-a1b2c3d4", ".service.json.7.tmp", ".peerstore.7.tmp"]
-    left += [
-        f"{name}/file" for name in (".init-a1b2c3d4", "raft.importing.tmp", "raft/scratch.tmp")
-    ]
+    left += [".init-a1b2c3d4/identity.json", "raft.importing.tmp/file", "raft/scratch.tmp/file"]
     for name in (*left, "ipfs-pins.sqlite", "raft.old-20260101T000000Z/vote"):
         (peer / name).parent.mkdir(mode=0o700, exist_ok=True)
         (peer / name).touch(mode=0o600)
@@ -314,3 +346,21 @@ def test_linked_identity_that_a_foreign_group_can_read_is_refused(run: Run, tmp_
     os.chown(secret, 0, USER)
     with pytest.raises(FolderError, match=f"group {USER} can access .*0440.*chmod 600"):
         make_private(load_config(folder, {}))
+
+
+@pytest.mark.root
+@needs_root
+def test_foreign_group_may_read_linked_settings_without_secrets(run: Run, tmp_path: Path) -> None:
+    assert 0 == run("init").code
+    folder, settings = Folder(tmp_path / "peer"), tmp_path / "settings"
+    folder.service_json.rename(settings)
+    folder.service_json.symlink_to(settings)
+    os.chown(settings, 0, USER)
+    settings.chmod(0o640)
+    with pytest.raises(FolderError, match=f"group {USER} can access"):
+        make_private(load_config(folder, {}))
+
+    document = json.loads(settings.read_text())
+    document["cluster"]["secret"] = ""
+    settings.write_text(json.dumps(document))
+    make_private(load_config(folder, {}))

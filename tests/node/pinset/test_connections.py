@@ -12,8 +12,10 @@ from pathlib import Path
 import pytest
 
 from keys.identity import Identity
+from node.cli.folder_owner import as_owner
+from node.config import Folder
 from node.maintenance.whole_file import write_whole_file
-from node.pinset import limits, loading
+from node.pinset import connections, limits, loading
 from node.tracker.record import PinRecord
 from pinstate.pin_protobuf import encode_pin
 from raft_over_libp2p.errors import DurabilityLost
@@ -87,28 +89,54 @@ def test_each_connection_to_a_durable_database_asks_for_full_syncs(
     assert [(1,)] * (of_pinset + 2) == settings
 
 
-@pytest.mark.skipif(not Path("/proc/self/fd").is_dir(), reason="lists the open files in /proc")
-def test_sqlite_sorts_in_the_folder_of_the_database(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.delenv("SQLITE_TMPDIR", raising=False)
+def places_of_sorts(folder: Path, monkeypatch: pytest.MonkeyPatch) -> set[Path]:
+    """Build a database in ``folder``, and return where SQLite had temporary files meanwhile."""
     monkeypatch.setattr(loading, "_SETUP", loading._SETUP.replace(f"-{limits.CACHE_KIB}", "-1"))
     monkeypatch.setattr(loading, "_STEPS_BETWEEN_CHECKS", 1000)
     places: set[Path] = set()
+    chosen = temporary_folder()
 
     def note_temporary_files() -> None:
+        assert chosen == temporary_folder()  # The program and its other peers share this setting.
         for descriptor in Path("/proc/self/fd").iterdir():
             with suppress(OSError):
                 if (path := descriptor.readlink()).name.startswith("etilqs_"):
                     places.add(path.parent)
 
     pins = [pin(str(number), metadata={"long": "x" * 8000}) for number in range(300)]
-    with closing(sqlite3.connect(":memory:")) as other:
-        other.execute(
-            "PRAGMA temp_store_directory = ''"
-        )  # A daemon in this process may have set it.
-        records = [(each.cid, encode_pin(each)) for each in pins]
-        loading.load(tmp_path, records, note_temporary_files).close()
+    records = [(each.cid, encode_pin(each)) for each in pins]
+    loading.load(folder, records, note_temporary_files).close()
+    return places
 
-        assert {tmp_path} == places
-        assert [] == other.execute("PRAGMA temp_store_directory").fetchall()
+
+def temporary_folder(assignment: str = "") -> list[tuple[str]]:
+    with closing(sqlite3.connect(":memory:")) as connection:
+        return connection.execute(f"PRAGMA temp_store_directory {assignment}").fetchall()
+
+
+@pytest.fixture
+def _no_place_is_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
+    if not Path("/proc/self/fd").is_dir():
+        pytest.skip("lists the open files in /proc")
+    monkeypatch.delenv("SQLITE_TMPDIR", raising=False)
+    temporary_folder("= ''")  # A command in this process may have set it.
+
+
+@pytest.mark.usefixtures("_no_place_is_chosen")
+def test_command_sorts_in_the_folder_of_the_peer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with as_owner(Folder(tmp_path)):
+        assert {tmp_path} == places_of_sorts(tmp_path / "pinset", monkeypatch)
+
+
+@pytest.mark.usefixtures("_no_place_is_chosen")
+def test_library_keeps_the_programs_temporary_folder_and_also_works_without_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    [place] = places_of_sorts(tmp_path, monkeypatch)
+    assert tmp_path != place
+
+    monkeypatch.delenv("TMPDIR", raising=False)
+    monkeypatch.setattr(connections, "_TEMPORARY_FOLDERS", (str(tmp_path / "missing"),))
+    assert set() == places_of_sorts(tmp_path, monkeypatch)
