@@ -85,7 +85,7 @@ def daemon_command(
             logger.warning("--tracing has no effect: this peer sends no traces")
         run_daemon(
             Daemon(
-                folder=owned(options.folder()),
+                folder=owned(options.folder(), only_warns=True),
                 log=log,
                 environ={**os.environ, **{name: "true" for name in flags if flags[name]}},
                 listen_multiaddrs=listen,

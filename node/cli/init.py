@@ -149,8 +149,9 @@ def init_command(
     has_founders = bool(founders or split_commas(os.environ.get("CLUSTER_RAFTNODE_FOUNDERS", "")))
     if non_voter and not (split_commas(join) or has_founders):
         raise click.UsageError("--non-voter needs --join or --founders")
-    folder = owned(options.folder())
+    folder = options.folder()
     keeps_secret = force and folder.service_json.exists()
+    owned(folder, only_warns=not keeps_secret)
     needs_secret = bool(join or wait or has_founders) and not keeps_secret
     peer = NewPeer(
         peers=split_commas(peers),

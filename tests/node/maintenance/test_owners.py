@@ -236,6 +236,23 @@ def test_root_that_cannot_create_files_for_the_owner_only_reads(
 
 @pytest.mark.root
 @needs_root
+def test_root_that_cannot_create_files_for_the_owner_still_creates_and_runs_a_peer(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    arguments, peer = prepare(run, tmp_path, "empty", "init --ipfs none"), tmp_path / "peer"
+    os.chown(peer, USER, 0)
+    started: list[object] = []
+    monkeypatch.setattr("node.daemon.run.run_daemon", started.append)
+
+    with without_capabilities():
+        assert (0, 0) == (run(*arguments).code, run("-c", str(peer), "daemon").code)
+
+    assert started
+    assert "files that root creates" in caplog.text
+
+
+@pytest.mark.root
+@needs_root
 def test_embedded_peer_of_root_runs_on_a_users_folder_and_keeps_the_settings_readable(
     run: Run, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
