@@ -24,6 +24,7 @@ from typing import Final
 
 import trio
 
+from node.config.folder_access import explain
 from node.errors import ExitCode, FolderError, NodeError
 
 logger = logging.getLogger(__name__)
@@ -88,9 +89,9 @@ def request_reload(folder: Path) -> list[str]:
     if sys.platform != "linux":
         raise NodeError("this command needs Linux. Send SIGHUP to the daemon", ExitCode.USAGE)
     try:
-        name, owner = _name(folder), folder.stat().st_uid
+        name, owner = _name(folder), os.stat(f"{folder}/.").st_uid  # noqa: PTH116 - enters the folder
     except OSError as error:
-        raise FolderError(f"cannot use {folder}: {error.strerror}") from error
+        raise FolderError(explain(error)) from error
     with socket.socket(socket.AF_UNIX) as daemon:
         daemon.settimeout(_ANSWER_S)
         try:

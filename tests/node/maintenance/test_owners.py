@@ -48,7 +48,7 @@ WRITERS = [
     ("go", "migrate from-go {peer}"),
     ("crdt", "migrate from-crdt {peer} {out}/pins.json"),
 ]
-CLIENTS = ["id", "status", "check", "pin ls", "snapshot save {out}/saved"]
+CLIENTS = ["id", "reload", "status", "check", "pin ls", "snapshot save {out}/saved"]
 
 pytestmark = pytest.mark.slow
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="changes owners or mounts")
