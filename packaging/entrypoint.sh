@@ -37,7 +37,7 @@ take_over() {
         fi
         echo "Taking over the peer in $old" >&2
         step rm -rf "$copy"
-        step cp -a "$old" "$copy"
+        step cp -aH "$old" "$copy"
         step sync -f "$copy"
         mv "$old/identity.json" "$old/identity.json.moved" ||
             refuse "cannot mark $old as taken over. Mount its volume for writing"

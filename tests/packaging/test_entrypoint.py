@@ -132,6 +132,14 @@ def test_takeover_that_was_killed_after_any_command_is_completed(tmp_path: Path)
     assert fatal > 5
 
 
+def test_takeover_copies_the_folder_that_a_link_names(tmp_path: Path) -> None:
+    container = _container(tmp_path, _OLD_PEER)
+    container.old.symlink_to(container.old.rename(tmp_path / "linked"))
+
+    assert "daemon\n" == container.run().stdout
+    assert _files(container.folder) == _OLD_PEER
+
+
 def test_peer_that_loses_its_volume_does_not_return_to_its_old_log(tmp_path: Path) -> None:
     container = _container(tmp_path, _OLD_PEER)
     container.run()
