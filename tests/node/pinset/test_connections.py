@@ -89,19 +89,25 @@ def test_each_connection_to_a_durable_database_asks_for_full_syncs(
     assert [(1,)] * (of_pinset + 2) == settings
 
 
+def open_files_without_a_name() -> set[Path]:
+    """SQLite deletes a temporary file when it has opened it. Recent releases use O_TMPFILE instead."""
+    paths = set()
+    for descriptor in Path("/proc/self/fd").iterdir():
+        with suppress(OSError):
+            paths.add(descriptor.readlink())
+    return {path for path in paths if path.match("etilqs_*") or path.match("#* (deleted)")}
+
+
 def places_of_sorts(folder: Path, monkeypatch: pytest.MonkeyPatch) -> set[Path]:
     """Build a database in ``folder``, and return where SQLite had temporary files meanwhile."""
     monkeypatch.setattr(loading, "_SETUP", loading._SETUP.replace(f"-{limits.CACHE_KIB}", "-1"))
     monkeypatch.setattr(loading, "_STEPS_BETWEEN_CHECKS", 1000)
     places: set[Path] = set()
-    chosen = temporary_folder()
+    chosen, earlier = temporary_folder(), open_files_without_a_name()
 
     def note_temporary_files() -> None:
         assert chosen == temporary_folder()  # The program and its other peers share this setting.
-        for descriptor in Path("/proc/self/fd").iterdir():
-            with suppress(OSError):
-                if (path := descriptor.readlink()).name.startswith("etilqs_"):
-                    places.add(path.parent)
+        places.update(path.parent for path in open_files_without_a_name() - earlier)
 
     pins = [pin(str(number), metadata={"long": "x" * 8000}) for number in range(300)]
     records = [(each.cid, encode_pin(each)) for each in pins]
