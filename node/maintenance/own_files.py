@@ -51,7 +51,7 @@ def make_private(config: NodeConfig) -> None:
         *_matching(folder.path, r"(service\.json|identity\.json)\..+"),
     ):
         with suppress(OSError):
-            if owner is None or os.lstat(path).st_uid:
+            if owner is None or os.lstat(str(path)).st_uid:
                 fs.take_group_rights(str(path))
     groups = {os.getegid(), *os.getgroups(), *([owner.st_gid] if owner else [])}
     for path in (folder.service_json, folder.identity_json):
