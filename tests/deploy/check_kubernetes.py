@@ -14,7 +14,7 @@ import pytest
 
 from keys.identity import Identity
 from tests.deploy.kubernetes_cluster import Cluster, commands_of_manual
-from tests.deploy.kubernetes_node import start_node
+from tests.deploy.kubernetes_node import start_node, wait_for
 from tests.deploy.sandbox import Sandbox
 
 _MANIFESTS = "packaging/kubernetes"
@@ -150,11 +150,14 @@ class TestManifests:
             cluster.follow_manual("delete pvc data-")
 
     def _lose_volume(self, cluster, pod):
+        def has_allocation():
+            pins, cids = cluster.get("/allocations"), cluster.acknowledged()
+            return any(before[pod] in pin["allocations"] for pin in pins if pin["cid"] in cids)
+
         before = cluster.members()
         with cluster.under_writes(pods_afterwards=len(before)):
+            wait_for(has_allocation, f"a pin that is allocated to {pod}")
             older = cluster.acknowledged()
-            pins = [pin for pin in cluster.get("/allocations") if pin["cid"] in older]
-            assert any(before[pod] in pin["allocations"] for pin in pins)
             cluster.sandbox.run(commands_of_manual("pvc/").replace("raft-node-0", pod))
             cluster.wait_until_ready(len(before))
 
