@@ -23,8 +23,8 @@ info:
       after the first line is in the trailer `X-Stream-Error`. In the OpenAPI file, `x-itemSchema` describes one line.
     - **Values.** A time is in RFC 3339, and `0001-01-01T00:00:00Z` means none. A duration is a text such as `500ms`
       or `1h30m`. Fields that end in `_s` are seconds.
-    - **Paths.** Doubled slashes and a slash at the end are ignored. A path with `.` or `..` is redirected with 307,
-      except below `/ipfs/`.
+    - **Paths.** Doubled slashes and a slash at the end are ignored, but `POST /pins/` and `DELETE /pins/` lack a CID
+      and get 400. A path with `.` or `..` is redirected with 307, except below `/ipfs/`.
     - **Later versions** may add fields to objects, so a client must ignore those that it does not know.
 servers:
   - url: http://127.0.0.1:9094

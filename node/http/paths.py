@@ -9,6 +9,7 @@ Invariants:
    reverse proxy that allows only ``/pins/``.
 4. A redirect names no host, and begins with exactly one slash.
 5. An encoded slash stays a part of its segment.
+6. A route can tell that a slash at the end was dropped. An empty variable in ``/pins/$CID`` leaves one.
 """
 
 from __future__ import annotations
@@ -22,6 +23,13 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 _DOTS: Final = frozenset({b".", b".."})
 _KEPT_IN_URL: Final = "/%?&=+:,;@!$'()*"
 """The characters that a redirect does not encode. A browser would read a backslash as a slash."""
+_HAD_LAST_SLASH: Final = "had_last_slash"
+"""A key in a request's ASGI scope."""
+
+
+def had_last_slash(scope: Scope) -> bool:
+    """Tell whether the client sent the path with a slash at its end."""
+    return bool(scope.get(_HAD_LAST_SLASH))
 
 
 class CleanPaths:
@@ -42,7 +50,8 @@ class CleanPaths:
         """Correct the path in ``scope``, and return the application that answers."""
         raw_path: bytes = scope["raw_path"]
         segments = [segment for segment in raw_path.split(b"/") if segment]
-        if self._keeps_last_slash and raw_path.endswith(b"/"):
+        scope[_HAD_LAST_SLASH] = raw_path.endswith(b"/")
+        if self._keeps_last_slash and had_last_slash(scope):
             segments.append(b"")
         # The route of content refuses dots, so that a path cannot leave its CID.
         if segments[:1] != [b"ipfs"] and _DOTS.intersection(map(unquote_to_bytes, segments)):

@@ -32,6 +32,7 @@ from node.http.body import BodyStream
 from node.http.concurrent import call_each
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, in_batches, parse_object
+from node.http.paths import had_last_slash
 from node.http.pin_options import cid_of, timeout_of
 from node.http.rest.pin_import import PinImport
 
@@ -59,6 +60,8 @@ class BulkHandlers:
         return [Route("/pins", self._change, methods=[method]) for method in ("POST", "DELETE")]
 
     async def _change(self, request: Request) -> StreamResponse:
+        if had_last_slash(request.scope):  # An empty list would succeed, although no pin changes.
+            raise APIError(400, "the CID after /pins/ is missing; send a list of pins to /pins")
         query, body = request.query_params, BodyStream(request)
         return StreamResponse(self.change(request.method, query, body))
 

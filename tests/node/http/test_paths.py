@@ -86,3 +86,14 @@ async def test_path_with_dots_is_redirected_on_the_same_host(
     await _rest(tmp_path)(scope | {"path": path, "raw_path": path.encode()}, None, send)
 
     assert (307, location.encode()) == (sent[0]["status"], dict(sent[0]["headers"])[b"location"])
+
+
+@pytest.mark.parametrize("method", ["POST", "DELETE"])
+@pytest.mark.parametrize(("path", "status"), [("/pins/", 400), ("/pins//", 400), ("//pins", 204)])
+async def test_empty_variable_in_place_of_a_cid_is_no_success(
+    tmp_path: Path, method: str, path: str, status: int
+) -> None:
+    async with client_of(_rest(tmp_path)) as client:
+        answer = await client.request(method, f"http://localhost{path}")
+
+    assert status == answer.status_code
