@@ -42,7 +42,10 @@ class ExportFile:
         return str(getattr(self.file, "name", "<stdin>"))
 
     def pins(self, defaults: ClusterConfig) -> Iterator[Pin]:
-        """Yield all pins, also expired ones. Raises ``NodeError`` at the first one that is malformed."""
+        """Yield all pins, also expired ones. Raises ``NodeError`` at the first one that is malformed.
+
+        It is also raised if pages of a service's list are missing, because the pins replace a whole pinset.
+        """
         try:
             with seekable(self.file) as file:
                 pin_list = PinList(file, self.dialect)
@@ -55,6 +58,11 @@ class ExportFile:
             raise NodeError(f"{self.name}: {error}") from error  # Go's exit code is 1, too.
         except OSError as error:
             raise NodeError(f"cannot read {self.name}: {error}. Nothing was changed.") from error
+        if pin_list.missing_pages:
+            raise NodeError(
+                f"{self.name}: {pin_list.missing_pages}. Nothing was changed. To import only these pins, "
+                "give the entries without their page, or use `raft-node pin import`"
+            )
         if set(pin_list.forms) != {Form.JSON}:
             self.report(f"{self.name}: {'; '.join(pin_list.summary())}")
 

@@ -94,9 +94,14 @@ class PinList:
         lines = [f"read as: {', '.join(self.forms) or 'an empty list'}{encoding}"]
         if self.skipped:
             lines.append(f"skipped: {', '.join(f'{n} {why}' for why, n in self.skipped.items())}")
-        if warning := self._pages.warning:
+        if warning := self.missing_pages:
             lines.append(f"warning: {warning}")
         return lines + [f"note: {note}" for note in self.notes]
+
+    @property
+    def missing_pages(self) -> str:
+        """Why the list of a service may be incomplete, or "". This is known after a whole pass."""
+        return self._pages.warning
 
     def _records(self) -> Iterator[Record]:
         if separator := separator_of(self._text, self._dialect):

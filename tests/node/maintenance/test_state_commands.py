@@ -174,8 +174,9 @@ def test_import_begins_a_new_history_and_keeps_the_old_data(
         (NEW.replace(b"new", b"\\ud800"), (), "line 1"),
         (NEW.replace(b"new", b"n" * 2**21), (), "line 1: the pin takes more than"),
         (NEW, ("--rmax", "2"), "line 1: the pin would have the replication factors -1 and 2"),
+        (b'{"count": 9, "results": [{"pin": %b}]}' % NEW, (), "only 1 of the service's 9 pins"),
     ],
-    ids=["text", "cut", "path", "surrogate", "large", "factors"],
+    ids=["text", "cut", "path", "surrogate", "large", "factors", "one page"],
 )
 def test_bad_input_changes_nothing(
     peer: StoppedPeer, text: bytes, options: tuple[str, ...], problem: str
