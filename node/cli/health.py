@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from http import HTTPStatus
-from typing import Any, Final, TextIO
+from typing import Any, Final
 
 import click
 
@@ -50,19 +50,17 @@ def health_ready(options: Options) -> None:
 
 
 @health_command.command("graph", short_help="Print all connections as a graph.")
-@click.option(
-    "--file", "-f", type=click.File("w", encoding="utf-8"), default="-", help="Output file."
-)
+@click.option("--file", "-f", metavar="FILENAME", default="-", help="Output file.")
 @click.option("--all-ipfs-peers", is_flag=True, help="Include IPFS daemons outside the cluster.")
 @api_options
-def health_graph(options: Options, *, file: TextIO, all_ipfs_peers: bool) -> None:
+def health_graph(options: Options, *, file: str, all_ipfs_peers: bool) -> None:
     """Print the connections of all peers and IPFS daemons as a Graphviz (dot) graph."""
     with options.client() as client:
         graph = client.get("/health/graph")
-    if options.is_json:
-        click.echo(json_text(graph), file=file)
-    else:
-        file.writelines(f"{line}\n" for line in _dot(graph, is_complete=all_ipfs_peers))
+    lines = [json_text(graph)] if options.is_json else _dot(graph, is_complete=all_ipfs_peers)
+    # click.File would take the standard output before guard_pipes has replaced it.
+    with click.open_file(file, "w", encoding="utf-8", lazy=True) as output:
+        click.echo("\n".join(lines), file=output)
 
 
 @health_command.command("metrics", short_help="Show the latest metrics of the members.")

@@ -81,6 +81,24 @@ def test_health_graph_writes_a_dot_file(run: Run, daemon: FakeDaemon, tmp_path: 
     assert f'  "ipfs {peer}" -> "ipfs 12D3Outside"' in complete.splitlines()
 
 
+def test_health_graph_writes_json_to_the_file(run: Run, daemon: FakeDaemon, tmp_path: Path) -> None:
+    graph, file = daemon.example("graph"), tmp_path / "graph.json"
+    daemon.answers["GET /health/graph"] = ndjson(graph)
+
+    ran = run("--host", daemon.url, "health", "graph", "--json", "-f", str(file))
+
+    assert (0, "", graph) == (ran.code, ran.out, json.loads(file.read_text()))
+
+
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="only Linux has /dev/full")
+def test_health_graph_fails_on_a_full_disk(run: Run, daemon: FakeDaemon) -> None:
+    daemon.answers["GET /health/graph"] = ndjson(daemon.example("graph"))
+
+    ran = run("--host", daemon.url, "health", "graph", "-f", "/dev/full")
+
+    assert (1, True) == (ran.code, "No space left" in ran.err)
+
+
 def test_health_graph_keeps_names_readable_and_inside_their_labels(run: Run, daemon: FakeDaemon):
     graph = daemon.example("graph")
     peer = next(iter(graph["cluster_links"]))

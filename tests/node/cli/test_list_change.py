@@ -9,7 +9,7 @@ import pytest
 
 from node import limits
 from pinstate.cid import parse_cid
-from pinstate.pin import Pin, PinMode
+from pinstate.pin import Pin, PinMode, PinType
 from pinstate.state import PinState
 from tests.node.cli_runner import Ran, Run
 from tests.node.fake_daemon import Answer, FakeDaemon, ndjson
@@ -143,6 +143,17 @@ def test_dry_run_in_json_shows_the_options_that_were_read(pin: Command) -> None:
     assert {"name": "site", "metadata": {"k": "v"}} == old["read"]
     assert ["metadata"] == list(old["options"])
     assert {"old": None, "new": "notes"} == new["options"]["name"]
+
+
+def test_dry_run_of_a_removal_fails_for_a_shard(pin: Command, consensus: FakeConsensus) -> None:
+    shard = Pin.of(parse_cid(A)).replace(type=PinType.SHARD)
+    consensus.pins = PinState([shard, Pin.of(parse_cid(B))])
+
+    ran = pin(f"{A}\n{B}", "rm", "--dry-run")
+
+    assert (1, [A, B]) == (ran.code, [cid for cid in (A, B) if cid in stored(consensus)])
+    assert "1 removed, 0 unchanged, 1 refused" in ran.out
+    assert "only with that file's root" in ran.err
 
 
 def test_dry_run_shows_other_holders(pin: Command, consensus: FakeConsensus) -> None:

@@ -20,6 +20,7 @@ _FAILED_GC = ndjson({"peer_map": {"B": {"error": "down"}}})
     [
         (f"pin status {CID_V0} {CID_V0}", 0, 1, b""),
         (f"pin add --no-status {CID_V0} {CID_V0}", 0, 2, b""),
+        ("health graph", 0, 1, b""),
         ("ipfs gc", 1, 1, b"error: garbage collection failed on 1 of 1 peers\n"),
     ],
 )
@@ -27,6 +28,7 @@ def test_closed_pipe_ends_a_listing_but_no_change(
     daemon: FakeDaemon, command: str, code: int, requests: int, said: bytes
 ) -> None:
     daemon.answers["POST /ipfs/gc"] = _FAILED_GC
+    daemon.answers["GET /health/graph"] = ndjson(daemon.example("graph"))
     reading, writing = os.pipe()
     os.close(reading)
 
