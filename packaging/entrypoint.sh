@@ -72,6 +72,12 @@ fi
 old=${RAFT_NODE_OLD_PATH:-}
 if [ -e "$old" ]; then
     take_over
+elif [ -n "$old" ] && [ -d "${old%/*}" ] && [ ! -x "${old%/*}" ] && [ ! -e "$folder/service.json" ]; then
+    refuse "cannot read the peer in $old, if there is one. Run the container as the volume's owner"
+fi
+
+if [ -e "$folder/identity.json.moved" ] && [ ! -e "$folder/identity.json" ]; then
+    refuse "the peer in $folder has moved to a volume of its own. Start it with packaging/compose.yml"
 fi
 
 if [ ! -e "$folder/service.json" ]; then

@@ -47,8 +47,8 @@ class _Container:
         (self.root / "bin" / name).write_text(f"#!/bin/sh\n{script}\n")
         (self.root / "bin" / name).chmod(0o700)
 
-    def run(self) -> subprocess.CompletedProcess[str]:
-        command = [str(_ENTRYPOINT), "daemon"]
+    def run(self, *wrapper: str) -> subprocess.CompletedProcess[str]:
+        command = [*wrapper, str(_ENTRYPOINT), "daemon"]
         return subprocess.run(
             command, env=self.environ, capture_output=True, text=True, check=False
         )
@@ -149,6 +149,18 @@ def test_peer_that_loses_its_volume_does_not_return_to_its_old_log(tmp_path: Pat
     assert {} == _files(container.folder)
 
 
+def test_container_founds_no_cluster_beside_a_volume_that_it_cannot_enter(tmp_path: Path) -> None:
+    container = _container(tmp_path, _OLD_PEER)
+    container.old.parent.chmod(0o600)
+    without_rights = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] * (os.geteuid() == 0)
+
+    ran = container.run(*without_rights)
+
+    container.old.parent.chmod(0o700)
+    assert (2, "") == (ran.returncode, ran.stdout)
+    assert "cannot read the peer" in ran.stderr
+
+
 @pytest.mark.parametrize(
     ("obstacle", "advice"),
     [
@@ -156,6 +168,7 @@ def test_peer_that_loses_its_volume_does_not_return_to_its_old_log(tmp_path: Pat
         ("two peers", "Move one of the two away"),
         ("no identity", "cannot read the peer"),
         ("old volume at /data", "Start them with packaging/compose.yml"),
+        ("old file after the upgrade", "has moved to a volume of its own"),
     ],
 )
 def test_container_that_cannot_take_over_refuses_to_start(
@@ -169,6 +182,9 @@ def test_container_that_cannot_take_over_refuses_to_start(
             (container.folder / "service.json").touch()
         elif obstacle == "no identity":
             (container.old / "identity.json").unlink()
+        elif obstacle == "old file after the upgrade":
+            (container.old / "identity.json").rename(container.old / "identity.json.moved")
+            container.old.replace(container.folder)
         else:
             shutil.copytree(container.old, container.old.with_name("2"))
             container.old.parent.rename(tmp_path / ".raft-node")
