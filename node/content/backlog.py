@@ -19,20 +19,26 @@ _POLL_S: Final = 1.0
 _PAUSE_FACTOR: Final = 10
 """The pause after a listing is this many times its duration. The IPFS daemon lists all its pins for it."""
 _UNFINISHED: Final = (
-    TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING | TrackerStatus.UNEXPECTEDLY_UNPINNED
+    TrackerStatus.PIN_QUEUED
+    | TrackerStatus.PINNING
+    | TrackerStatus.UNEXPECTEDLY_UNPINNED
+    | TrackerStatus.PIN_ERROR
+    | TrackerStatus.CLUSTER_ERROR
 )
+"""A failed fetch is repeated. All pins have a cluster error if the IPFS daemon did not list its own."""
 
 
 async def wait_for_backlog(tracker: PinTracker, made_before_ns: int) -> int:
-    """Wait until ``tracker`` has stored or given up the older pins. Return the number of stalled ones."""
+    """Wait until ``tracker`` has stored the older pins. Return the number of stalled ones."""
     fewest_pins, most_blocks, progress_at = math.inf, 0, trio.current_time()
     while True:
         started, pins, blocks = trio.current_time(), 0, 0
-        async for info in tracker.status_all(_UNFINISHED):
-            if (info.pin.timestamp or 0) <= made_before_ns:
-                pins, blocks = pins + 1, blocks + info.blocks
+        if is_listed := not tracker.outage:
+            async for info in tracker.status_all(_UNFINISHED):
+                if (info.pin.timestamp or 0) <= made_before_ns:
+                    pins, blocks = pins + 1, blocks + info.blocks
         now = trio.current_time()
-        if tracker.outage:  # The listing lacks pins.
+        if tracker.outage or not is_listed:
             fewest_pins = math.inf
         elif pins and (pins < fewest_pins or blocks > most_blocks):
             fewest_pins, most_blocks, progress_at = min(pins, fewest_pins), blocks, now

@@ -30,7 +30,7 @@ from node import limits
 from node.config.settings import ClusterConfig
 from node.consensus.interface import pinset_of
 from node.content.allocation import nearest_peers
-from node.content.backlog import wait_for_backlog
+from node.content.backlog import STALL_S, wait_for_backlog
 from node.content.cluster_pins import ClusterPins
 from node.content.copies import FAILED
 from node.content.handovers import Handovers
@@ -85,6 +85,7 @@ class Duties:
     ) -> None:
         self.is_restoring = False
         """Whether :meth:`restore` runs."""
+        self._restore_stalls_at = 0.0
         self._shortages = shortages
         self._consensus = consensus
         self._pins = pins
@@ -135,10 +136,15 @@ class Duties:
         """Repair the pins of removed holders once, and wait until this new peer has fetched its pins.
 
         The repair is left out if the automatic one is off. That one also takes the pins that this misses.
+        Each step ends if it makes no progress for ``STALL_S``, although this peer has a leader and IPFS.
         """
         self.is_restoring = True
         try:
-            while not await self._replace_removed():  # noqa: ASYNC110
+            self._restore_stalls_at = trio.current_time() + STALL_S
+            while not await self._replace_removed():
+                if trio.current_time() >= self._restore_stalls_at:
+                    logger.warning("pins still lack a removed holder; run `raft-node pin repair`")
+                    break
                 await trio.sleep(_RESTORE_RETRY_S)
             if stalled := await wait_for_backlog(self._tracker, time.time_ns()):
                 logger.warning("%d pins get no content; `raft-node pin status` names them", stalled)
@@ -147,31 +153,44 @@ class Duties:
 
     async def _replace_removed(self) -> bool:
         """Give other holders to the pins of removed members. Tell whether that is done."""
-        own = self._consensus.peer_id.multihash
+        own, can_begin = self._consensus.peer_id.multihash, False
         try:
             await self._pins.latest_state()
             members = frozenset(peer.multihash for peer in self._consensus.peers())
-            if own not in members:
-                return False
-            if self._pins.is_follower or not self._config.repair_after_s:
-                return True
+            can_begin = own in members and not self._tracker.outage
+            if not can_begin or self._pins.is_follower or not self._config.repair_after_s:
+                return can_begin
+            is_done, known = True, KnownCopies(self._consensus, self._pins.holders)
             for holder in sorted(await self._consensus.index.allocated_peers() - members):
                 # Without a candidate, a pin would lose the removed holder and get no other.
-                if own not in self._pins.moves.candidates().able or not await self._search(
-                    PinSearch(allocated_to=holder), lambda _: True, partial(self._fill, members)
-                ):
+                if own not in self._pins.moves.candidates().able:
                     return False
+                fill = partial(self._fill, members, known)
+                is_done &= await self._search(PinSearch(allocated_to=holder), lambda _: True, fill)
         except (RaftError, ValueError) as error:
             logger.debug("the pins of removed holders were not repaired: %s", error)
             return False
-        return True
+        finally:
+            if not can_begin:
+                self._restore_stalls_at = trio.current_time() + STALL_S
+        return is_done
 
-    async def _fill(self, members: frozenset[bytes], pins: Sequence[Pin]) -> list[str]:
+    async def _fill(
+        self, members: frozenset[bytes], known: KnownCopies, pins: Sequence[Pin]
+    ) -> list[str]:
         """Fill the free places of the ``pins`` that have a confirmed copy. Silent members keep theirs."""
-        known = KnownCopies(self._consensus, self._pins.holders)
         plans = await self._reconciler.plan(pins, Goal(spared=members), known)
+        # A holder that has not answered may have a copy.
+        unknown = [
+            _NOT_DONE
+            for plan in plans
+            if not plan.copies and known.inquiry.failed.intersection(plan.old.allocations or ())
+        ]
         plans = [plan for plan in plans if plan.copies]
-        return _results_of(plans, await self._reconciler.apply(plans, known))
+        applied = await self._reconciler.apply(plans, known)
+        if applied.planned:
+            self._restore_stalls_at = trio.current_time() + STALL_S
+        return _results_of(plans, applied) + unknown
 
     # -- expired pins and lost holders
 

@@ -117,6 +117,9 @@ class Process:
             }
             self.backend = member.backend
             host.start_serving(nursery)
+            if machine.restores:
+                machine.restores = False
+                nursery.start_soon(member.backend.duties.restore)
             try:
                 await member.run()
             finally:
@@ -181,6 +184,8 @@ class Machine:
         self.process: Process | None = None
         self.down_until = 0.0
         self.crashes_at_next_pin = False
+        self.restores = False
+        """Whether its next process acts as a peer that has just joined with a list of founders."""
         self._name = f"n{number}"
 
     def __repr__(self) -> str:
@@ -222,6 +227,7 @@ class Machine:
         self.crash()
         self.cluster.journal.note(self, "loses its Raft folder")
         self.files, self.founders, self.may_have_leftovers = FakeFileSystem(), None, True
+        self.restores = self.cluster.profile.restores
 
     def lose_record(self) -> None:
         self.crash()

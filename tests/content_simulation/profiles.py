@@ -93,6 +93,8 @@ class Profile:
     """Whether the members keep the pinset in SQLite, as daemons do."""
     has_tiny_limits: bool = False
     """Whether the tracker parks almost all operations on disk, and works in pages and batches of two."""
+    restores: bool = False
+    """Whether a member that lost its Raft folder acts as one that joins with a list of founders."""
     scrub_interval_s: int = 0
     repair_after_s: int = 0
     has_old_kubo: bool = False

@@ -31,13 +31,15 @@ def run_seed(seed: int, **fixed: object) -> Journal:
     """Return the journal of ``seed``. ``fixed`` replaces fields of its profile.
 
     Without ``fixed``, every fourth seed has a member with a store, every third one has tiny limits, and
-    every fifth one keeps the pinset in memory. Four of seven have damaged blocks.
+    every fifth one keeps the pinset in memory. Four of seven have damaged blocks. In three of eleven,
+    a member without a log restores copies.
     """
     rng, journal = Random(seed), Journal()
     by_seed = {
         "has_store": seed % 4 == 3,
         "has_tiny_limits": seed % 3 == 1,
         "has_database": seed % 5 != 0,
+        "restores": seed % 11 > 7,
     }
     profile = replace(Profile.draw(rng), **(fixed or by_seed))
     if not fixed and seed % 7 % 2 == 0:

@@ -24,14 +24,15 @@ class Tracker:
     blocks_at: Callable[[float], list[int]]
     made_ns: int = JOINED_NS
     down_until: float = 0.0
+    status: TrackerStatus = TrackerStatus.PINNING
 
     @property
     def outage(self) -> str:
         return "refused" if trio.current_time() < self.down_until else ""
 
     async def status_all(self, wanted: TrackerStatus):
-        status, pin = TrackerStatus.PINNING & wanted, Pin(timestamp=self.made_ns)
-        for blocks in [] if self.outage else self.blocks_at(trio.current_time()):
+        status, pin = self.status & wanted, Pin(timestamp=self.made_ns)
+        for blocks in self.blocks_at(trio.current_time()) if status else []:
             yield PinInfo(cid=b"", status=status, since=0, peer=OWN, blocks=blocks, pin=pin)
 
 
@@ -43,6 +44,10 @@ class Tracker:
         pytest.param(Tracker(lambda t: [int(t) % 2]), STALL_S + 1, 1, id="retries without content"),
         pytest.param(Tracker(lambda t: [int(t)], made_ns=JOINED_NS + 1), 0, 0, id="later pins"),
         pytest.param(Tracker(lambda _: [0], down_until=LONG_S), LONG_S + STALL_S, 1, id="outage"),
+        *(
+            pytest.param(Tracker(lambda _: [0], status=status), STALL_S, 1, id=status.name)
+            for status in (TrackerStatus.PIN_ERROR, TrackerStatus.CLUSTER_ERROR)
+        ),
     ],
 )
 async def test_wait_for_the_backlog_lasts_while_older_pins_make_progress(
