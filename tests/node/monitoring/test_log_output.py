@@ -84,10 +84,12 @@ def test_json_for_the_journal_has_a_priority_and_keeps_its_fields() -> None:
 def test_journal_need_not_split_a_long_line_whose_text_would_then_be_a_priority(
     letter: str, is_json: bool
 ) -> None:
-    log = LogOutput(stream := io.BytesIO(), is_json=is_json, is_journal=True)
-
-    logging.getLogger("node.peers").warning("%s<0>\x9b", letter * 50_000)
-    log.close()
+    with pytest.MonkeyPatch.context() as patch:
+        # pytest must not capture the line, because its workers cannot report a lone surrogate.
+        patch.setattr(logging.root, "handlers", [])
+        log = LogOutput(stream := io.BytesIO(), is_json=is_json, is_journal=True)
+        logging.getLogger("node.peers").warning("%s<0>\x9b", letter * 50_000)
+        log.close()
 
     lines = stream.getvalue().splitlines()
     assert {(b"<4>", True)} == {(line[:3], len(line) < 48 * 1024) for line in lines}
