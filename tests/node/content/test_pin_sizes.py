@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
+import trio.testing
 
 from keys.peer_id import PeerID
 from node.cli.sizes import size_text
@@ -68,30 +69,31 @@ CASES = {
 }
 
 
-@pytest.fixture(autouse=True)
-def _slow_machine(mock_clock: trio.testing.MockClock) -> None:
-    mock_clock.autojump_threshold = 0.01
+@pytest.fixture
+def clock() -> trio.testing.MockClock:
+    """pytest-trio uses a clock only if it is an argument of the test."""
+    return trio.testing.MockClock(autojump_threshold=0.01)
 
 
 @pytest.mark.parametrize("case", CASES)
-async def test_size_is_known_only_from_a_plausible_root(case: str) -> None:
+async def test_size_is_known_only_from_a_plausible_root(case: str, clock) -> None:
     codec, block, size_bytes = CASES[case]
 
     assert await _size(codec, block) == size_bytes
 
 
-async def test_altered_root_gives_no_size() -> None:
+async def test_altered_root_gives_no_size(clock) -> None:
     assert await _size(RAW, b"hello", stored=b"hello!") is None
 
 
-async def test_direct_pin_has_a_size_only_without_links() -> None:
+async def test_direct_pin_has_a_size_only_without_links(clock) -> None:
     direct = {"mode": PinMode.DIRECT, "max_depth": 0}
 
     assert await _size(RAW, b"hello", **direct) == 5
     assert await _size(DAG_PB, _folder(100), **direct) is None
 
 
-async def test_hanging_daemon_gives_no_size_within_the_limit() -> None:
+async def test_hanging_daemon_gives_no_size_within_the_limit(clock) -> None:
     with trio.fail_after(SIZE_S + 0.1):
         assert await _size(RAW, b"hello", is_hanging=True) is None
 
