@@ -36,7 +36,7 @@ class GoTracker:
         self._ipfs = ipfs
         self._machine = machine
         self._state = PinState()
-        self._fetching: set[bytes] = set()
+        self._fetching: dict[bytes, trio.CancelScope] = {}
         self._failed: set[bytes] = set()
 
     async def run(self) -> None:
@@ -51,8 +51,8 @@ class GoTracker:
                             self._unpin_if_dropped(op.subject.cid)
                 for pin in filter(self._is_own, self._state.list()):
                     if pin.cid not in self._fetching and not stores(self._machine, pin):
-                        self._fetching.add(pin.cid)
-                        nursery.start_soon(self._pin, pin)
+                        self._fetching[pin.cid] = trio.CancelScope()
+                        nursery.start_soon(self._pin, pin, self._fetching[pin.cid])
 
     def _is_own(self, pin: Pin | None) -> bool:
         return pin is not None and is_allocated(self._machine, pin)
@@ -61,16 +61,20 @@ class GoTracker:
         kubo, pinset = self._machine.kubo, self._machine.cluster.pinset
         *earlier, latest = pinset.versions(cid, trio.current_time() - EVIDENCE_S / 3)
         is_dropped = any(map(self._is_own, earlier)) and not self._is_own(latest)
+        if is_dropped and cid in self._fetching:
+            self._fetching.pop(cid).cancel()  # In Go, each operation cancels the CID's earlier one.
         if is_dropped and kubo.is_up and cid in kubo.pins and cid not in pinset.orphans:
             kubo.set_pin(cid, None)
 
-    async def _pin(self, pin: Pin) -> None:
+    async def _pin(self, pin: Pin, scope: trio.CancelScope) -> None:
         try:
-            await self._ipfs.pin(pin.cid, max_depth=pin.max_depth, progress=lambda _: None)
+            with scope:
+                await self._ipfs.pin(pin.cid, max_depth=pin.max_depth, progress=lambda _: None)
             self._failed.discard(pin.cid)
         except IPFSError:
             self._failed.add(pin.cid)
-        self._fetching.remove(pin.cid)
+        if not scope.cancel_called:
+            del self._fetching[pin.cid]
 
     async def status(self, cid: bytes) -> PinInfo:
         pin = self._state.get(cid)
