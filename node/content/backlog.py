@@ -1,7 +1,7 @@
 """Waits until this peer has fetched the pins that it was given when it joined.
 
-Invariant: the wait ends if the IPFS daemon works. Later pins do not prolong it, and content that nobody
-has prolongs it by ``STALL_S``.
+Invariant: while the IPFS daemon works, :func:`wait_for_backlog` always returns. It ignores the pins that
+are made after its cut-off time. It gives up on the other pins if no content arrives for ``STALL_S``.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ STALL_S: Final = 60.0
 """The wait ends if neither a pin nor a block has arrived for this time."""
 _POLL_S: Final = 1.0
 _PAUSE_FACTOR: Final = 10
-"""The pause after a listing is this many times its duration. The IPFS daemon lists all its pins for it."""
+"""Each poll makes the IPFS daemon list all its pins, so the next waits this many times as long."""
 _UNFINISHED: Final = (
     TrackerStatus.PIN_QUEUED
     | TrackerStatus.PINNING
@@ -25,11 +25,11 @@ _UNFINISHED: Final = (
     | TrackerStatus.PIN_ERROR
     | TrackerStatus.CLUSTER_ERROR
 )
-"""A failed fetch is repeated. All pins have a cluster error if the IPFS daemon did not list its own."""
+"""The statuses of pins that may still arrive. The errors count, because the tracker tries again."""
 
 
 async def wait_for_backlog(tracker: PinTracker, made_before_ns: int) -> int:
-    """Wait until ``tracker`` has stored the older pins. Return the number of stalled ones."""
+    """Wait until the pins from before ``made_before_ns`` are stored. Return how many never arrived."""
     fewest_pins, most_blocks, progress_at = math.inf, 0, trio.current_time()
     while True:
         started, pins, blocks = trio.current_time(), 0, 0

@@ -72,7 +72,10 @@ async def wait_for_addresses(config: NodeConfig, environ: Mapping[str, str]) -> 
 
 
 async def without_missing_addresses(config: NodeConfig) -> tuple[NodeConfig, list[MissingAddress]]:
-    """Return the missing addresses of the swarm, and ``config`` without them if it has another one."""
+    """Return ``config`` without the listen addresses that this machine lacks, and those addresses.
+
+    If the machine lacks all listen addresses of the swarm, ``config`` keeps them.
+    """
     given = config.cluster.listen_multiaddrs
     missing = await _missing_of_swarm(given)
     names = {each.multiaddr for each in missing}

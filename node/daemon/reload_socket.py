@@ -39,7 +39,7 @@ _MAX_ANSWER_BYTES: Final = 1 << 20
 _SEND_S: Final = 1.0
 _ACCEPT_PAUSE_S: Final = 0.1
 _ANSWER_S: Final = 60.0
-"""Less than the 90 s for which systemd waits by default."""
+"""How long the command waits for the daemon. systemd gives a reload 90 s by default."""
 
 
 async def serve_reloads(

@@ -110,7 +110,7 @@ def run_daemon(daemon: Daemon) -> None:
     except DurabilityLost as error:
         raise NodeError(f"the disk failed: {error}", ExitCode.DURABILITY_LOST) from error
     except (CorruptLog, CorruptSnapshot) as error:
-        # After exit code 1 the unit would start the daemon again for ever, and never be shown as failed.
+        # After exit code 1, systemd would restart the daemon for ever, and never show it as failed.
         is_final = is_under_systemd(os.environ) and not has_started.is_set()
         raise NodeError(str(error), ExitCode.USAGE if is_final else ExitCode.NOT_DONE) from error
     except (DiskFull, TooManyOpenFiles, DatabaseDamaged) as error:

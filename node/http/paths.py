@@ -24,7 +24,7 @@ _DOTS: Final = frozenset({b".", b".."})
 _KEPT_IN_URL: Final = "/%?&=+:,;@!$'()*"
 """The characters that a redirect does not encode. A browser would read a backslash as a slash."""
 _HAD_LAST_SLASH: Final = "had_last_slash"
-"""A key in a request's ASGI scope."""
+"""The key under which a request's ASGI scope records that its path ended in a slash."""
 
 
 def had_last_slash(scope: Scope) -> bool:
@@ -33,7 +33,7 @@ def had_last_slash(scope: Scope) -> bool:
 
 
 class CleanPaths:
-    """The outermost middleware of an API."""
+    """Normalises the path of each request. It must be the outermost middleware of an API."""
 
     def __init__(self, app: ASGIApp, *, keeps_last_slash: bool = False) -> None:
         """The proxy ``keeps_last_slash``, because Kubo redirects the path of a folder to that form."""

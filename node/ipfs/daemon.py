@@ -109,7 +109,7 @@ class IPFSDaemon(IntegrityCommands):
         self.tells_names = True
         """False if :meth:`identity` found a daemon that is too old for the names of pins."""
         self._release = math.inf
-        """The N of Kubo 0.N, as :meth:`identity` last found it."""
+        """Kubo's minor version, such as 42 for 0.42.0, as :meth:`identity` last found it."""
         self._pin_counts = dict.fromkeys(PinMode, math.inf)
         """About how many pins the daemon has. This decides only how it is asked."""
 

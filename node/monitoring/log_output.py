@@ -32,7 +32,7 @@ class LogOutput:
     def __init__(
         self, stream: RawIOBase | BytesIO, *, is_json: bool, is_journal: bool = False
     ) -> None:
-        """With ``is_journal``, each line begins with its priority, and a line of text has no time."""
+        """Log to ``stream``. In systemd's journal, lines get a priority, and only JSON gets a timestamp."""
         self._is_json = is_json
         formatter = (
             _JSONFormatter()

@@ -28,11 +28,11 @@ _FIRST_BYTES: Final = b"\x13/multistream/1.0.0\n"
 
 
 _TEXT: Final = frozenset(b"\t\r\n" + bytes(range(0x20, 0x7F)))
-"""Less than one nonce in a billion has only these bytes. SSH, HTTP and SMTP begin with nothing else."""
+"""The bytes with which SSH, HTTP and SMTP begin. Less than one nonce in a billion has only these."""
 
 
 class Mismatch(Enum):
-    """What the first bytes of the other side show about its secret. Noise has more than one cause."""
+    """How the other side's cluster secret differs from ours, as far as its first bytes show."""
 
     ANOTHER = "it does not have the same cluster secret, or it is no libp2p peer"
     NONE_THERE = (
@@ -49,7 +49,7 @@ class NotInThisNetwork(ConnectionClosedError):
     """The other side has not shown that it has the same cluster secret."""
 
     def __init__(self, evidence: Mismatch | str) -> None:
-        """``evidence`` is a text if it says nothing about the secret."""
+        """``evidence`` is the mismatch of the secrets, or a message if the cause is another or unknown."""
         text = evidence.value if isinstance(evidence, Mismatch) else evidence
         super().__init__(text, transport="tcp")
 

@@ -25,7 +25,7 @@ _log = logging.getLogger(__name__)
 
 
 class SecretWarnings:
-    """The warnings of one swarm."""
+    """Logs the warnings about wrong secrets for one swarm, and limits their rate."""
 
     def __init__(self) -> None:
         self._dialled: dict[str, float] = {}

@@ -56,7 +56,7 @@ async def find_obstacle(
 def content_obstacle(backend: Backend) -> Obstacle | None:
     """Return why a ready member should get no uploads, or cannot stand in for another holder."""
     if backend.tracker.outage:
-        # Without the address in ``outage``: this route needs no password.
+        # This route needs no password, so the message leaves out the IPFS daemon's address.
         return Obstacle("no-ipfs", "this peer cannot use its IPFS daemon; see `raft-node status`")
     if backend.intake.is_draining:
         return Obstacle("draining", "this peer is drained; remove it, or cancel the drain")
