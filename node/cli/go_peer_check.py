@@ -25,8 +25,8 @@ def check_go_peer(folder: Folder, settings: Mapping[str, JSONValue]) -> tuple[li
         ) from error
     if config.values["cluster.enable_relay_hop"]:
         warnings.append(
-            "This program is no relay. Members behind NAT that others reach through this peer lose "
-            "that route."
+            "This program punches no holes in NATs. Members behind NAT reach each other through this "
+            "peer instead, so their traffic passes through it, and stops while it is down."
         )
     if problem := why_no_ipfs(config.ipfs):
         warnings.append(f"This peer stores no content until its IPFS daemon answers: {problem}")

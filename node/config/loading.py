@@ -212,6 +212,7 @@ def _cluster_config(folder: Folder, table: _Values, own: _Values) -> ClusterConf
         listen_multiaddrs=without_covered(table["listen_multiaddress"]),
         announce_multiaddrs=table["announce_multiaddress"],
         no_announce_multiaddrs=table["no_announce_multiaddress"],
+        enable_relay_hop=table["enable_relay_hop"],
         follower_mode=table["follower_mode"],
         peer_addresses=table["peer_addresses"],
         peerstore=_peerstore_path(folder, table["peerstore_file"] or "peerstore"),

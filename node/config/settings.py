@@ -59,6 +59,8 @@ class ClusterConfig:
     """How often failed pins are retried."""
     disable_repinning: bool
     """Whether the pins of a peer that does not respond stay allocated to it."""
+    enable_relay_hop: bool = True
+    """Whether this peer relays between members that cannot dial each other."""
     follower_mode: bool = False
     """Whether this peer refuses to initiate changes of the pinset."""
     no_announce_multiaddrs: tuple[str, ...] = ()

@@ -13,6 +13,7 @@ import trio
 
 from node.api.allocator import Allocator
 from node.api.store import AsyncContentStore, ContentStore
+from node.config import NodeConfig
 from node.consensus import Consensus
 from node.embedding.own_membership import OwnMembership
 from node.embedding.stored_peer import StoredPeer
@@ -33,6 +34,7 @@ from raft_over_libp2p.host import PeerSwarm, open_swarm
 from raft_over_libp2p.host.limits import MAX_CONNECTIONS
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.storage.filesystem import RealFileSystem
+from raft_over_libp2p.types import ServerID
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +100,7 @@ async def run_peer(
                 if store is None
                 else StoreConnector.open_store(store, config.ipfs, own) as ipfs,
             ):
+                _use_relays(swarm, consensus, config)
                 member = Member(
                     swarm, addresses, consensus, ipfs, config, peer.identity, events,
                     allocator=allocator,
@@ -108,6 +111,15 @@ async def run_peer(
                 running = RunningPeer(peer, member.backend, addresses, events, servers, membership)
                 async with _serve(running, member, swarm):
                     yield running
+
+
+def _use_relays(swarm: PeerSwarm, consensus: Consensus, config: NodeConfig) -> None:
+    # The swarm runs longer than ``consensus``, whose methods raise an exception once it has stopped.
+    raft, trusted = consensus.raft, config.consensus.raft.trusted_peers or frozenset()
+    swarm.use_relays(
+        lambda peer: peer in trusted or raft.is_member(ServerID(peer)),
+        is_relay=config.cluster.enable_relay_hop,
+    )
 
 
 @asynccontextmanager

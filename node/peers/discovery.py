@@ -78,7 +78,7 @@ class MemberFinder:
             self._announced[member].add(found[member])
 
     async def _look_after(self, peer: PeerID) -> None:
-        """Search for ``peer`` whenever it is not connected, as long as it is a member."""
+        """Search for ``peer`` whenever it is not connected directly, as long as it is a member."""
         pause_s = limits.MEMBER_CHECK_EVERY_S
         announced = self._announced[peer]
         while peer in self._consensus.peers():
@@ -95,7 +95,8 @@ class MemberFinder:
         """Connect to ``peer``, and store an address if none is known or if it has moved."""
         try:
             await self._addresses.reach(peer, None, timeout_s=limits.CHECK_ADDRESS_S)
-            if self._addresses.known(peer) is not None:
+            # A relay also reaches a member that has moved, so the search goes on.
+            if self._addresses.known(peer) is not None and not self._addresses.is_relayed(peer):
                 return True
         except DialFailed as error:
             logger.debug("looking for %s: %s", peer, error)

@@ -5,7 +5,7 @@ can connect to it. A Go member has only ``Cluster.PeerAdd``, and a Go leader fin
 open connection. So the new peer connects to every member before it asks a Go member.
 
 No leader can connect to a peer behind NAT. So after such a refusal, the new peer connects to every
-member, and asks again without an address.
+member, through a relay if it must, and asks again without an address.
 
 A non-voter asks only with ``Consensus.AddNonVoter``. Go peers and earlier releases lack that method, so
 they cannot give it a vote by mistake.
@@ -64,8 +64,8 @@ FIRST_PAUSE_S: Final = 1.0
 LONGEST_PAUSE_S: Final = 15.0
 _REPORT_EVERY_S: Final = 2.0
 _BOTH_BEHIND_NAT: Final = (
-    "If the leader is behind NAT too, run `raft-node leader transfer NAME` with a voter that this peer "
-    "can dial"
+    "If the leader is behind NAT too, and no member relays between the two, run "
+    "`raft-node leader transfer NAME` with a voter that this peer can dial"
 )
 
 

@@ -202,6 +202,10 @@ class SwarmAddresses:
             _, address = split_peer_address(str(Multiaddr(multiaddr)))
             await self._swarm.check_address(peer, Multiaddr(address), timeout_s=timeout_s)
 
+    def is_relayed(self, peer: PeerID) -> bool:
+        """Tell whether ``peer`` is connected only through a relay."""
+        return str(peer) in cast("PeerSwarm", self._swarm).circuits.relays()
+
     async def first_reachable(self, peer: PeerID, addresses: Iterable[str]) -> bytes | None:
         """Return the first one of ``addresses`` at which ``peer`` proves its identity.
 

@@ -23,6 +23,7 @@ from libp2p.security.noise.exceptions import PeerIDMismatchesPubkey
 from multiaddr import Multiaddr
 
 from raft_over_libp2p.host import dnsaddr, limits
+from raft_over_libp2p.host.connections import direct_connection
 from raft_over_libp2p.host.endpoint import dnsaddr_name, why_cannot_dial, without_peer_id
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.host.private_network import NotInThisNetwork
@@ -70,6 +71,8 @@ class Dialler:
     def __init__(self, swarm: Swarm, book: AddressBook) -> None:
         """Dial from ``swarm`` to the addresses in ``book``, and then to those in its peerstore."""
         self.look_up_txt: dnsaddr.LookUp = dnsaddr.look_up_txt
+        self.dial_relayed: Callable[[ID], Awaitable[dict[str, str]]] | None = None
+        """Tries to connect through a relay, and returns the reasons why relays failed."""
         self._swarm = swarm
         self._book = book
         self._dialling: dict[ID, trio.Event] = {}
@@ -81,48 +84,87 @@ class Dialler:
     async def connect(
         self, peer: ID, addresses: Sequence[Multiaddr] = (), *, timeout_s: float
     ) -> None:
-        """Connect to ``peer`` unless it is connected; try ``addresses`` first.
+        """Connect to ``peer`` unless it is connected; try ``addresses`` first, and a relay last.
 
         Raises:
             DialFailed: no address answered within ``timeout_s``.
 
         """
         failures: dict[str, str] = {}
+        wanted: list[Multiaddr] | None = None
         with trio.move_on_after(timeout_s):
             # Only one task dials a peer at a time. The others wait and then check again.
             while peer in self._dialling:
                 await self._dialling[peer].wait()
             if self.is_connected(peer):
                 return
+            wanted = self._candidates(peer, addresses)
             done = self._dialling[peer] = trio.Event()
             try:
-                known = self.addresses(peer, addresses)
-                candidates = dict.fromkeys((*known, *self._book.cluster_names))
-                # Fall back to unsupported addresses only if there are no others, so that the error says why
-                # they cannot be dialled.
-                if not (wanted := list(candidates or (*addresses, *self._book.addresses(peer)))):
-                    raise DialFailed(f"no addresses known for {peer}")
-                await self._try_all(peer, wanted, self._dial, failures)
+                await self._dial_any_way(peer, wanted, failures)
             finally:
                 del self._dialling[peer]
                 done.set()
         if self.is_connected(peer):
             return
-        if not failures:
-            raise DialFailed(f"timed out after {timeout_s:.2g} s")
-        raise _dial_failed(failures)
+        if failures:
+            raise _dial_failed(failures)
+        if wanted == []:
+            raise DialFailed(f"no addresses known for {peer}")
+        raise DialFailed(f"timed out after {timeout_s:.2g} s")
+
+    async def connect_directly(self, peer: ID, *, timeout_s: float) -> None:
+        """Connect to ``peer`` at its known addresses, unless it has a direct connection.
+
+        Raises:
+            DialFailed: no address answered within ``timeout_s``.
+
+        """
+        failures: dict[str, str] = {}
+        if direct_connection(self._swarm, peer) is None:
+            with trio.move_on_after(timeout_s):
+                await self._try_all(peer, self._candidates(peer, ()), self._dial, failures)
+        if direct_connection(self._swarm, peer) is None:
+            raise _dial_failed(failures)
+
+    def _candidates(self, peer: ID, given: Sequence[Multiaddr]) -> list[Multiaddr]:
+        usable = dict.fromkeys((*self.addresses(peer, given), *self._book.cluster_names))
+        # Fall back to unsupported addresses only if there are no others, so that the error says why they
+        # cannot be dialled.
+        return list(usable or (*given, *self._book.addresses(peer)))
+
+    async def _dial_any_way(
+        self, peer: ID, addresses: Sequence[Multiaddr], failures: dict[str, str]
+    ) -> None:
+        """Dial ``addresses``. Ask the relays, too, as soon as those have failed or are slow."""
+        has_failed = trio.Event()
+
+        async def dial_directly() -> None:
+            if await self._try_all(peer, addresses, self._dial, failures):
+                nursery.cancel_scope.cancel()
+            has_failed.set()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(dial_directly)
+            with trio.move_on_after(limits.RELAY_AFTER_S):
+                await has_failed.wait()
+            await trio.lowlevel.checkpoint_if_cancelled()
+            if self.dial_relayed is not None and not self.is_connected(peer):
+                failures.update(await self.dial_relayed(peer))
+                if self.is_connected(peer):
+                    nursery.cancel_scope.cancel()
 
     async def check_address(self, peer: ID, address: Multiaddr, *, timeout_s: float) -> None:
         """Check that ``peer`` answers at ``address`` and has the private key of its ID.
 
-        If ``peer`` is not connected yet, the new connection is kept. An existing connection proves
+        If ``peer`` has no direct connection, the new one is kept. An existing connection proves
         nothing about ``address``, so then a second connection is made, and closed after the handshake.
 
         Raises:
             DialFailed: no peer, or another one, answers at ``address``.
 
         """
-        attempt = self._shake_hands if self.is_connected(peer) else self._dial
+        attempt = self._shake_hands if direct_connection(self._swarm, peer) else self._dial
         failures: dict[str, str] = {}
         with trio.move_on_after(timeout_s):
             if await self._try_all(peer, [address], attempt, failures):
@@ -144,7 +186,7 @@ class Dialler:
                     security = self._swarm.upgrader.security_multistream
                     return (await security.secure_outbound(raw, cast("ID", None))).get_remote_peer()
             except (BaseLibp2pError, ValueError) as error:
-                raise DialFailed(_root_cause(error)) from error
+                raise DialFailed(root_cause(error)) from error
         raise DialFailed(f"no answer within {timeout_s:g} s")
 
     async def resolve(self, name: str, peer: ID | None = None) -> list[str]:
@@ -222,7 +264,7 @@ class Dialler:
             failures[text] = str(error)
             return False
         except (BaseLibp2pError, ValueError) as error:  # TLS reports another peer by ValueError
-            failures[text] = _root_cause(error)
+            failures[text] = root_cause(error)
             return False
         failures.pop(text, None)
         resolved = [Multiaddr(without_peer_id(line)) for line in found]
@@ -251,7 +293,7 @@ def _dial_failed(failures: dict[str, str]) -> DialFailed:
     return DialFailed("; ".join(f"{address}: {why}" for address, why in failures.items()))
 
 
-def _root_cause(error: BaseException) -> str:
+def root_cause(error: BaseException) -> str:
     """Return the first cause of ``error`` as a text for an operator."""
     causes = [error]
     while causes[-1].__cause__ is not None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from typing import Any, cast
@@ -29,13 +29,16 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.host import limits
+from raft_over_libp2p.host.circuit_wire import HOP_PROTOCOL, STOP_PROTOCOL
+from raft_over_libp2p.host.circuits import Circuits
 from raft_over_libp2p.host.dialing import AddressBook, Dialler
 from raft_over_libp2p.host.endpoint import is_same_port, why_cannot_listen
 from raft_over_libp2p.host.errors import DialFailed, ListenFailed
 from raft_over_libp2p.host.key_pair import key_pair_of
 from raft_over_libp2p.host.record_layer import NoiseSecurity, TLSSecurity
+from raft_over_libp2p.host.relay import Relay
 from raft_over_libp2p.host.tcp import TCPTransport
-from raft_over_libp2p.host.yamux import BareHandler, BareProtocols, YamuxMuxer
+from raft_over_libp2p.host.yamux import BareHandler, BareProtocols, YamuxMuxer, YamuxStream
 from raft_over_libp2p.transport.streams import PeerUnreachable
 from raft_over_libp2p.types import ServerID
 
@@ -49,6 +52,9 @@ class AnnouncingHost(BasicHost):
     of the protocol as long as the connection lasts.
     """
 
+    circuits: Circuits
+    """Set when the host runs."""
+
     def __init__(self, network: Swarm, bare: BareProtocols, **options: Any) -> None:  # noqa: ANN401
         """Use ``network``, whose muxer serves the protocols in ``bare``."""
         self.advertised: tuple[Multiaddr, ...] = ()
@@ -59,6 +65,7 @@ class AnnouncingHost(BasicHost):
         """Whether only peers with the cluster's secret can connect."""
         self.book = AddressBook()
         self.dialler = Dialler(network, self.book)
+        self.relay = Relay(network)
         self._bare = bare
         self._changed: trio.Event | None = None
         self._is_announced = True
@@ -128,6 +135,44 @@ class PeerSwarm:
     def listen_addrs(self) -> tuple[Multiaddr, ...]:
         """The addresses that it listens on, with actual ports and without the peer ID."""
         return tuple(self.host.get_transport_addrs())
+
+    @property
+    def circuits(self) -> Circuits:
+        """This peer's connections through relays."""
+        return self.host.circuits
+
+    @property
+    def relay(self) -> Relay:
+        """The circuits that this peer carries for others."""
+        return self.host.relay
+
+    def use_relays(self, is_member: Callable[[str], bool], *, is_relay: bool) -> None:
+        """Connect through other members where a direct dial fails, and accept such connections.
+
+        ``is_member`` takes a peer ID. With ``is_relay``, this peer also relays for the members.
+        """
+        self.circuits.is_member = is_member
+        self.dialler.dial_relayed = self.circuits.dial
+        self._serve_muxed(STOP_PROTOCOL, self.circuits.accept)
+        if is_relay:
+            self.relay.is_member = is_member
+            self._serve_muxed(HOP_PROTOCOL, self.relay.serve)
+
+    def _serve_muxed(self, protocol: str, handler: BareHandler) -> None:
+        """Pass ``handler`` the muxer's own stream, also if py-libp2p has negotiated and wrapped it."""
+
+        async def serve(stream: YamuxStream) -> None:
+            await handler(getattr(stream, "muxed_stream", stream))
+
+        self.host.set_bare_stream_handler(TProtocol(protocol), serve)
+
+    def circuit_addresses(self, peer: PeerID) -> list[Multiaddr]:
+        """Return the addresses at which others reach ``peer`` through this peer, without its ID."""
+        if not self.relay.reaches(ID(peer.multihash)):
+            return []
+        # One address is enough: the peer that asks is connected to this one, and does not dial it.
+        own = self.addresses(self.peer_id)[:1]
+        return [Multiaddr(f"{address}/p2p/{self.peer_id}/p2p-circuit") for address in own]
 
     async def listen(self, multiaddrs: Sequence[Multiaddr]) -> None:
         """Listen on ``multiaddrs`` in addition to the present addresses.
@@ -314,6 +359,7 @@ async def open_swarm(
     failure: Exception | None = None
     async with aclosing(transport), host.run(listen_addrs=[]), trio.open_nursery() as nursery:
         nursery.start_soon(host.announce_changes)
+        host.circuits = Circuits(swarm, transport, host.dialler, nursery)
         try:
             # The auto-connector dials every peer in the peerstore, also removed members.
             await swarm.auto_connector.stop()

@@ -73,3 +73,37 @@ HALF_CLOSED_S: Final = 60.0
 stream is reset."""
 GOODBYE_S: Final = 0.2
 """For queued bytes to leave when a connection is closed."""
+
+MAX_RELAY_MESSAGE_BYTES: Final = 4096
+"""One message of the relay protocol, as in go-libp2p."""
+MAX_CIRCUITS: Final = 256
+"""Circuits between members that one relay carries. 23 members behind NAT have 253 pairs."""
+MAX_STRANGER_CIRCUITS: Final = 32
+"""Further circuits, between a member and a peer that has not joined."""
+STRANGER_CIRCUIT_S: Final = 60.0
+"""For a peer to join. After that, the relay ends its circuit."""
+CIRCUIT_WINDOW_BYTES: Final = 512 * KIB
+"""The largest window of a stream that carries a circuit. A relay buffers this much in each direction."""
+MAX_QUEUED_CIRCUIT_BYTES: Final = 64 * KIB
+"""Bytes queued for the socket above which circuits wait. The rest of the queue stays free for heartbeats."""
+MAX_CIRCUIT_HANDSHAKES: Final = 32
+"""Incoming circuits whose handshakes run at the same time."""
+RELAY_AFTER_S: Final = 0.5
+"""If a direct dial has not succeeded after this time, relays are asked in parallel."""
+RELAY_STAGGER_S: Final = 1.0
+"""If a circuit is not open after this time, the next relay is asked in parallel."""
+RELAY_ANSWER_S: Final = 5.0
+"""For one message of the relay protocol."""
+CIRCUIT_DIAL_S: Final = 10.0
+"""For a circuit and the handshakes inside it."""
+CIRCUIT_PAUSE_S: Final = 0.5
+"""After no relay has reached a peer, the relays are not asked for it again for this time."""
+CIRCUIT_CHECK_S: Final = 5.0
+"""How often a circuit is checked: by the relay for its permission, and by its ends for traffic."""
+FIRST_DIRECT_PAUSE_S: Final = 1.0
+"""Before a peer that is connected through a relay is dialled directly. The pause then doubles."""
+LONGEST_DIRECT_PAUSE_S: Final = 30.0
+QUIET_CIRCUIT_BYTES: Final = 64 * KIB
+"""A circuit that carries less between two checks has no upload and no snapshot in progress."""
+CIRCUIT_DRAIN_S: Final = 600.0
+"""For a circuit to become quiet after a direct connection was made. Then it is closed anyway."""

@@ -18,8 +18,8 @@ import logging
 import os
 import socket
 import ssl
-from collections.abc import Callable
-from functools import cached_property
+from collections.abc import Awaitable, Callable
+from functools import cached_property, partial
 from typing import Final
 
 import trio
@@ -138,28 +138,34 @@ class TCPTransport(ITransport):
             if mismatch is not None:
                 self.secret_warnings.dial_failed(without_peer_id(str(maddr)), mismatch)
 
-        endpoint = _endpoint(maddr)
-        if self._previous_secret is None:
-            return RawConnection(await self._connect(endpoint, self._secret, warn), initiator=True)
-        of_new_secret: list[Mismatch | None] = []
-        try:
-            connection = await self._connect(endpoint, self._secret, of_new_secret.append)
-        except ConnectionClosedError:
-            # If the first connection was only lost, the other peer may well have the new secret.
-            verdict: Verdict = warn if any(of_new_secret) else lambda _: None
-            connection = await self._connect(endpoint, self._previous_secret, verdict)
-        return RawConnection(connection, initiator=True)
+        connect = partial(self._connect, _endpoint(maddr))
+        return RawConnection(await self.enter_network(connect, warn), initiator=True)
 
-    async def _connect(
-        self, endpoint: SwarmEndpoint, secret: bytes | None, verdict: Verdict
+    async def enter_network(
+        self, connect: Callable[[], Awaitable[ReadWriteCloser]], verdict: Verdict
     ) -> ReadWriteCloser:
-        """Connect to ``endpoint`` in the private network of ``secret``.
+        """Return the connection that ``connect`` makes, in the private network if there is one.
+
+        If the remote peer lacks the new secret, ``connect`` is called again for the previous secret.
 
         Raises:
-            CannotConnect: there is no connection on which to try the secret.
-            ConnectionClosedError: the remote peer lacks ``secret``. Raised only if we have two secrets.
+            ConnectionClosedError: the remote peer lacks both secrets. Raised only if we have two.
 
         """
+        if self._secret is None:
+            return OpenConnection(await connect(), verdict)
+        if self._previous_secret is None:
+            return PrivateConnection(await connect(), self._secret, verdict=verdict)
+        of_new_secret: list[Mismatch | None] = []
+        try:
+            return await _greeted(await connect(), self._secret, of_new_secret.append)
+        except ConnectionClosedError:
+            # If the first connection was only lost, the other peer may well have the new secret.
+            of_both: Verdict = verdict if any(of_new_secret) else lambda _: None
+            return await _greeted(await connect(), self._previous_secret, of_both)
+
+    async def _connect(self, endpoint: SwarmEndpoint) -> ReadWriteCloser:
+        """Connect to ``endpoint``. Raises ``CannotConnect``."""
         try:
             stream = await trio.open_tcp_stream(endpoint.host, endpoint.port)
         except OSError as error:
@@ -167,16 +173,10 @@ class TCPTransport(ITransport):
         tcp = TCPConnection(stream, self._connections.discard)
         self._connections.add(tcp)
         try:
-            connection = await self._upgrade(tcp, endpoint) if endpoint.is_websocket else tcp
-            if secret is None:
-                return OpenConnection(connection, verdict)
-            private = PrivateConnection(connection, secret, verdict=verdict)
-            if self._previous_secret is not None:
-                await private.greet()
+            return await self._upgrade(tcp, endpoint) if endpoint.is_websocket else tcp
         except BaseException:
             tcp.abort()
             raise
-        return private
 
     async def _upgrade(self, tcp: TCPConnection, endpoint: SwarmEndpoint) -> ReadWriteCloser:
         if endpoint.tls_name is not None:
@@ -284,6 +284,17 @@ class TCPListener(IListener):
                 connection.abort()
         if mismatches and host:
             await warnings.refused(host, mismatches[0])
+
+
+async def _greeted(carrier: ReadWriteCloser, secret: bytes, verdict: Verdict) -> PrivateConnection:
+    """Return ``carrier`` in the private network of ``secret``, or close it if the remote peer lacks that."""
+    private = PrivateConnection(carrier, secret, verdict=verdict)
+    try:
+        await private.greet()
+    except BaseException:
+        await carrier.close()
+        raise
+    return private
 
 
 def _connection_lost(error: Exception) -> ConnectionClosedError:

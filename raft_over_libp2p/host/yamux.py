@@ -73,7 +73,9 @@ class YamuxStream(IMuxedStream):
         self.stream_id = stream_id
         self.window_bytes = limits.INITIAL_WINDOW_BYTES
         """The most bytes that the peer may have sent and this side has not read."""
+        self.max_window_bytes = limits.LARGE_WINDOW_BYTES
         self.muxed_conn = self._conn = conn
+        self._max_queued_bytes = limits.MAX_QUEUED_BYTES
         self._chunks: deque[bytes | memoryview] = deque()
         self._buffered_bytes = 0
         self._read_bytes = 0
@@ -114,6 +116,11 @@ class YamuxStream(IMuxedStream):
             await self._has_data.park()
         return self._pop(self._buffered_bytes if n is None or n < 0 else n)
 
+    def carry_circuit(self) -> None:
+        """Keep this stream's buffers small, so that its bytes do not delay those of other streams."""
+        self.max_window_bytes = limits.CIRCUIT_WINDOW_BYTES
+        self._max_queued_bytes = limits.MAX_QUEUED_CIRCUIT_BYTES
+
     def unread(self, data: bytes) -> None:
         """Put back ``data``, the end of what was read last, for the next reader."""
         if data:
@@ -141,7 +148,7 @@ class YamuxStream(IMuxedStream):
             size = min(self._send_window_bytes, end - position, limits.MAX_DATA_FRAME_BYTES)
             if not size:
                 await self._has_window.park()
-            elif self._conn.is_congested:
+            elif self._conn.queued_bytes > self._max_queued_bytes:
                 await self._conn.wait_until_drained()
             else:
                 self._send_window_bytes -= size
@@ -161,7 +168,7 @@ class YamuxStream(IMuxedStream):
             size > min(self._send_window_bytes, limits.MAX_DATA_FRAME_BYTES)
             or self._reset_reason
             or self._write_closed_at is not None
-            or self._conn.is_congested
+            or self._conn.queued_bytes > self._max_queued_bytes
         ):
             return False
         self._prepended = b""
@@ -489,7 +496,7 @@ class YamuxConnection(IMuxedConn):
     def update_window(self, stream: YamuxStream) -> None:
         """Allow the peer to send as much as was read; enlarge the window once if memory allows."""
         increment = stream.take_read_bytes()
-        growth = limits.LARGE_WINDOW_BYTES - stream.window_bytes
+        growth = stream.max_window_bytes - stream.window_bytes
         if growth > 0 and self._windows_bytes + growth <= limits.MAX_WINDOWS_BYTES:
             self._windows_bytes += growth
             stream.window_bytes += growth
@@ -510,9 +517,9 @@ class YamuxConnection(IMuxedConn):
             self._windows_bytes -= stream.window_bytes
 
     @property
-    def is_congested(self) -> bool:
-        """Whether a writer must call :meth:`wait_until_drained` before it queues more."""
-        return self._out_bytes > limits.MAX_QUEUED_BYTES
+    def queued_bytes(self) -> int:
+        """The bytes that wait for the writer task."""
+        return self._out_bytes
 
     async def wait_until_drained(self) -> None:
         """Return when the queue was handed to the socket, or the connection ended."""

@@ -19,6 +19,7 @@ from typing import Any, Final, Protocol, TypeAlias, cast
 
 import trio
 from libp2p.abc import IHost, IMuxedStream, INetConn, INetStream, INetwork, INotifee
+from libp2p.connection_types import ConnectionType
 from libp2p.custom_types import StreamHandlerFn, TProtocol
 from libp2p.exceptions import BaseLibp2pError
 from libp2p.network.exceptions import SwarmException
@@ -437,7 +438,11 @@ class HostAdapter:
         return bool(closed)
 
     def _connections(self, peer: ServerID) -> list[INetConn]:
-        return list(self._host.get_network().get_connections(_peer_id(peer)))
+        """Return the connections to ``peer``, with those through a relay last."""
+        connections = list(self._host.get_network().get_connections(_peer_id(peer)))
+        if len(connections) > 1:
+            connections.sort(key=lambda each: each.get_connection_type() is ConnectionType.RELAYED)
+        return connections
 
     def disconnect_soon(self, peer: ServerID) -> None:
         """Close all connections to ``peer`` in the background."""

@@ -333,6 +333,9 @@ class _AnyAddress:
     def addresses(self, _peer: PeerID) -> tuple[Multiaddr, ...]:
         return (Multiaddr("/ip4/10.0.0.1/tcp/9096"),)
 
+    def circuit_addresses(self, _peer: PeerID) -> tuple[Multiaddr, ...]:
+        return (Multiaddr(f"/ip4/10.0.0.1/tcp/9096/p2p/{self.peer_id}/p2p-circuit"),)
+
 
 def dht(data: bytes) -> None:
     """Answers do not depend on how the requests are cut, and the handler raises no exception."""

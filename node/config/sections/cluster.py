@@ -124,6 +124,12 @@ CLUSTER: Final = Component(
             "If true, this peer [leaves the cluster](../members.md#leaving-at-each-stop) when it "
             "stops, and joins again at its next start.",
         ),
+        flag(
+            "enable_relay_hop",
+            "If true, this peer [relays](../members.md#behind-nat) between members that cannot dial "
+            "each other. It uses the relays of other members in any case.",
+            default=True,
+        ),
         *with_effect(
             Effect.IGNORED,
             optional_text("id", "The peer ID. It is in `identity.json`."),
@@ -134,7 +140,6 @@ CLUSTER: Final = Component(
                 "The key of the peer. It is in `identity.json`.",
                 is_optional=True,
             ),
-            flag("enable_relay_hop", "The peer relays connections of other peers.", default=True),
             Setting(
                 "connection_manager",
                 Kind.OBJECT,
