@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 
 import trio
 
@@ -27,8 +28,11 @@ from node.member import Member
 from node.monitoring.events import Events
 from node.peers.absence_note import AbsenceNote
 from node.peers.configured_peers import keep_dialling
+from node.peers.go_dials import connects_itself
 from node.peers.returning import HistoryUnproven, replace_log
+from node.rpc.client import RpcClient
 from node.swarm.addresses import SwarmAddresses
+from node.swarm.stream_host import SwarmStreams
 from node.tracker.record import has_entries
 from raft_over_libp2p.host import PeerSwarm, open_swarm
 from raft_over_libp2p.host.limits import MAX_CONNECTIONS
@@ -100,11 +104,11 @@ async def run_peer(
                 if store is None
                 else StoreConnector.open_store(store, config.ipfs, own) as ipfs,
             ):
-                _use_relays(swarm, consensus, config)
                 member = Member(
                     swarm, addresses, consensus, ipfs, config, peer.identity, events,
                     allocator=allocator,
                 )  # fmt: skip
+                _use_relays(swarm, consensus, member.client, config)
                 membership = OwnMembership(
                     peer, swarm, addresses, consensus, member.client, events, note, member.founders
                 )
@@ -113,13 +117,16 @@ async def run_peer(
                     yield running
 
 
-def _use_relays(swarm: PeerSwarm, consensus: Consensus, config: NodeConfig) -> None:
+def _use_relays(
+    swarm: PeerSwarm, consensus: Consensus, client: RpcClient, config: NodeConfig
+) -> None:
     # The swarm runs longer than ``consensus``, whose methods raise an exception once it has stopped.
     raft, trusted = consensus.raft, config.consensus.raft.trusted_peers or frozenset()
     swarm.use_relays(
         lambda peer: peer in trusted or raft.is_member(ServerID(peer)),
         is_relay=config.cluster.enable_relay_hop,
     )
+    swarm.relay.connects_itself = partial(connects_itself, SwarmStreams(swarm.host), client)
 
 
 @asynccontextmanager

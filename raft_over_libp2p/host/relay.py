@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, cast
@@ -57,6 +57,8 @@ class Relay:
     def __init__(self, swarm: Swarm) -> None:
         """Relay between the direct connections of ``swarm``, once ``is_member`` is set."""
         self.is_member: Callable[[str], bool] | None = None
+        self.connects_itself: Callable[[str, str], Awaitable[bool]] | None = None
+        """Takes two members, caller and target. Tells whether the target has connected to the caller."""
         self._swarm = swarm
         self._circuits: dict[tuple[str, str], _Circuit] = {}
         """By caller and target."""
@@ -114,7 +116,10 @@ class Relay:
             circuit = self._circuits[ends] = _Circuit(has_stranger=bool(strangers))
             try:
                 with circuit.scope:
-                    await self._carry(stream, connection, ends, circuit)
+                    if not strangers and self.connects_itself and await self.connects_itself(*ends):
+                        await _answer(stream, Status.NO_RESERVATION)
+                    else:
+                        await self._carry(stream, connection, ends, circuit)
             finally:
                 if self._circuits.get(ends) is circuit:
                     del self._circuits[ends]

@@ -1,12 +1,25 @@
-"""Fuzz targets of libp2p connections: /dnsaddr, WebSocket, private network, muxer and negotiation."""
+"""Fuzz targets of libp2p connections: /dnsaddr, WebSocket, private network, muxer, negotiation and relays."""
 
 from __future__ import annotations
 
+from contextlib import suppress
+from types import SimpleNamespace
+
 import trio
 from libp2p.io.exceptions import ConnectionClosedError
+from libp2p.relay.circuit_v2.pb.circuit_pb2 import HopMessage, Status, StopMessage
 from libp2p.stream_muxer.exceptions import MuxedStreamError
+from libp2p.utils.varint import decode_varint_from_bytes
+from trio.testing import MockClock
 
 from raft_over_libp2p.host import limits
+from raft_over_libp2p.host.circuit_wire import (
+    STOP_PROTOCOL,
+    InvalidRelayMessage,
+    encode,
+    named_peer,
+    receive,
+)
 from raft_over_libp2p.host.dnsaddr import parse_record
 from raft_over_libp2p.host.endpoint import (
     SwarmEndpoint,
@@ -15,6 +28,7 @@ from raft_over_libp2p.host.endpoint import (
     without_peer_id,
 )
 from raft_over_libp2p.host.private_network import NotInThisNetwork, PrivateConnection
+from raft_over_libp2p.host.relay import Relay
 from raft_over_libp2p.host.websocket import WebSocketConnection
 from raft_over_libp2p.host.xsalsa20 import XSalsa20
 from raft_over_libp2p.host.yamux import (
@@ -22,6 +36,7 @@ from raft_over_libp2p.host.yamux import (
     BareProtocols,
     ProtocolViolation,
     YamuxConnection,
+    YamuxStream,
 )
 from raft_over_libp2p.transport.negotiation import preamble
 from tests.fuzz.target import Target, cuts
@@ -247,7 +262,80 @@ def _dnsaddr_records() -> list[bytes]:
     return [f"dnsaddr={address}/p2p/{peer_id(1)}".encode() for address in addresses]
 
 
+# -- relays
+
+
+def _stream_with(data: bytes, sender: int = 2) -> YamuxStream:
+    """Return a stream whose peer has sent ``data`` in pieces and has closed it."""
+    session = PlainSession(pipe_pair()[0], peer_id(1), peer_id(sender), is_initiator=True)
+    stream = YamuxConnection(session, peer_id(sender))._add_stream(2)
+    for piece in cuts(data[: limits.INITIAL_WINDOW_BYTES]):
+        stream.receive(piece)
+    stream.receive_fin()
+    return stream
+
+
+def relay_message(data: bytes) -> None:
+    """Exactly the bytes of one message are read, because the next ones belong to the circuit."""
+
+    async def read(kind: type[HopMessage | StopMessage]) -> None:
+        stream = _stream_with(data)
+        message = await receive(stream, kind)
+        start = 1 if data[0] < 0x80 else 2
+        end = start + decode_varint_from_bytes(data[:start])
+        assert message == kind.FromString(data[start:end])
+        assert stream._buffered_bytes == len(data[end : limits.INITIAL_WINDOW_BYTES])
+        assert named_peer(message).to_bytes() == message.peer.id
+
+    for kind in (HopMessage, StopMessage):
+        with suppress(InvalidRelayMessage, MuxedStreamError):
+            trio.run(read, kind)
+
+
+def relay_dialogue(data: bytes) -> None:
+    """A relay ends each stream and keeps no circuit, whatever the caller and the target send."""
+    request, _, answer = data.partition(b"||")
+
+    async def serve() -> None:
+        hop, stop = _stream_with(request), _stream_with(answer, 3)
+
+        async def open_stream() -> YamuxStream:
+            return stop
+
+        stop.muxed_conn.open_stream = open_stream
+        known = {peer_id(3): [SimpleNamespace(muxed_conn=stop.muxed_conn)]}
+        relay = Relay(
+            SimpleNamespace(self_id=peer_id(1), get_connections=lambda p: known.get(p, []))
+        )
+        relay.is_member = lambda _: True
+        with trio.fail_after(60):
+            await relay.serve(hop)
+        assert hop.is_closed
+        assert not relay._circuits
+
+    trio.run(serve, clock=MockClock(autojump_threshold=0))
+
+
+def _relay_messages() -> list[bytes]:
+    connect = HopMessage(type=HopMessage.CONNECT, peer={"id": peer_id(3).to_bytes()})
+    limited = StopMessage(
+        peer={"id": peer_id(3).to_bytes(), "addrs": [bytes(200)]}, limit={"data": 1}
+    )
+    return [
+        encode(each) + b"more" for each in (connect, limited, HopMessage(type=HopMessage.RESERVE))
+    ]
+
+
+def _relay_dialogues() -> list[bytes]:
+    accepted = encode(StopMessage(type=StopMessage.STATUS, status=Status.OK))
+    return [
+        each + b"||" + preamble(STOP_PROTOCOL) + accepted + b"back" for each in _relay_messages()
+    ]
+
+
 TARGETS = (
+    Target("relay-message", relay_message, _relay_messages, ()),
+    Target("relay-dialogue", relay_dialogue, _relay_dialogues, ()),
     Target("dnsaddr-record", dnsaddr_record, _dnsaddr_records, ()),
     Target("websocket-frames", websocket_frames, _websocket_frames, ()),
     Target(

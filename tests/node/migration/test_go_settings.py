@@ -184,7 +184,9 @@ def test_peerstore_with_a_bom_and_a_line_without_id_is_read(run: Run, tmp_path: 
 
 
 @pytest.mark.parametrize("is_relay", [True, False])
-def test_loss_of_a_relay_is_a_warning(run: Run, tmp_path: Path, is_relay: bool) -> None:
+def test_relay_is_warned_that_traffic_passes_through_it(
+    run: Run, tmp_path: Path, is_relay: bool
+) -> None:
     said, _ = _migrate(run, _go_peer(tmp_path, {"cluster": {"enable_relay_hop": is_relay}}))
 
     assert is_relay == ("behind NAT" in said)

@@ -87,9 +87,9 @@ def test_daemon_that_cannot_be_joined_reports_no_join_command(
 
 
 def test_settings_without_effect_are_named_in_a_warning(tmp_path: Path) -> None:
-    told = _told(Peer(), _config(tmp_path, enable_relay_hop=False, peername="ann"))
+    told = _told(Peer(), _config(tmp_path, connection_manager={"high_water": 5}, peername="ann"))
 
-    assert ["warning: no effect on this peer: cluster.enable_relay_hop"] == [
+    assert ["warning: no effect on this peer: cluster.connection_manager"] == [
         line for line in told if line.startswith("warning")
     ]
 

@@ -29,6 +29,14 @@ class Swarm:
     peer_id: PeerID = OWN
     book: dict[PeerID, list[str]] = field(default_factory=dict)
     checked: list[str] = field(default_factory=list)
+    is_relayed: bool = False
+
+    @property
+    def circuits(self):
+        return self
+
+    def relays(self) -> dict[str, str]:
+        return {str(OTHER): "a relay"} if self.is_relayed else {}
 
     def set_addresses(self, peer: PeerID, addresses: Sequence[Multiaddr]) -> None:
         self.book[peer] = list(map(str, addresses))
@@ -44,7 +52,7 @@ class Swarm:
         await trio.lowlevel.checkpoint()
         if (peer, str(address)) != (OTHER, self.where):
             raise DialFailed("another peer answers there")
-        self.is_connected = True
+        self.is_connected, self.is_relayed = True, False
 
 
 @dataclass
@@ -96,6 +104,16 @@ async def test_moved_member_is_found_where_another_member_says(
     await trio.sleep(30)
 
     assert cluster.swarm.is_connected
+    assert NEW == cluster.known
+
+
+async def test_moved_member_is_found_although_a_relay_reaches_it(
+    cluster: Cluster, finder: MemberFinder, autojump_clock
+) -> None:
+    cluster.swarm.is_connected = cluster.swarm.is_relayed = True
+    cluster.answers = [NEW]
+    await trio.sleep(30)
+
     assert NEW == cluster.known
 
 

@@ -24,6 +24,7 @@ from tests.node.memory_streams import MemoryStream, MemoryStreamHost, MemorySwar
 
 OWN, OTHER, NEW, STRANGER = (Identity(bytes([n]) * 32).peer_id for n in (1, 2, 3, 4))
 LOOPBACK = Multiaddr("/ip4/127.0.0.1/tcp/0")
+CIRCUIT = Multiaddr(f"/ip4/10.0.0.1/tcp/1/p2p/{OWN}/p2p-circuit")
 
 
 def address_of(peer: PeerID) -> Multiaddr:
@@ -36,9 +37,13 @@ class Addresses:
 
     peer_id: PeerID = OWN
     unknown: set[PeerID] = field(default_factory=set)
+    relayed: set[PeerID] = field(default_factory=set)
 
     def addresses(self, peer: PeerID) -> Sequence[Multiaddr]:
         return () if peer in self.unknown else (address_of(peer),)
+
+    def circuit_addresses(self, peer: PeerID) -> Sequence[Multiaddr]:
+        return (CIRCUIT,) if peer in self.relayed else ()
 
 
 class Streams(MemoryStreamHost):
@@ -80,6 +85,17 @@ def find_node(key: bytes) -> Message:
 
 def peers_in(answer: Message) -> list[PeerID]:
     return [PeerID.from_bytes(peer.id) for peer in answer.closerPeers]
+
+
+async def test_answer_names_the_circuit_of_the_wanted_peer_only(swarm: MemorySwarm) -> None:
+    DHT(Addresses(unknown={NEW}, relayed={NEW, OTHER}), Streams(swarm, OWN), lambda: [OTHER])
+    caller = Caller(await swarm.host(STRANGER).open_stream(OWN, LAN_PROTOCOL))
+
+    answer = await caller.ask(find_node(NEW.multihash))
+
+    assert [[CIRCUIT], [address_of(OTHER)]] == [
+        list(map(Multiaddr, peer.addrs)) for peer in answer.closerPeers
+    ]
 
 
 async def test_answer_names_the_wanted_newcomer_first_and_then_the_members(caller: Caller) -> None:

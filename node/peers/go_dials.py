@@ -1,0 +1,47 @@
+"""Lets a Go member dial a peer itself before this peer relays between the two.
+
+Go takes a circuit for an ordinary connection, and dials no peer to which it is connected. Suppose that a
+public member dials a Go member behind NAT through a relay. The pair would then depend on that relay for good,
+although the Go member can dial the public one. So the relay first calls ``Cluster.Peers`` on the Go member,
+which makes it dial every member.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from keys.peer_id import PeerID
+from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.methods import CLUSTER_PEERS
+from node.rpc.peer_description import decode_description
+from node.swarm.stream_host import SwarmStreams
+from raft_over_libp2p.errors import RemoteProtocolError
+from raft_over_libp2p.host.circuit_wire import STOP_PROTOCOL
+from raft_over_libp2p.wire import greeting
+
+_DIAL_S: Final = 2.0
+"""For the Go member's dial. Two members behind NAT wait this long for their circuit."""
+_PAUSE_S: Final = 0.5
+"""Between two calls. A Go member that has just joined does not know the other members yet."""
+
+
+async def connects_itself(
+    streams: SwarmStreams, client: RpcClient, caller: str, target: str
+) -> bool:
+    """If ``target`` is a Go member, make it dial ``caller``. Return whether it has reached ``caller``."""
+    member = PeerID.parse(target)
+    protocols = streams.protocols(member)
+    if greeting.PROTOCOL_ID in protocols or STOP_PROTOCOL not in protocols:
+        return False
+    with trio.move_on_after(_DIAL_S):
+        while True:
+            with suppress(CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError):
+                async with client.stream(member, CLUSTER_PEERS, timeout_s=_DIAL_S) as replies:
+                    async for reply in replies:
+                        if (described := decode_description(reply)).id == caller:
+                            return not described.error
+            await trio.sleep(_PAUSE_S)
+    return False
