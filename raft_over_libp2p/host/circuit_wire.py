@@ -18,8 +18,6 @@ from libp2p.relay.circuit_v2.pb.circuit_pb2 import HopMessage, StopMessage
 from libp2p.stream_muxer.exceptions import MuxedStreamEOF, MuxedStreamError
 from libp2p.utils.varint import encode_uvarint
 
-from keys.errors import InvalidPeerID
-from keys.peer_id import PeerID
 from raft_over_libp2p.host import limits
 from raft_over_libp2p.host.yamux import YamuxStream
 from raft_over_libp2p.transport.negotiation import Negotiation, NegotiationFailed
@@ -27,6 +25,8 @@ from raft_over_libp2p.transport.negotiation import Negotiation, NegotiationFaile
 HOP_PROTOCOL: Final = "/libp2p/circuit/relay/0.2.0/hop"
 STOP_PROTOCOL: Final = "/libp2p/circuit/relay/0.2.0/stop"
 
+_MAX_PEER_ID_BYTES: Final = 44
+"""The longest peer ID holds a public key of 42 bytes. libp2p hashes longer keys."""
 _MORE: Final = 0x80
 """The bit of a varint's byte which says that another byte follows."""
 
@@ -68,10 +68,9 @@ async def receive(stream: YamuxStream, kind: type[_Message]) -> _Message:
 
 def named_peer(message: HopMessage | StopMessage) -> ID:
     """Return the peer that ``message`` names. Raises ``InvalidRelayMessage`` if it names none."""
-    try:
-        return ID(PeerID.from_bytes(message.peer.id).multihash)
-    except InvalidPeerID as error:
-        raise InvalidRelayMessage(f"the message names no peer: {error}") from error
+    if not 0 < len(message.peer.id) <= _MAX_PEER_ID_BYTES:
+        raise InvalidRelayMessage("the message names no peer")
+    return ID(message.peer.id)
 
 
 async def ask(stream: YamuxStream, protocol: str, request: _Message) -> _Message:
