@@ -23,6 +23,7 @@ from node.content.intake import Intake
 from node.content.member_trackers import MemberTrackers
 from node.content.metric_store import TOPIC, MetricStore
 from node.content.own_allocator import OwnAllocator
+from node.content.pushes import Pushes
 from node.content.reading import HeldBlocks
 from node.content.services import ContentServices
 from node.content.settling import settled_method
@@ -183,6 +184,9 @@ class Member:
             config.cluster,
             shortages,
         )
+        self._pushes = Pushes(
+            consensus, self._pins, ipfs, self.client, self._directory, version=VERSION
+        )
         self._census = Census(
             consensus, self._tracker, self.client, scratch=config.folder.path, shortages=shortages
         )
@@ -331,6 +335,7 @@ class Member:
             nursery.start_soon(self._disk.run)
             nursery.start_soon(self._digests.run)
             nursery.start_soon(self._duties.run)
+            nursery.start_soon(self._pushes.run)
             nursery.start_soon(self._raft_monitor.run, self._consensus.raft)
             nursery.start_soon(self._condition_monitor.run)
             nursery.start_soon(

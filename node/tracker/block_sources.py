@@ -103,6 +103,8 @@ class BlockSources:
         self, own: PeerID, members: Callable[[], Sequence[PeerID]], rpc: RpcClient
     ) -> None:
         self.own = own
+        self.silent: set[PeerID] = set()
+        """The members that did not answer the latest call of a ``BlockSearch``. They are asked last."""
         self._members = members
         self._rpc = rpc
 
@@ -139,7 +141,9 @@ class BlockSearch:
         """The members that hand out no blocks: Go peers, releases before 0.4, and stores."""
         self._sources = sources
         self._ipfs = ipfs
-        self._members = sources.in_order(pin) if sources else {}
+        members, silent = (sources.in_order(pin), sources.silent) if sources else ({}, set())
+        silent.intersection_update(members)
+        self._members = dict(sorted(members.items(), key=lambda item: item[0] in silent))
         self.holders = {member for member, is_holder in self._members.items() if is_holder}
 
     async def find(self, cids: Sequence[bytes]) -> AsyncGenerator[list[Block]]:
@@ -156,11 +160,16 @@ class BlockSearch:
         while cids and self._sources:
             try:
                 answers = await self._sources.read(member, cids)
+            except trio.Cancelled:
+                self._sources.silent.add(member)
+                raise
             except READ_FAILED as error:
+                self._sources.silent.add(member)
                 logger.debug("%s hands out no blocks: %s", member, error)
                 (self.unable if is_unable(error) else self.unsure).add(member)
                 del self._members[member]
                 return
+            self._sources.silent.discard(member)
             blocks = []
             for cid, data in zip(cids, answers, strict=False):
                 if isinstance(data, bytes) and await self._ipfs.is_intact(cid, data):

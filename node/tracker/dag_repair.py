@@ -105,7 +105,11 @@ class DagRepair:
         *,
         is_recursive: bool,
         on_altered: Callable[[Block], None],
+        may_fetch: bool = True,
     ) -> None:
+        """With ``may_fetch``, the daemon searches the network for the blocks that no member hands out."""
+        self.stored_count = 0
+        """The missing blocks that members have handed out."""
         self.lost: Fault | None = None
         """The first faulty block that was found nowhere."""
         self.altered_count = 0
@@ -115,7 +119,7 @@ class DagRepair:
         self._blocks = blocks
         self._is_recursive = is_recursive
         self._on_altered = on_altered
-        self._vain_fetches = 0
+        self._vain_fetches = 0 if may_fetch else _VAIN_FETCHES
 
     async def run(self) -> None:
         """Visit the blocks of the list that were not visited yet."""
@@ -142,7 +146,9 @@ class DagRepair:
         return flaws
 
     async def _store(self, blocks: Sequence[Block], flaws: dict[bytes, Flaw]) -> None:
-        await self._ipfs.put_blocks([block for block in blocks if flaws[block.cid] is Flaw.MISSING])
+        missing = [block for block in blocks if flaws[block.cid] is Flaw.MISSING]
+        await self._ipfs.put_blocks(missing)
+        self.stored_count += len(missing)
         for block in blocks:
             if flaws.pop(block.cid) is Flaw.ALTERED:
                 self.altered_count += 1

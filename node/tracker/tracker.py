@@ -76,6 +76,7 @@ class IPFSTracker:
             config,
             self._share,
             self._operations,
+            scratch=scratch,
             touch=self._touch,
             report_outage=self._report_outage,
             clock=clock,
@@ -164,7 +165,7 @@ class IPFSTracker:
 
     def heal_from(self, sources: BlockSources) -> None:
         """Get blocks from ``sources``. Until this is called, only the IPFS daemon looks for them."""
-        self._healer.sources = sources
+        self._healer.sources = self._workers.pulls.sources = sources
 
     async def run(self) -> None:
         """Follow the pinset until cancelled, or until ``consensus`` shuts down.

@@ -31,6 +31,10 @@ class Turns(Generic[T]):
         self._items[item] = None
         self._takers.unpark()
 
+    def discard(self, item: T) -> None:
+        """Remove ``item`` if it waits."""
+        self._items.pop(item, None)
+
     async def take(self, most: int) -> list[T]:
         """Wait for items, and remove up to ``most``."""
         await trio.lowlevel.checkpoint()

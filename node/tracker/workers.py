@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import trio
@@ -19,6 +20,7 @@ from node.tracker.histories import mode_of
 from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
 from node.tracker.operations import Operation
+from node.tracker.pulls import Pulls
 from node.tracker.queues import OperationQueue, Operations
 from node.tracker.releases import Releases
 from node.tracker.share import Share
@@ -35,7 +37,7 @@ class Workers:
     A CID has at most one operation, which one worker runs. The worker looks up in the pinset what to
     do. If the pinset requires something else meanwhile, the operation is cancelled and queued again.
     So the result does not depend on the order of events. An unpin first waits in ``Releases``, and a
-    new pin in ``Batches``.
+    new pin in ``Batches``. ``Pulls`` gets the blocks of a pin that stalls.
     """
 
     def __init__(
@@ -46,6 +48,7 @@ class Workers:
         share: Share,
         operations: Operations,
         *,
+        scratch: Path,
         touch: Callable[[bytes], None],
         report_outage: Callable[[Exception], None],
         clock: Callable[[], int],
@@ -69,6 +72,7 @@ class Workers:
         self._unpin_queue = OperationQueue(operations, "unpin")
         self._stalled = Backlog()
         """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
+        self.pulls = Pulls(ipfs, share, scratch, self._start_again)
         self.releases = Releases(custody, operations, self._unpin_queue.put)
         self.batches = Batches(
             custody, share, operations, self._queue, end=self._end, report_outage=report_outage
@@ -84,6 +88,7 @@ class Workers:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.releases.run)
             nursery.start_soon(self.batches.run)
+            nursery.start_soon(self.pulls.transfers.run)
             nursery.start_soon(self._stalled.run, self._time_out, limits.RECORD_PAGE_PINS)
             for _ in range(self._config.concurrent_pins):
                 nursery.start_soon(self._work, self._queue)
@@ -124,6 +129,8 @@ class Workers:
     def _plan(self, cid: bytes, pin: Pin | None, old: Operation | None) -> None:
         self._touch(cid)
         if old is not None:
+            if pin is None or (old.pin and _task(old.pin) != _task(pin)):
+                self.pulls.discard(cid)
             if old.is_running:
                 if pin is None or _task(old.pin) != _task(pin):
                     old.interrupt()  # The worker calls this method again.
@@ -198,8 +205,23 @@ class Workers:
         operation = self._operations.get(cid)
         if operation is None or not operation.is_pin or operation.has_failed:
             return False
+        self.pulls.allow(cid)
         if not operation.is_slow or (operation.is_running and not operation.error):
             return False
+        self._renew(operation)
+        return True
+
+    def _start_again(self, cid: bytes) -> None:
+        """Repeat a pin whose blocks were pulled. One that waits for its first attempt keeps its place."""
+        operation = self._operations.get(cid)
+        if operation is None or not operation.is_pin:
+            return
+        if operation.has_failed:
+            self.plan(cid, self._share.wanted(cid))
+        elif operation.is_slow or operation.is_running:
+            self._renew(operation)
+
+    def _renew(self, operation: Operation) -> None:
         self._forget(operation)
         operation.is_slow, operation.error, operation.progress_time = False, "", None
         self._operations.add(operation)
@@ -207,7 +229,6 @@ class Workers:
             operation.interrupt()
         else:
             self._queue.put(operation)
-        return True
 
     # -- running
 
@@ -245,6 +266,7 @@ class Workers:
             self._operations.park(operation, _FAILED)
         else:
             self._operations.remove(operation)
+            self.pulls.discard(operation.cid)
             self._touch(operation.cid)
             self.on_success(operation.cid)
 
@@ -264,19 +286,20 @@ class Workers:
         try:
             await self._custody.pin(pin, partial(self._report_progress, operation))
         except NoProviderError:
-            self.on_failure(pin.cid)
-            operation.error = await self._ipfs.why_stalled()
+            if not self.pulls.is_arriving(pin.cid):
+                self.pulls.allow(pin.cid)
+                self.on_failure(pin.cid)
+                operation.error = await self._ipfs.why_stalled()
             operation.interrupt()
 
     def _report_progress(self, operation: Operation, blocks: int) -> None:
         now = trio.current_time()
         if blocks > operation.blocks or operation.progress_time is None:
             operation.blocks, operation.progress_time, operation.error = blocks, now, ""
-        elif (
-            self._queue
-            and not operation.is_slow
-            and now - operation.progress_time > limits.STALLED_PIN_S
-        ):
+            return
+        waited_s = now - operation.progress_time
+        self.pulls.note_wait(operation.cid, blocks=blocks, waited_s=waited_s)
+        if self._queue and not operation.is_slow and waited_s > limits.STALLED_PIN_S:
             operation.is_slow = True
             operation.interrupt()
             self._stalled.add(operation.cid, after_s=self._ipfs.pin_timeout_s)
@@ -291,6 +314,7 @@ class Workers:
                 operation
                 and operation.progress_time is not None
                 and operation.progress_time < too_old
+                and not self.pulls.is_arriving(cid)
             ):
                 if not operation.error:
                     operation.error = reason

@@ -78,6 +78,15 @@ async def check_healed(cluster: Cluster, sources: list[Machine]) -> None:
                 violated("copies heal", f"{machine} has a damaged copy of {describe(pin)}")
 
 
+async def check_arrived(cluster: Cluster, sources: list[Machine]) -> None:
+    """Raise ``Violation`` if a holder with a Kubo lacks a pin of which one of ``sources`` has a copy."""
+    for pin in cluster.pinset.state.list():
+        for machine in cluster.machines if any(has_copy(m, pin) for m in sources) else ():
+            is_able = not (machine.has_store or is_spoiled(machine, pin))
+            if is_able and is_allocated(machine, pin) and not stores(machine, pin):
+                violated("moved content arrives", f"{machine} does not get {describe(pin)}")
+
+
 async def check_repaired(cluster: Cluster, running: list[Machine]) -> None:
     """Raise ``Violation`` if a pin with a copy has too few, although ``running`` could hold enough."""
     for pin in cluster.pinset.state.list() if cluster.profile.repair_after_s else ():

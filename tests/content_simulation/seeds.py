@@ -100,6 +100,7 @@ async def _last_outage(cluster: Cluster, nemesis: Nemesis) -> None:
         await nemesis.damage_two_copies(cluster.any_python(), 0)
         sources = [machine for machine in machines if machine.can_verify]
         await _await(cluster, partial(final_checks.check_healed, cluster, sources))
+        await _await(cluster, partial(final_checks.check_arrived, cluster, sources))
         cluster.connect_kubos(machines)
     elif cluster.profile.last_outage == "member" and len(machines) > 2:
         dead = cluster.rng.choice(machines)

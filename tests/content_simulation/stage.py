@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import wraps
 from inspect import signature
@@ -16,6 +17,7 @@ import pytest
 import trio
 import trio.testing
 
+from node.tracker.transfers import Transfers
 from pinstate.cid import cid_text, raw_sha256_cid
 from tests.content_simulation import seams
 from tests.content_simulation.asgi import Reply
@@ -68,8 +70,14 @@ async def pin(asked: Machine, cid: bytes, *holders: Machine, options: str = "") 
     return reply
 
 
-def scenario(**profile: Any) -> Callable[[Callable[..., Awaitable[None]]], Callable[..., None]]:
-    """Make a test of an async function. Its first argument is a cluster whose Kubos are not connected."""
+def scenario(
+    *, has_transfers: bool = False, **profile: Any
+) -> Callable[[Callable[..., Awaitable[None]]], Callable[..., None]]:
+    """Make a test of an async function. Its first argument is a cluster whose Kubos are not connected.
+
+    Without ``has_transfers``, no member pulls or pushes the blocks of a pin. So a holder waits for its
+    content until the test connects the Kubos.
+    """
 
     def decorate(play: Callable[..., Awaitable[None]]) -> Callable[..., None]:
         async def run(cluster: Cluster, arguments: dict[str, Any]) -> None:
@@ -89,6 +97,7 @@ def scenario(**profile: Any) -> Callable[[Callable[..., Awaitable[None]]], Calla
             with (
                 tempfile.TemporaryDirectory() as folder,
                 patch.dict(BLOCKS),
+                nullcontext() if has_transfers else patch.object(Transfers, "request"),
                 seams.replaced(rng, journal, has_tiny_limits=False),
             ):
                 cluster = Cluster(rng, journal, chosen, Path(folder))

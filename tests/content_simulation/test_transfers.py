@@ -1,0 +1,94 @@
+"""Members pull and push the blocks of pins while their Kubos cannot reach each other."""
+
+from __future__ import annotations
+
+from unittest.mock import patch
+
+import pytest
+import trio
+
+from node.tracker.transfers import Transfers
+from tests.content_simulation.cluster import Cluster
+from tests.content_simulation.machine import Machine
+from tests.content_simulation.stage import File, pin, scenario
+
+
+async def stored_on(holder: Machine, count: int) -> list[File]:
+    files = [File(str(number)) for number in range(count)]
+    for file in files:
+        holder.kubo.add_blocks(file.blocks)
+        await pin(holder, file.cid, holder)
+    await trio.sleep(5)
+    return files
+
+
+def has(machine: Machine, file: File) -> bool:
+    return file.is_on(machine) and file.cid in machine.kubo.pins
+
+
+@pytest.mark.parametrize("number", [1, 2], ids=["python", "go"])
+@scenario(has_transfers=True, size=3, has_go_holder=True)
+async def test_move_ends_although_its_source_restarts(cluster: Cluster, number: int) -> None:
+    old, new = cluster.machines[0], cluster.machines[number]
+    [file] = await stored_on(old, 1)
+
+    await pin(old, file.cid, new)
+    old.crash(20)
+    await trio.sleep(200)
+
+    assert (False, True) == (file.cid in old.kubo.pins, has(new, file))
+
+
+@scenario(has_transfers=True)
+async def test_many_pins_share_one_stall_beside_a_cid_that_nobody_has(cluster: Cluster) -> None:
+    old, new = cluster.machines
+    files = await stored_on(old, 150)
+    await pin(old, File("nowhere").cid, new)
+
+    for file in files:
+        await pin(old, file.cid, new)
+    await trio.sleep(30)  # A whole stall for each pin would take 45 s on the 10 workers.
+
+    assert all(has(new, file) for file in files)
+
+
+@scenario(has_transfers=True)
+async def test_direct_pin_gets_only_its_root(cluster: Cluster) -> None:
+    old, new = cluster.machines
+    file = File("direct")
+    old.kubo.add_blocks(file.blocks)
+
+    await pin(old, file.cid, new, options="mode=direct")
+    await trio.sleep(20)
+
+    assert "direct" == new.kubo.pins[file.cid].type
+    assert not file.leaves.keys() & new.kubo.blocks.keys()
+
+
+@pytest.mark.parametrize("number", [1, 2], ids=["python", "go"])
+@scenario(has_transfers=True, size=3, has_go_holder=True)
+async def test_altered_block_is_not_passed_on(cluster: Cluster, number: int) -> None:
+    old, new = cluster.machines[0], cluster.machines[number]
+    [file] = await stored_on(old, 1)
+    leaf = next(iter(file.leaves))
+    old.kubo.blocks[leaf] = b"altered"
+
+    await pin(old, file.cid, new)
+    await trio.sleep(200)
+
+    assert b"altered" not in new.kubo.blocks.values()
+    assert (True, False) == (file.cid in old.kubo.pins, file.cid in new.kubo.pins)
+
+
+@scenario(has_transfers=True, size=3, has_go_holder=True)
+async def test_connected_kubos_need_no_transfer(cluster: Cluster) -> None:
+    old, *new = cluster.machines
+    cluster.connect_kubos(cluster.machines)
+    [file] = await stored_on(old, 1)
+
+    with patch.object(Transfers, "request") as request:
+        await pin(old, file.cid, *new)
+        await trio.sleep(100)
+
+    assert all(has(machine, file) for machine in new)
+    request.assert_not_called()
