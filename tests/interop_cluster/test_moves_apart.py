@@ -51,13 +51,14 @@ def test_moved_content_reaches_python_and_go(cluster: Cluster, tmp_path: Path) -
     old, *new = cluster.members
     files = dict(new_file(old, tmp_path, version) for version in (0, 1))
     direct, _ = new_file(old, tmp_path, 1)
-    modes = dict.fromkeys(files, "recursive") | {direct: "direct"}
-    for cid, mode in modes.items():
-        allocate(old, cid, old, mode=mode)
+    # Under a Go leader, a Go member takes a direct pin for recursive once its log has a recursive one.
+    allocate(old, direct, *new, mode="direct")
+    for cid in files:
+        allocate(old, cid, old)
     cluster.wait_until(lambda: old.holds(*files), "the old holder has the files")
 
-    for cid, mode in modes.items():
-        allocate(old, cid, *new, mode=mode)
+    for cid in files:
+        allocate(old, cid, *new)
 
     cluster.wait_until(lambda: all(m.holds(*files) for m in new), "the new holders have the files")
     cluster.wait_until(lambda: not any(map(old.holds, files)), "the old holder has unpinned")

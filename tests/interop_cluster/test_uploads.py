@@ -89,14 +89,14 @@ def test_upload_for_everywhere_has_two_copies_and_reaches_all(cluster: Cluster) 
     cluster.wait_until(lambda: all(m.holds(cid) for m in cluster.members), "all members hold it")
 
 
-def test_local_upload_stays_pinned_while_its_holder_cannot_fetch_it(cluster: Cluster) -> None:
+def test_local_upload_survives_a_collection_and_reaches_its_holder(cluster: Cluster) -> None:
     own, holder, _ = cluster.members
     query = f"local=true&replication=1&user-allocations={holder.peer_id}"
 
     cid = add(own, query, new_text(1000))["cid"]
     own.kubo.run("repo", "gc")
 
-    assert (True, False) == (own.holds(cid), has_block(holder, cid))
+    cluster.wait_until(lambda: holder.holds(cid), "the holder has the upload")
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ async def test_endless_transfers_let_a_short_one_pass(
     done = []
 
     async def transfer(key: int) -> None:
-        await (trio.sleep_forever() if key else trio.sleep(1))
+        await trio.sleep(3600 if key else 1)
         done.append(key)
 
     transfers = Transfers(transfer)
