@@ -31,6 +31,7 @@ from node.peers.configured_peers import keep_dialling
 from node.peers.go_dials import connects_itself
 from node.peers.returning import HistoryUnproven, replace_log
 from node.rpc.client import RpcClient
+from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import SwarmAddresses
 from node.swarm.stream_host import SwarmStreams
 from node.tracker.record import has_entries
@@ -125,6 +126,7 @@ def _use_relays(
     swarm.use_relays(
         lambda peer: peer in trusted or raft.is_member(ServerID(peer)),
         is_relay=config.cluster.enable_relay_hop,
+        call_protocols=[PROTOCOL_ID],
     )
     swarm.relay.connects_itself = partial(connects_itself, SwarmStreams(swarm.host), client)
 

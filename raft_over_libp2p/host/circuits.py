@@ -4,7 +4,7 @@ A relayed connection is an ordinary connection of the swarm, with three differen
 
 - It has no remote address, and it carries no circuits of others.
 - New streams prefer a direct connection to the same peer.
-- It is closed once a direct connection works and its own streams have become quiet.
+- It is closed once a direct connection works and its own calls have ended.
 
 A circuit with a limit of time or bytes is refused. Go's relays make only such circuits.
 """
@@ -12,7 +12,7 @@ A circuit with a limit of time or bytes is refused. Go's relays make only such c
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, cast
@@ -34,7 +34,6 @@ from raft_over_libp2p.host.circuit_wire import (
     CircuitEnd,
     ask,
     encode,
-    named_peer,
     receive,
 )
 from raft_over_libp2p.host.connections import direct_connection, is_relayed, open_connections
@@ -76,6 +75,8 @@ class Circuits:
         """Run the tasks in ``nursery``. Circuits are in the private network of ``transport``."""
         self.is_member: Callable[[str], bool] = lambda _: False
         """Tells whom to ask for circuits. A peer that is no member itself asks every connected peer."""
+        self.call_protocols: Collection[str] = ()
+        """The protocols with one stream for each call. A replaced circuit stays open for such streams."""
         self._swarm = swarm
         self._transport = transport
         self._dialler = dialler
@@ -110,7 +111,6 @@ class Circuits:
         try:
             with trio.fail_after(limits.CIRCUIT_DIAL_S):
                 request = await receive(stream, StopMessage)
-                caller = named_peer(request)
                 is_usable = request.type == StopMessage.CONNECT and not request.HasField("limit")
                 if is_usable and not is_relayed(stream.muxed_conn):
                     answer.status = Status.OK
@@ -129,7 +129,7 @@ class Circuits:
             _log.debug("no circuit from %s: %r", stream.muxed_conn.peer_id, error)
             await stream.reset()
         else:
-            _log.info("%s connected through the relay %s", caller, relay)
+            _log.info("%s connected through the relay %s", connection.peer_id, relay)
             self._nursery.start_soon(self._replace, cast("YamuxConnection", connection), end)
 
     def _relays_to(self, peer: ID) -> list[YamuxConnection]:
@@ -159,7 +159,7 @@ class Circuits:
                 await self._dial_through(relay, peer)
             except _NoWay as refusal:
                 reason = refusal.reason
-            except _FAILED as error:
+            except Exception as error:  # noqa: BLE001 - a faulty handshake must not end the host
                 reason = root_cause(error)
             else:
                 nursery.cancel_scope.cancel()
@@ -216,20 +216,21 @@ class Circuits:
             pause_s = min(2 * pause_s, limits.LONGEST_DIRECT_PAUSE_S)
             with suppress(DialFailed):
                 await self._dialler.connect_directly(peer, timeout_s=limits.CIRCUIT_DIAL_S)
-                await _until_quiet(relayed, end)
+                await _until_quiet(relayed, end, self.call_protocols)
                 direct = direct_connection(self._swarm, peer)
                 if direct is not None and await direct.shows_life(limits.RELAY_ANSWER_S):
                     _log.info("a direct connection to %s replaces the relayed one", peer)
                     await relayed.close()
 
 
-async def _until_quiet(relayed: YamuxConnection, end: CircuitEnd) -> None:
-    """Wait for the uploads and snapshots on ``relayed``. Raft's and pubsub's streams would never end."""
+async def _until_quiet(relayed: YamuxConnection, end: CircuitEnd, calls: Collection[str]) -> None:
+    """Wait for the calls and snapshots on ``relayed``. Raft's and pubsub's streams would never end."""
     with trio.move_on_after(limits.CIRCUIT_DRAIN_S):
         while True:
             before = end.carried_bytes
             await _ends_within(relayed, limits.CIRCUIT_CHECK_S)
-            if end.carried_bytes - before < limits.QUIET_CIRCUIT_BYTES:
+            is_quiet = end.carried_bytes - before < limits.QUIET_CIRCUIT_BYTES
+            if is_quiet and not relayed.has_stream_of(calls):
                 return
 
 

@@ -146,12 +146,19 @@ class PeerSwarm:
         """The circuits that this peer carries for others."""
         return self.host.relay
 
-    def use_relays(self, is_member: Callable[[str], bool], *, is_relay: bool) -> None:
+    def use_relays(
+        self,
+        is_member: Callable[[str], bool],
+        *,
+        is_relay: bool,
+        call_protocols: Collection[str] = (),
+    ) -> None:
         """Connect through other members where a direct dial fails, and accept such connections.
 
         ``is_member`` takes a peer ID. With ``is_relay``, this peer also relays for the members.
+        ``call_protocols`` have one stream for each call. Their calls end before a circuit is replaced.
         """
-        self.circuits.is_member = is_member
+        self.circuits.is_member, self.circuits.call_protocols = is_member, call_protocols
         self.dialler.dial_relayed = self.circuits.dial
         self._serve_muxed(STOP_PROTOCOL, self.circuits.accept)
         if is_relay:

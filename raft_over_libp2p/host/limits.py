@@ -77,14 +77,16 @@ GOODBYE_S: Final = 0.2
 MAX_RELAY_MESSAGE_BYTES: Final = 4096
 """One message of the relay protocol, as in go-libp2p."""
 MAX_CIRCUITS: Final = 256
-"""Circuits between members that one relay carries. 23 members behind NAT have 253 pairs."""
+"""Circuits between members that one relay carries. If both ends of each pair dial, 16 members need 240."""
 MAX_STRANGER_CIRCUITS: Final = 32
 """Further circuits, between a member and a peer that has not joined."""
 STRANGER_CIRCUIT_S: Final = 60.0
 """For a peer to join. After that, the relay ends its circuit."""
 CIRCUIT_WINDOW_BYTES: Final = 512 * KIB
 """The largest window of a stream that carries a circuit. A relay buffers this much in each direction."""
-MAX_QUEUED_CIRCUIT_BYTES: Final = 64 * KIB
+MAX_CIRCUIT_FRAME_BYTES: Final = 16 * KIB
+"""One sent frame of a circuit. A heartbeat waits behind two of them, and behind what the socket holds."""
+MAX_QUEUED_CIRCUIT_BYTES: Final = 8 * KIB
 """Bytes queued for the socket above which circuits wait. The rest of the queue stays free for heartbeats."""
 MAX_CIRCUIT_HANDSHAKES: Final = 32
 """Incoming circuits whose handshakes run at the same time."""
@@ -104,6 +106,6 @@ FIRST_DIRECT_PAUSE_S: Final = 1.0
 """Before a peer that is connected through a relay is dialled directly. The pause then doubles."""
 LONGEST_DIRECT_PAUSE_S: Final = 30.0
 QUIET_CIRCUIT_BYTES: Final = 64 * KIB
-"""A circuit that carries less between two checks has no upload and no snapshot in progress."""
+"""A circuit that carries less between two checks is not in the middle of a snapshot."""
 CIRCUIT_DRAIN_S: Final = 600.0
 """For a circuit to become quiet after a direct connection was made. Then it is closed anyway."""

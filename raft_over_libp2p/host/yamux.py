@@ -21,7 +21,7 @@ from __future__ import annotations
 import logging
 import struct
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from typing import Final, Self, TypeAlias
 
 import trio
@@ -71,11 +71,14 @@ class YamuxStream(IMuxedStream):
     def __init__(self, stream_id: int, conn: YamuxConnection) -> None:
         """Create the stream ``stream_id`` of ``conn``."""
         self.stream_id = stream_id
+        self.protocol = ""
+        """Set by the user of the stream."""
         self.window_bytes = limits.INITIAL_WINDOW_BYTES
         """The most bytes that the peer may have sent and this side has not read."""
         self.max_window_bytes = limits.LARGE_WINDOW_BYTES
         self.muxed_conn = self._conn = conn
         self._max_queued_bytes = limits.MAX_QUEUED_BYTES
+        self._max_frame_bytes = limits.MAX_DATA_FRAME_BYTES
         self._chunks: deque[bytes | memoryview] = deque()
         self._buffered_bytes = 0
         self._read_bytes = 0
@@ -117,9 +120,10 @@ class YamuxStream(IMuxedStream):
         return self._pop(self._buffered_bytes if n is None or n < 0 else n)
 
     def carry_circuit(self) -> None:
-        """Keep this stream's buffers small, so that its bytes do not delay those of other streams."""
+        """Keep this stream's buffers small, so that other streams wait behind few of its bytes."""
         self.max_window_bytes = limits.CIRCUIT_WINDOW_BYTES
         self._max_queued_bytes = limits.MAX_QUEUED_CIRCUIT_BYTES
+        self._max_frame_bytes = limits.MAX_CIRCUIT_FRAME_BYTES
 
     def unread(self, data: bytes) -> None:
         """Put back ``data``, the end of what was read last, for the next reader."""
@@ -145,7 +149,7 @@ class YamuxStream(IMuxedStream):
         position, end = 0, len(data)
         while position < end:
             self._check_writable()
-            size = min(self._send_window_bytes, end - position, limits.MAX_DATA_FRAME_BYTES)
+            size = min(self._send_window_bytes, end - position, self._max_frame_bytes)
             if not size:
                 await self._has_window.park()
             elif self._conn.queued_bytes > self._max_queued_bytes:
@@ -165,7 +169,7 @@ class YamuxStream(IMuxedStream):
             data = self._prepended + data
         size = len(data)
         if (
-            size > min(self._send_window_bytes, limits.MAX_DATA_FRAME_BYTES)
+            size > min(self._send_window_bytes, self._max_frame_bytes)
             or self._reset_reason
             or self._write_closed_at is not None
             or self._conn.queued_bytes > self._max_queued_bytes
@@ -464,6 +468,10 @@ class YamuxConnection(IMuxedConn):
             await next_data.wait()
             return True
         return False
+
+    def has_stream_of(self, protocols: Collection[str]) -> bool:
+        """Tell whether a stream of one of ``protocols`` is open."""
+        return any(stream.protocol in protocols for stream in self._streams.values())
 
     def get_transport_addresses(self) -> list[Multiaddr]:
         return self.secured_conn.get_transport_addresses()

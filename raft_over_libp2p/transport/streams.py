@@ -119,6 +119,12 @@ class RaftStream:
         self._stop_reading: Callable[[], None] | None = getattr(self._muxed, "stop_reading", None)
         self._is_write_cancel_safe = bool(getattr(stream.muxed_conn, "is_write_cancel_safe", False))
 
+    def of_protocol(self, protocol: str) -> RaftStream:
+        """Tell the muxer in ``raft_over_libp2p.host`` the protocol of this stream, and return the stream."""
+        if self._stop_reading is not None:
+            cast("Any", self._muxed).protocol = protocol
+        return self
+
     async def read(self) -> bytes:
         """Return at least one byte, or nothing at the end of the stream.
 
@@ -280,7 +286,7 @@ class HostAdapter:
         """Call ``handler`` for each inbound stream of ``protocol``, in place of an earlier handler."""
 
         async def serve_stream(net_stream: INetStream) -> None:
-            stream = RaftStream(net_stream, self)
+            stream = RaftStream(net_stream, self).of_protocol(protocol)
             try:
                 await handler(stream)
             except Exception:  # noqa: BLE001 - see below
@@ -366,7 +372,7 @@ class HostAdapter:
                     if stream is not None:
                         return stream
                     negotiated = await self._host.new_stream(_peer_id(peer), [TProtocol(protocol)])
-                    return RaftStream(negotiated, self)
+                    return RaftStream(negotiated, self).of_protocol(protocol)
                 except SwarmException as error:
                     # The connection is broken, but still listed (fault 16). Connect again when it is
                     # not.
@@ -396,7 +402,7 @@ class HostAdapter:
                 continue
             negotiation = Negotiation(protocol)
             cast("Any", muxed).prepend(negotiation.opening)
-            return RaftStream(muxed, self, negotiation)
+            return RaftStream(muxed, self, negotiation).of_protocol(protocol)
         return None
 
     def does_not_serve(self, peer: ServerID, protocol: str) -> None:

@@ -12,7 +12,14 @@ from multiaddr import Multiaddr
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from raft_over_libp2p.host import limits
-from raft_over_libp2p.host.circuit_wire import HOP_PROTOCOL, STOP_PROTOCOL, ask, encode, receive
+from raft_over_libp2p.host.circuit_wire import (
+    HOP_PROTOCOL,
+    STOP_PROTOCOL,
+    CircuitEnd,
+    ask,
+    encode,
+    receive,
+)
 from raft_over_libp2p.host.connections import direct_connection, is_relayed, open_connections
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.host.host import open_swarm
@@ -48,7 +55,7 @@ class World:
         )
         if is_member:
             self.members.add(name(swarm))
-        swarm.use_relays(self.members.__contains__, is_relay=is_relay)
+        swarm.use_relays(self.members.__contains__, is_relay=is_relay, call_protocols=[ECHO])
         HostAdapter(swarm.host).serve(echo, ECHO)
         for hub in self.public:
             await swarm.connect(hub.peer_id, hub.listen_addrs)
@@ -274,7 +281,7 @@ async def test_busy_circuit_on_a_stalled_link_leaves_the_queue_free_for_heartbea
         assert (
             0
             < link.queued_bytes
-            <= limits.MAX_QUEUED_CIRCUIT_BYTES + limits.MAX_DATA_FRAME_BYTES + 100
+            <= limits.MAX_QUEUED_CIRCUIT_BYTES + limits.MAX_CIRCUIT_FRAME_BYTES + 100
         )
         assert heartbeats.write_nowait(b"beat")
 
@@ -293,8 +300,7 @@ async def test_direct_connection_replaces_the_circuit():
 
 
 @pytest.mark.slow
-async def test_new_streams_are_direct_while_a_transfer_finishes_on_the_circuit(monkeypatch):
-    monkeypatch.setattr(limits, "CIRCUIT_CHECK_S", 1.0)
+async def test_new_streams_are_direct_while_a_paused_call_finishes_on_the_circuit():
     async with open_world() as world:
         hub, one, two = await world.add(is_public=True), await world.add(), await world.add()
         transfer, data = await open_echo(one, two), os.urandom(limits.MIB)
@@ -303,10 +309,27 @@ async def test_new_streams_are_direct_while_a_transfer_finishes_on_the_circuit(m
         await until(lambda: not one.circuits.relays())
 
         assert not is_relayed((await open_echo(one, two))._muxed.muxed_conn)
-        end = trio.current_time() + 1.5
-        while trio.current_time() < end:
-            assert data == await echoed(transfer, data)
+        await trio.sleep(10 * limits.CIRCUIT_CHECK_S)
+        assert data == await echoed(transfer, data)
+        await transfer.close()
         await until(lambda: not hub.relay.pairs())
+
+
+async def test_altered_handshake_fails_the_dial_and_not_the_host(monkeypatch):
+    write = CircuitEnd.write
+
+    async def write_altered(end, data):
+        is_noise_answer = len(data) > 150
+        await write(end, data[:-1] + bytes([data[-1] ^ 1]) if is_noise_answer else data)
+
+    async with open_world() as world:
+        hub, one, two = await world.add(is_public=True), await world.add(), await world.add()
+        with monkeypatch.context() as patch:
+            patch.setattr(CircuitEnd, "write", write_altered)
+            with pytest.raises(DialFailed, match=f"through {name(hub)}: InvalidTag"):
+                await one.connect(two.peer_id)
+
+        assert b"alive" == await echoed(await open_echo(one, hub), b"alive")
 
 
 async def test_no_circuit_runs_inside_a_circuit():
