@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from unittest.mock import patch
 
 import pytest
@@ -92,3 +93,29 @@ async def test_connected_kubos_need_no_transfer(cluster: Cluster) -> None:
 
     assert all(has(machine, file) for machine in new)
     request.assert_not_called()
+
+
+@scenario(has_transfers=True, size=3, has_go_holder=True)
+async def test_pin_for_everywhere_reaches_all_members(cluster: Cluster) -> None:
+    first = cluster.machines[0]
+    [file] = await stored_on(first, 1)
+
+    reply = await first.request(f"POST /pins/{file.text}?replication=-1")
+    await trio.sleep(200)
+
+    assert reply.is_success
+    assert all(has(machine, file) for machine in cluster.machines)
+
+
+@scenario(has_transfers=True, size=3, repair_after_s=20)
+async def test_automatic_repair_replaces_a_lost_holder(cluster: Cluster) -> None:
+    staying, lost, new = cluster.machines
+    [file] = await stored_on(staying, 1)
+    await pin(staying, file.cid, staying, lost)
+    await trio.sleep(20)
+    assert (True, False) == (has(lost, file), has(new, file))
+
+    lost.crash(math.inf)
+    await trio.sleep(400)
+
+    assert has(new, file)
