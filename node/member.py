@@ -44,6 +44,7 @@ from node.monitoring.ipfs_space import DISK_FULL, IPFSSpace
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.reachability import silent_members
+from node.monitoring.relayed import relay_report
 from node.monitoring.watches import Watches
 from node.monitoring.write_history import WriteHistory
 from node.peers.absence_note import AbsenceNote
@@ -101,6 +102,8 @@ class Member:
         self._streams = streams
         self.client = RpcClient(streams)
         consensus.set_client(self.client)
+        relay = partial(relay_report, swarm)
+        consensus.set_relay_report(relay)
         peername = config.cluster.peername
         self._leadership = LeadershipTransfer(consensus, self.client)
         self._address_sync = AddressSync(consensus, addresses, self.client)
@@ -117,6 +120,7 @@ class Member:
             silent_members=lambda: silent_members(consensus.status()),
             name_of=self._directory.name_of,
             report=partial(events.add, "warning", "raft"),
+            relay=relay,
         )
         self._finder = MemberFinder(consensus, addresses, DHT(swarm, streams, consensus.peers))
         self._floodsub = Floodsub(
@@ -202,6 +206,7 @@ class Member:
             is_joining=lambda: absence.exists,
             disk=self._disk.report,
             pinsets=self._digests.reports,
+            relay=relay,
             conflict=lambda: self.founders.conflict if self.founders else "",
             content=ContentSources(
                 counts=lambda: self._census.counts,

@@ -1982,12 +1982,21 @@ components:
         quorum: {type: integer, description: The number of voters that a write needs.}
         may_fail:
           type: integer
-          description: How many more voters may fail before writes stop, or -1 if there is no quorum now.
+          description: How many more voters or relays may fail before writes stop, or -1 if there is no quorum now.
         members: {type: array, items: {$ref: "#/components/schemas/MemberOverview"}}
         unconnected:
           description: The peer IDs of each pair of running members that cannot connect to each other.
           type: array
           items: {type: array, items: {type: string}}
+        relayed:
+          description: Each pair of members that reach each other only through a relay.
+          type: array
+          items:
+            type: object
+            required: [members, relay]
+            properties:
+              members: {type: array, items: {type: string}, description: "The two peer IDs, sorted."}
+              relay: {type: string, description: The peer ID of the member that carries their connection.}
         pins:
           description: The pins of this peer.
           type: object

@@ -145,12 +145,11 @@ def _quorum(body: OverviewBody) -> str:
             and member["disk"] != "full"
             for member in body["members"]
         )
+        if working >= body["quorum"]:
+            return f"{text}, but too few of them reach each other: no writes"
         return f"{text}, but only {working} {'does' if working == 1 else 'do'}: no writes"
-    return (
-        f"{text}; {body['may_fail']} more may fail"
-        if body["may_fail"]
-        else f"{text}; none may fail"
-    )
+    text += f"; {body['may_fail']} more may fail" if body["may_fail"] else "; none may fail"
+    return f"{text}, counting relays" if body.get("relayed") else text
 
 
 def _pins(body: OverviewBody) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import (
     AbstractAsyncContextManager,
     AsyncExitStack,
@@ -44,6 +44,7 @@ from node.pinset.scanning import ScanningIndex
 from node.pinset.search import PinIndex
 from node.rpc.client import RpcClient
 from node.rpc.peer_description import ask_members
+from node.rpc.peer_report import RelayReport
 from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import NoAddresses, Peerstore, SwarmAddresses
 from node.swarm.plain_host import PlainHost
@@ -354,6 +355,10 @@ class Consensus:
         self._forwarder.client = rpc_client
         if self._oplog is not None:
             compare_founders_by(self._oplog.raft, partial(ask_members, rpc_client))
+
+    def set_relay_report(self, report: Callable[[], RelayReport]) -> None:
+        """Tell the check of a removal which circuits this peer uses and carries."""
+        self._membership.relay_report = self._voters.relay_report = report
 
     # -- the pinset
 

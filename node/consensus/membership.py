@@ -48,6 +48,7 @@ from node.rpc.methods import (
     WAIT_FOR_SYNC,
 )
 from node.rpc.peer_description import PeerDescription, ask_description, encode_description
+from node.rpc.peer_report import RelayReport
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID, encode_bytes
 from pinstate.log_op import LogOp, LogOpType
 from raft_over_libp2p.core.membership_change import ChangeKind
@@ -102,6 +103,7 @@ class ClusterMembership:
         """``oplog()`` returns the running log, or raises ``ProposalRefused`` after a shutdown."""
         self._oplog = oplog
         self._forwarder = forwarder
+        self.relay_report: Callable[[], RelayReport] = RelayReport
         self._addresses = addresses
         self._logged: set[PeerID] = set()
         """The peers with an address in the log."""
@@ -404,7 +406,9 @@ class ClusterMembership:
 
         async def as_follower(leader: PeerID, left_s: float) -> None:
             client = self._forwarder.client
-            await check_removal_as_follower(raft, client, member, leader, timeout_s=left_s)
+            await check_removal_as_follower(
+                raft, client, member, leader, self.relay_report, timeout_s=left_s
+            )
 
         try:
             await self._forwarder.run_at_leader(
@@ -422,9 +426,12 @@ class ClusterMembership:
         self, member: ServerID, deadline: float, checked: CheckedChange
     ) -> None:
         raft, left_s = self._oplog().raft, deadline - trio.current_time()
-        if member == raft.server_id and self._forwarder.has_client:
-            client = self._forwarder.client
-            await check_successor(raft, client, ChangeKind.REMOVE_SERVER, checked, timeout_s=left_s)
+        is_needed = member == raft.server_id or member in self.relay_report().relayed.values()
+        if is_needed and self._forwarder.has_client:
+            client, kind = self._forwarder.client, ChangeKind.REMOVE_SERVER
+            await check_successor(
+                raft, client, kind, member, checked, self.relay_report, timeout_s=left_s
+            )
 
     async def _remove(
         self,

@@ -25,6 +25,7 @@ from node.consensus.majority_rule import CheckedChange, change_voters, committed
 from node.consensus.voter_survey import check_successor
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteCall, RemoteError
 from node.rpc.methods import DEMOTE_PEER, NON_VOTERS, PROMOTE_PEER
+from node.rpc.peer_report import RelayReport
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID, encode_bytes
 from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.errors import (
@@ -64,6 +65,7 @@ class Voters:
         """``raft()`` returns the running server, or raises ``ProposalRefused`` after a shutdown."""
         self._raft = raft
         self._forwarder = forwarder
+        self.relay_report: Callable[[], RelayReport] = RelayReport
 
     async def promote(
         self, peer: PeerID, *, timeout_s: float | None, forwarded_by: PeerID | None
@@ -118,7 +120,15 @@ class Voters:
         async def before_change(checked: CheckedChange) -> None:
             if member == raft.server_id:
                 client, working = self._forwarder.client, checked.working
-                await check_successor(raft, client, kind, checked, timeout_s=_left_s(deadline))
+                await check_successor(
+                    raft,
+                    client,
+                    kind,
+                    member,
+                    checked,
+                    self.relay_report,
+                    timeout_s=_left_s(deadline),
+                )
                 voters = sorted(checked.voters, key=lambda voter: (voter not in working, voter))
                 await self._hand_over(voters, deadline)
             if doubt := await self._doubt_about(member, deadline):

@@ -17,6 +17,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import pinset_of
 from node.consensus.services import VERSION
+from node.consensus.topology import Topology
 from node.monitoring.block_checks import checked_members, checks_view, notes_of
 from node.monitoring.condition_monitor import IS_JOINING
 from node.monitoring.content_overview import ContentSources, content_problems, copies_view
@@ -36,6 +37,7 @@ from node.monitoring.peer_report import longest_round_trip_s, member_reports
 from node.monitoring.pinset_overview import pinset_problems, pinset_views
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.recent_latency import RecentLatency
+from node.monitoring.relayed import relayed_notes, relayed_views
 from node.monitoring.timeout_advice import timeout_advice
 from node.monitoring.unconnected import (
     add_reached,
@@ -51,6 +53,7 @@ from node.rpc.peer_report import (
     LeaderReport,
     PeerReport,
     PinsetReport,
+    RelayReport,
     SpaceReport,
     decode_report,
     encode_report,
@@ -99,12 +102,14 @@ class Overview:
         disk: Callable[[], DiskReport] | None = None,
         pinsets: Callable[[], Mapping[str, PinsetReport]] = dict,
         conflict: Callable[[], str] = str,
+        relay: Callable[[], RelayReport] = RelayReport,
     ) -> None:
         """``is_joining`` tells whether this peer asks to be added. Without ``disk``, Raft alone tells.
 
         ``conflict`` returns a problem if the list of founders leads to another cluster.
         """
         self._conflict = conflict
+        self._relay = relay
         self.disk = disk or (lambda: DiskReport(is_full=consensus.status().is_disk_full))
         self.pinsets = pinsets
         self._is_joining = is_joining
@@ -161,6 +166,7 @@ class Overview:
             disk=self.disk(),
             pinsets=self.pinsets(),
             names=self._directory.names(),
+            relay=self._relay(),
         )
 
     async def gather(self) -> OverviewBody:
@@ -179,6 +185,8 @@ class Overview:
             for peer, each in answers.items()
             if each and each.links is not None
         }
+        relays = {str(peer): each.relay for peer, each in answers.items() if each and each.relay}
+        topology = Topology(core.configuration.ids, links, relays)
         body = OverviewBody(
             id=core.server_id,
             peername=self._directory.name_of(self._consensus.peer_id),
@@ -186,9 +194,10 @@ class Overview:
             leader=None,
             voters=len(core.configuration.voters),
             quorum=core.configuration.quorum(),
-            may_fail=_may_fail(core.configuration, members, answers),
+            may_fail=_may_fail(core.configuration, members, answers, topology),
             members=members,
             unconnected=unconnected_pairs(core.configuration.ids, links, reached_by_go),
+            relayed=relayed_views(topology.relayed),
             pins=pins,
             writes=WritesView(
                 committed=metrics.entries_applied,
@@ -218,7 +227,7 @@ class Overview:
         body["copies"] = copies_view(
             self.content.counts(), body, self._consensus.raft.applied_index, checks
         )
-        body["notes"] = list(notes_of(body))
+        body["notes"] = [*notes_of(body), *relayed_notes(body)]
         # A peer with an empty folder refuses everybody, and knows no members.
         lists = [self._directory.latest(peer).cluster_peers for peer in refusing]
         is_excluded = (
@@ -420,14 +429,21 @@ def _add_pinsets(members: Sequence[MemberView], answers: _Answers) -> None:
 
 
 def _may_fail(
-    configuration: Configuration, members: Sequence[MemberView], answers: _Answers
+    configuration: Configuration,
+    members: Sequence[MemberView],
+    answers: _Answers,
+    topology: Topology,
 ) -> int:
     """Count no voter with a full disk as a spare one. It makes up the quorum until it refuses entries."""
     voters = [m for m in members if m["is_reachable"] and configuration.is_voter(ServerID(m["id"]))]
     refusing = {str(peer) for peer, report in answers.items() if report and report.is_disk_full}
     if sum(voter["id"] not in refusing for voter in voters) < configuration.quorum():
         return -1
-    return max(sum(voter["disk"] != "full" for voter in voters) - configuration.quorum(), 0)
+    has_leader = any(member["role"] == "leader" for member in members)
+    if not has_leader and not topology.can_elect([v["id"] for v in voters], configuration.quorum()):
+        return -1
+    spare = [voter["id"] for voter in voters if voter["disk"] != "full"]
+    return topology.tolerance(spare, configuration.quorum())
 
 
 def _with_names(text: str, members: Sequence[MemberView]) -> str:

@@ -144,13 +144,21 @@ class EventView(TypedDict):
     text: str
 
 
+class RelayedView(TypedDict):
+    """Two members that reach each other only through ``relay``. ``members`` has their sorted IDs."""
+
+    members: list[str]
+    relay: str
+
+
 class OverviewBody(TypedDict):
     """The response. Daemons of earlier releases do not send the fields that are not required.
 
-    ``may_fail`` is the number of voters that may still fail before writes stop. It is 0 if none may, and
-    -1 if there is no quorum now. ``problems`` begins with the most likely cause. ``unconnected`` has the
-    IDs of each pair of running members that cannot connect to each other. ``notes`` names the protections
-    that are switched off, which is no problem by itself.
+    ``may_fail`` is the number of members that may still fail before writes stop, whether they are voters
+    or relays. It is 0 if none may, and -1 if there is no quorum now. ``problems`` begins with the most
+    likely cause. ``unconnected`` has the IDs of each pair of running members that cannot connect to each
+    other. ``notes`` names the protections that are switched off, and the relayed pairs. Neither is a
+    problem by itself.
     """
 
     id: str
@@ -162,6 +170,7 @@ class OverviewBody(TypedDict):
     may_fail: int
     members: list[MemberView]
     unconnected: NotRequired[list[list[str]]]
+    relayed: NotRequired[list[RelayedView]]
     pins: PinsView
     copies: NotRequired[CopiesView]
     writes: WritesView

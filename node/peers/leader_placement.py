@@ -1,12 +1,15 @@
-"""Transfers leadership if the leader cannot connect to a member, but another voter can.
+"""Transfers leadership to a voter that reaches more members, or needs a relay for fewer of them.
 
-Two members behind NAT cannot connect to each other. If one of them leads, the other gets no entries
-and cannot write. Raft does not correct that, because the leader still has a majority.
+Two members behind NAT cannot connect directly. If one of them leads, the other gets its entries through
+a relay. Without a relay it gets none, and cannot write. Raft corrects neither, because the leader still
+has a majority.
 
 These rules keep leadership from going back and forth:
 
-- The new leader reaches every member that the old one reaches, and at least one more. So in a
-  network that does not change, each transfer leaves fewer members stranded, and the transfers end.
+- The new leader reaches every member that the old one reaches. It also reaches one more, or needs a
+  relay for fewer of them. So in a network that does not change, each transfer leaves fewer members
+  stranded, or as many stranded and fewer relayed. The transfers therefore end.
+- A relayed connection of the leader counts only after ``_LASTING_S``, because a direct one may replace it.
 - Both peers apply the same test: a member is reached if it answers ``Cluster.ID``. An open
   connection is no evidence, because a frozen member keeps its connections.
 - Two searches must choose the same voter. The pause between them doubles with each transfer by this
@@ -15,6 +18,7 @@ These rules keep leadership from going back and forth:
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -23,10 +27,12 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus.topology import relayed_pairs
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
-from node.rpc.methods import NON_VOTERS
+from node.rpc.methods import NON_VOTERS, PEER_REPORT
 from node.rpc.peer_description import ask_description, ask_peers, describe_all
-from node.rpc.wire import EMPTY_STRUCT
+from node.rpc.peer_report import RelayReport, decode_report
+from node.rpc.wire import EMPTY_STRUCT, ErrorType
 from raft_over_libp2p.errors import OutcomeUnknown, RaftError, RemoteProtocolError
 
 if TYPE_CHECKING:
@@ -41,6 +47,8 @@ The pause grows while no voter reaches a silent member, because that member is p
 _LONGEST_CONFIRMATION_S: Final = 600.0
 _CALM_S: Final = 3600.0
 """After this long without a transfer, the pause before confirming an offer resets to ``_FIRST_PAUSE_S``."""
+_LASTING_S: Final = 12.0
+"""With the confirmation, this leaves time for four direct dials after a circuit has opened."""
 _NO_ANSWER: Final = (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError)
 
 
@@ -48,6 +56,8 @@ class _Offer(NamedTuple):
     """A voter that would be a better leader. Offers compare as tuples, and the greatest is the best."""
 
     gain: int
+    fewer_relayed: int
+    """How many more members the leader reaches through a relay than this voter does."""
     is_python: bool
     """Python voters are preferred, because a Go leader supports neither linearisable reads nor non-voters."""
     voter: PeerID
@@ -56,7 +66,7 @@ class _Offer(NamedTuple):
 
 
 class LeaderPlacement:
-    """Transfers this peer's leadership if another voter reaches more members."""
+    """Transfers this peer's leadership if another voter reaches more members, or more of them directly."""
 
     def __init__(
         self,
@@ -66,6 +76,7 @@ class LeaderPlacement:
         silent_members: Callable[[], Collection[str]],
         name_of: Callable[[PeerID], str],
         report: Callable[[str], None],
+        relay: Callable[[], RelayReport] = RelayReport,
     ) -> None:
         """``silent_members`` returns the IDs of the members that do not respond to this peer's Raft."""
         self._consensus = consensus
@@ -73,9 +84,11 @@ class LeaderPlacement:
         self._silent_members = silent_members
         self._name_of = name_of
         self._report = report
+        self._relay = relay
+        self._relayed_since: dict[str, float] = {}
 
     async def run(self) -> None:
-        """Look for a better leader whenever this peer leads and a member is silent, until cancelled."""
+        """Look for a better leader while a member is silent or relayed, until cancelled."""
         confirmation_s, transferred_at = _FIRST_PAUSE_S, trio.current_time()
         while True:
             first = await self._wait_for_offer()
@@ -94,9 +107,15 @@ class LeaderPlacement:
             await trio.sleep(pause_s)
             if offer := await self._best_offer():
                 return offer
-            pause_s = (
-                min(2 * pause_s, _LONGEST_SEARCH_PAUSE_S) if self._silent() else _FIRST_PAUSE_S
-            )
+            has_searched = self._silent() or self._relayed()
+            pause_s = min(2 * pause_s, _LONGEST_SEARCH_PAUSE_S) if has_searched else _FIRST_PAUSE_S
+
+    def _relayed(self) -> set[PeerID]:
+        """Return the members that have been relayed for ``_LASTING_S``; none unless this peer leads."""
+        now, raft = trio.current_time(), self._consensus.raft
+        relayed = self._relay().relayed.keys() & raft.configuration().ids if raft.is_leader else ()
+        since = self._relayed_since = {peer: self._relayed_since.get(peer, now) for peer in relayed}
+        return {PeerID.parse(peer) for peer in since if now - since[peer] >= _LASTING_S}
 
     def _silent(self) -> list[PeerID]:
         """Return the members that do not respond; none unless this peer leads."""
@@ -104,23 +123,22 @@ class LeaderPlacement:
         return list(map(PeerID.parse, self._silent_members())) if is_leader else []
 
     async def _best_offer(self) -> _Offer | None:
-        """Ask the voters whom they reach, if this peer leads and does not reach all members."""
+        """Ask the voters whom they reach, if this peer leads and does not reach all members directly."""
         silent = self._silent()
         described = await describe_all(silent, lambda peer: ask_description(self._client, peer))
         missed = frozenset(peer for peer, each in zip(silent, described, strict=True) if each.error)
-        if not missed:
+        relayed = self._relayed() - missed
+        if not missed and not relayed:
             return None
         needed = set(self._consensus.peers()) - missed
-        offers: list[_Offer] = []
+        candidates: dict[PeerID, tuple[bool, frozenset[PeerID]]] = {}
 
         async def ask(voter: PeerID) -> None:
             with suppress(*_NO_ANSWER, ValueError):
                 answers = await ask_peers(self._client, voter, timeout_s=limits.GRAPH_CALL_S)
                 reached = {PeerID.parse(each.id) for each in answers if not each.error}
-                if reached >= needed and (stranded := missed & reached):
-                    offers.append(
-                        _Offer(len(stranded), await self._is_python(voter), voter, stranded)
-                    )
+                if reached >= needed and ((stranded := missed & reached) or relayed):
+                    candidates[voter] = await self._is_python(voter), stranded
 
         status = self._consensus.status()
         async with trio.open_nursery() as nursery:
@@ -128,7 +146,53 @@ class LeaderPlacement:
                 # A voter with a full disk has an error, and cannot lead.
                 if (seen := status.peers.get(voter)) and not seen.last_error:
                     nursery.start_soon(ask, PeerID.parse(voter))
-        return max(offers, default=None)
+        if not candidates:
+            return None
+        # The questions above made the voters open the circuits that they need.
+        counts = await self._count_relayed(needed)
+        offers = [
+            _Offer(
+                len(stranded),
+                len(relayed) - counts.get(voter, len(needed)),
+                is_python,
+                voter,
+                stranded,
+            )
+            for voter, (is_python, stranded) in candidates.items()
+        ]
+        return max((each for each in offers if each.gain or each.fewer_relayed > 0), default=None)
+
+    async def _count_relayed(self, members: set[PeerID]) -> dict[PeerID, int]:
+        """Return how many of ``members`` each of them reaches through a relay, if that is known.
+
+        A Go member does not tell. Its count is known only if every member that might relay has answered.
+        """
+        own = self._consensus.peer_id
+        reports, unanswered = {str(own): self._relay()}, members - {own}
+
+        async def ask(peer: PeerID) -> None:
+            try:
+                reply = await self._client.call(
+                    peer, PEER_REPORT, EMPTY_STRUCT, timeout_s=limits.OVERVIEW_CALL_S
+                )
+                if relay := decode_report(reply).relay:
+                    reports[str(peer)] = relay
+            except RemoteError as error:
+                if error.error_type is not ErrorType.SERVER:  # A Go peer lacks the method.
+                    return
+            except _NO_ANSWER:
+                return
+            unanswered.discard(peer)
+
+        async with trio.open_nursery() as nursery:
+            for peer in sorted(unanswered):
+                nursery.start_soon(ask, peer)
+        ids = set(map(str, members))
+        pairs = relayed_pairs(self._consensus.raft.configuration().ids, reports)
+        counts = Counter(end for pair in pairs if ids.issuperset(pair) for end in pair)
+        return {
+            peer: counts[str(peer)] for peer in members if str(peer) in reports or not unanswered
+        }
 
     async def _is_python(self, voter: PeerID) -> bool:
         try:
@@ -141,8 +205,12 @@ class LeaderPlacement:
 
     async def _transfer(self, offer: _Offer) -> None:
         voter = self._name_of(offer.voter)
-        stranded = ", ".join(sorted(map(self._name_of, offer.stranded)))
-        self._report(f"this peer cannot reach {stranded}, but {voter} can; asking {voter} to lead")
+        names = ", ".join(sorted(map(self._name_of, offer.stranded or self._relayed())))
+        if offer.stranded:
+            reason = f"this peer cannot reach {names}, but {voter} can"
+        else:
+            reason = f"this peer reaches {names} only through a relay, and {voter} needs fewer relayed links"
+        self._report(f"{reason}; asking {voter} to lead")
         try:
             await self._consensus.transfer_leadership(offer.voter)
         except OutcomeUnknown as error:

@@ -21,9 +21,12 @@ from raft_over_libp2p.errors import MalformedMessage
 MAX_NAMED_PINS: Final = 5
 """Of the pins with a block that no member has."""
 MAX_BYTES: Final = 2**63 - 1
+MAX_CIRCUITS: Final = 4096
+"""In each list of a ``RelayReport``."""
 
 _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=2**62)]
 _Bytes: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=MAX_BYTES)]
+_ID: TypeAlias = Annotated[str, msgspec.Meta(max_length=128)]
 _Seconds: TypeAlias = Annotated[float, msgspec.Meta(ge=0, le=1e15)]
 
 
@@ -115,6 +118,20 @@ class PinsetReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class RelayReport:
+    """The circuits that a peer uses and carries."""
+
+    is_enabled: bool = False
+    """Whether the peer relays for other members."""
+    relayed: Annotated[Mapping[_ID, _ID], msgspec.Meta(max_length=MAX_CIRCUITS)] = field(
+        default_factory=dict
+    )
+    """The relay of each peer to which it has no direct connection."""
+    carried: Annotated[tuple[tuple[_ID, _ID], ...], msgspec.Meta(max_length=MAX_CIRCUITS)] = ()
+    """The pairs of peers for which it relays now."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class PeerReport:
     """The answer of one peer. ``leader`` is None unless the peer leads."""
 
@@ -133,6 +150,8 @@ class PeerReport:
     """By the IDs of the members that it has compared."""
     names: Mapping[str, str] = field(default_factory=dict)
     """The names of the members that it knows, by their IDs. Empty from 0.3 and older releases."""
+    relay: RelayReport | None = None
+    """None from 0.3 and older releases, which use no circuits."""
 
 
 def encode_report(report: PeerReport) -> bytes:

@@ -21,14 +21,16 @@ export function notes({ notes: all = [] }) {
 }
 
 /** Return the level (ok, warning or error) of the cluster's condition, and a sentence. */
-export function condition({ leader, may_fail: mayFail, members, voters, quorum, problems, copies: found }) {
+export function condition({ leader, may_fail: mayFail, members, voters, quorum, problems, copies: found, relayed = [] }) {
   if (!members.some((member) => member.is_self)) return ["warning", "This peer is not a member of a cluster."];
   if (mayFail < 0) return ["error", "The cluster has no quorum and accepts no writes."];
   if (leader === null) return ["error", "The cluster has no leader. Writes wait for an election."];
   if (members.some(({ pinset }) => pinset?.verdict === "differs")) return ["error", "The pinsets of the members differ."];
   if (workingVoters(members) < quorum) return ["error", "Writes will stop soon, because a disk is full."];
   if (found?.verdict === "missing") return ["error", "Writes work, but some content has no copy."];
-  if (mayFail === 0 && voters > 2) return ["warning", "Writes work, but stop if one more voter fails."];
+  if (mayFail === 0 && voters > 2) return ["warning", relayed.length
+    ? "Writes work, but may stop if one more voter or relay fails."
+    : "Writes work, but stop if one more voter fails."];
   if (problems.length) return ["warning", "Writes work, but something needs attention."];
   if (found?.verdict === "unknown") return ["warning", "Writes work, but it is not known whether all copies exist."];
   return ["ok", "The cluster works normally."];
@@ -98,17 +100,21 @@ function since(start, now) {
   return ["since ", moment(start, now), ` (${duration(Math.max(age, 1))}), `];
 }
 
-/** Return how many voters may still fail before writes stop. */
-export function tolerance({ members, voters, quorum, may_fail: mayFail }) {
+/** Return how many members may still fail before writes stop. */
+export function tolerance({ members, voters, quorum, may_fail: mayFail, relayed = [] }) {
+  const noun = relayed.length ? "member" : "voter";
   const all = members.filter(isVoter);
   const working = workingVoters(members);
   const marks = Array.from({ length: all.length }, (_, index) =>
     element("i", { class: index < working ? "works" : "fails" }));
   return [
     element("p", { class: "big" },
-      mayFail < 0 ? "No quorum" : `${mayFail === 0 ? "No voter" : counted(mayFail, "voter")} may fail`,
+      mayFail < 0 ? "No quorum" : `${mayFail === 0 ? `No ${noun}` : counted(mayFail, noun)} may fail`,
       element("span", { class: "marks", "aria-hidden": "true" }, ...marks)),
     voters > 0 ? element("p", {}, `Working voters: ${working} of ${voters}. Writes need ${quorum}.`) : undefined,
+    relayed.length
+      ? element("p", { class: "quiet" }, `This counts the loss of relays. Relayed: ${counted(relayed.length, "pair")} of members.`)
+      : undefined,
     voters > 0 && voters < 3
       ? element("p", { class: "quiet" }, "With three voters, one may fail.")
       : undefined,

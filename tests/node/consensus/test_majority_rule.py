@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
+from itertools import combinations
 from random import Random
 
 import pytest
@@ -18,17 +19,20 @@ from node.monitoring.unconnected import link_report
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import CLUSTER_PEER_REMOVE, CLUSTER_PEERS, LOG_RM_PEER, RM_PEER
 from node.rpc.peer_description import PeerDescription, encode_description
-from node.rpc.peer_report import PeerReport, encode_report
+from node.rpc.peer_report import PeerReport, RelayReport, encode_report
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ServiceID, decode_bytes, encode_bytes
 from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.errors import ChangeConflict, RaftError
+from tests.node.circuits import relay_report_of
 from tests.node.world import FIVE_PEERS, World, a_world, pin
 
 FULL = range(2**62)
 
 
-def serve(world: World, member: Consensus, kind: str = "new") -> None:
+def serve(
+    world: World, member: Consensus, kind: str = "new", relay: RelayReport | None = None
+) -> None:
     """Have ``member`` answer as a peer of this release, of release 0.3, or of Go."""
 
     def describe(peer: Consensus) -> bytes:
@@ -46,13 +50,14 @@ def serve(world: World, member: Consensus, kind: str = "new") -> None:
     async def report(_caller: PeerID, _argument: bytes) -> bytes:
         is_full, links = member.raft.is_disk_full, link_report(member.status())
         return encode_report(
-            PeerReport(has_ipfs=False, is_disk_full=is_full, leader=None, links=links)
+            PeerReport(has_ipfs=False, is_disk_full=is_full, leader=None, links=links, relay=relay)
         )
 
     async def remove_unchecked(_caller: PeerID, argument: bytes) -> bytes:
         await member.raft.remove_server(str(PeerID.from_bytes(decode_bytes(argument))))
         return EMPTY_STRUCT
 
+    member.set_relay_report(lambda: relay or RelayReport())
     methods = consensus_methods(member) | {"Cluster.ID": cluster_id, "Cluster.Report": report}
     if kind != "new":
         del methods[str(CHECK_REMOVAL)]
@@ -296,3 +301,61 @@ async def test_random_simultaneous_changes_never_stop_writes(seed: int, autojump
             await trio.sleep(8)
 
             await world.leader.log_pin(pin(str(step)), timeout_s=1)
+
+
+def relay_through(
+    world: World, hub: Consensus, *, spare: Consensus | None = None, go: Sequence[Consensus] = ()
+) -> None:
+    """Have the members report that ``hub`` connects all others, apart from the relay ``spare``."""
+    hidden = [each.peer_id for each in world.peers.values() if each not in (hub, spare)]
+    circuits = dict.fromkeys(combinations(hidden, 2), hub.peer_id)
+    for peer, member in world.peers.items():
+        if member in go:
+            serve(world, member, "go")
+        else:
+            serve(world, member, relay=relay_report_of(peer, circuits))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("case", ["leads", "follows", "has no vote", "Go", "Go, no vote"])
+async def test_only_relay_is_not_removed(case: str, autojump_clock) -> None:
+    async with voters(3) as world:
+        hub = world.leader if case == "leads" else world.followers[0]
+        if "no vote" in case:
+            await world.leader.raft.demote_voter(hub.raft.server_id)
+            await trio.sleep(1)
+        others = [each for each in world.peers.values() if each is not hub]
+        relay_through(world, hub, go=others if "Go" in case else ())
+
+        with pytest.raises(ChangeConflict, match=f"{hub.peer_id} was not removed.*cannot connect"):
+            await hub.log_rm_peer(hub.peer_id)
+
+        assert 3 == len(world.leader.peers())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hub_leads", [False, True])
+async def test_relay_is_removed_if_a_non_voter_can_take_over(
+    hub_leads: bool, autojump_clock
+) -> None:
+    async with voters(4) as world:
+        spare, hub, asked = world.followers
+        hub = world.leader if hub_leads else hub
+        await world.leader.raft.demote_voter(spare.raft.server_id)
+        relay_through(world, hub, spare=spare)
+
+        await asked.log_rm_peer(hub.peer_id)
+
+        await asked.log_pin(pin("writes go on"))
+        assert hub.peer_id not in asked.peers()
+
+
+@pytest.mark.slow
+async def test_only_relay_may_lose_its_vote(autojump_clock) -> None:
+    async with voters(3) as world:
+        hub = world.leader
+        relay_through(world, hub)
+
+        await world.followers[0].demote_peer(hub.peer_id)
+
+        assert not world.leader.raft.configuration().is_voter(hub.raft.server_id)

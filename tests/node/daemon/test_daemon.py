@@ -141,6 +141,9 @@ class _DiskFails(FakeConsensus):
                 nursery.start_soon(fail)
                 yield cls()
 
+    def set_relay_report(self, report: object) -> None:
+        pass
+
     def set_client(self, client: object) -> None:
         """Nothing is forwarded."""
 

@@ -24,6 +24,7 @@ from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ErrorType, encode_bytes
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import MalformedMessage
+from tests.node.circuits import relay_report_of
 from tests.node.fakes import A, B, C, FakeConsensus, FakeDirectory, FakeTracker, fake_overview
 from tests.node.monitoring.named_events import named_events
 from tests.node.world import PEERS, World, a_world, three_peers
@@ -53,7 +54,7 @@ class Overviews:
 
 
 @asynccontextmanager
-async def gathering(*, go_peers: bool = False):
+async def gathering(*, go_peers: bool = False, circuits: dict | None = None):
     """Run three peers that gather overviews; ``go_peers`` do not serve reports."""
     async with three_peers() as world, trio.open_nursery() as nursery:
         made = {}
@@ -70,6 +71,7 @@ async def gathering(*, go_peers: bool = False):
                 raft_monitor=monitor,
                 events=events,
                 has_ipfs=True,
+                relay=lambda peer=peer: relay_report_of(peer, circuits or {}),
             )
             methods = consensus_methods(consensus) | ({} if go_peers else overview.methods())
             host.serve(PROTOCOL_ID, RpcServer(methods, policy_of(consensus)).handle)
@@ -337,3 +339,19 @@ async def test_any_member_recommends_timeouts_for_the_farthest_voter(
         body = await overviews.by_peer[asked.peer_id].gather()
 
     assert [f"a round trip takes {each} on all members" for each in advice] == body["problems"]
+
+
+async def test_relayed_pair_is_a_note_and_its_relay_may_not_fail(autojump_clock) -> None:
+    circuits = {}
+    async with gathering(circuits=circuits) as overviews:
+        hub = overviews.world.leader.peer_id
+        one, two = sorted((each.peer_id for each in overviews.world.followers), key=str)
+        await overviews.until(one, lambda body: body["may_fail"] == 1 and not body["problems"])
+        circuits[one, two] = hub
+
+        body = await overviews.by_peer[one].gather()
+
+    assert [{"members": [str(one), str(two)], "relay": str(hub)}] == body["relayed"]
+    assert (0, []) == (body["may_fail"], body["problems"])
+    note = f"{NAMES[one]} and {NAMES[two]} reach each other only through {NAMES[hub]}"
+    assert note in body["notes"]

@@ -11,12 +11,14 @@ from keys.identity import Identity
 from node.monitoring.reachability import silent_members
 from node.peers.leader_placement import LeaderPlacement
 from node.rpc.client import RpcClient
-from node.rpc.methods import CLUSTER_ID, CLUSTER_PEERS, NON_VOTERS
+from node.rpc.methods import CLUSTER_ID, CLUSTER_PEERS, NON_VOTERS, PEER_REPORT
 from node.rpc.peer_description import PeerDescription, ask_description, encode_description
+from node.rpc.peer_report import PeerReport, RelayReport, encode_report
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused
+from tests.node.circuits import relay_report_of
 from tests.node.world import Addresses, a_world, pin
 
 MEMBERS = [Identity(bytes([n]) * 32).peer_id for n in range(1, 6)]
@@ -28,6 +30,11 @@ class Cluster:
     def __init__(self, world):
         self.world = world
         self.reports = []
+        self.circuits = {}
+        """The relay of each relayed pair."""
+
+    def relay_report(self, peer):
+        return relay_report_of(peer, self.circuits)
 
     def serve(self, peer, *, is_go):
         consensus, host = self.world.peers[peer], self.world.swarm.host(peer)
@@ -43,7 +50,14 @@ class Cluster:
         async def non_voters(_caller, _argument):
             return EMPTY_STRUCT
 
-        methods = {str(CLUSTER_ID): describe} | ({} if is_go else {str(NON_VOTERS): non_voters})
+        async def report(_caller, _argument):
+            relay = self.relay_report(peer)
+            return encode_report(
+                PeerReport(has_ipfs=False, is_disk_full=False, leader=None, relay=relay)
+            )
+
+        python = {str(NON_VOTERS): non_voters, str(PEER_REPORT): report}
+        methods = {str(CLUSTER_ID): describe} | ({} if is_go else python)
         host.serve(PROTOCOL_ID, RpcServer(methods, None, {str(CLUSTER_PEERS): peers}).handle)
         return LeaderPlacement(
             consensus,
@@ -51,6 +65,7 @@ class Cluster:
             silent_members=lambda: silent_members(consensus.status()),
             name_of=lambda member: f"peer{MEMBERS.index(member)}",
             report=self.reports.append,
+            relay=RelayReport if is_go else lambda: self.relay_report(peer),
         )
 
     def set_cuts(self, pairs):
@@ -197,3 +212,39 @@ async def test_transfers_end_at_a_leader_that_no_voter_surpasses(autojump_clock,
         assert all(before <= after for before, after in pairwise(reached))
         assert len(cluster.reports) <= len(reached[-1]) - len(reached[0])
         assert not [peer for peer in MEMBERS if cluster.reached_by(peer) > reached[-1]]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hub_is_go", [False, True])
+async def test_leadership_moves_once_to_the_voter_that_needs_no_relay(autojump_clock, hub_is_go):
+    one, two, go, relay, hub = MEMBERS
+    async with a_cluster(5, go=[two, go, *[hub] * hub_is_go]) as cluster:
+        cluster.circuits = dict.fromkeys([(one, two), (one, go), (two, go)], relay)
+        await trio.sleep(120)
+
+        assert cluster.leader in ({relay} if hub_is_go else {relay, hub})
+        (report,) = cluster.reports
+        assert report.startswith("this peer reaches peer1, peer2 only through a relay")
+
+
+@pytest.mark.slow
+async def test_go_voters_that_need_a_relay_as_often_get_no_leadership(autojump_clock):
+    one, two, go, other_go, relay = MEMBERS
+    async with a_cluster(5, go=[go, other_go]) as cluster:
+        await cluster.world.leader.raft.demote_voter(str(relay))
+        cluster.circuits = dict.fromkeys([(one, two), (go, other_go)], relay)
+        await trio.sleep(120)
+
+        assert cluster.reports == []
+
+
+@pytest.mark.slow
+async def test_a_circuit_that_is_soon_replaced_moves_nothing(autojump_clock):
+    async with a_cluster(3) as cluster:
+        for _ in range(5):
+            cluster.circuits = {tuple(MEMBERS[:2]): MEMBERS[2]}
+            await trio.sleep(15)
+            cluster.circuits = {}
+            await trio.sleep(6)
+
+        assert cluster.reports == []
