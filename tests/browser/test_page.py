@@ -206,3 +206,13 @@ async def test_browser_sends_the_password_of_its_login_with_every_request(tmp_pa
     async with serving(tmp_path, basic_auth={"ann": "secret"}) as peer, chromium() as browser:
         await browser.open(peer.url.replace("://", "://ann:secret@"))
         await _state(browser, "live")
+
+
+async def test_page_names_a_relayed_pair_and_counts_its_relay(tmp_path: Path) -> None:
+    note = "node-1 and node-3 reach each other only through node-2"
+    relayed = [{"members": [member(1)["id"], member(3)["id"]], "relay": member(2)["id"]}]
+    async with _page(tmp_path, may_fail=0, relayed=relayed, notes=[note]) as (browser, _):
+        shown = await browser.text("main")
+
+    for text in ("one more voter or relay fails", "No member may fail", "Relayed: 1 pair", note):
+        assert text in shown

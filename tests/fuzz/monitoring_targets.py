@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from node.consensus.topology import relayed_pairs
 from node.monitoring.member_version import version_of
 from node.monitoring.pinset_overview import pinset_views
 from node.rpc.blocks import (
@@ -11,7 +12,14 @@ from node.rpc.blocks import (
     decode_blocks_request,
     encode_blocks,
 )
-from node.rpc.peer_report import DiskReport, PeerReport, PinsetReport, decode_report, encode_report
+from node.rpc.peer_report import (
+    DiskReport,
+    PeerReport,
+    PinsetReport,
+    RelayReport,
+    decode_report,
+    encode_report,
+)
 from node.rpc.pinset_digests import PinsetDigests, decode_digests, encode_digests
 from node.rpc.verify import (
     VerifyReply,
@@ -34,6 +42,8 @@ def pinset_digests(data: bytes) -> None:
 def member_report(data: bytes) -> None:
     report = decode_report(encode_bytes(data))
     assert version_of(report, "").version
+    for pair, relay in relayed_pairs("abc", {"a": report.relay or RelayReport()}).items():
+        assert sorted([*pair, relay]) == ["a", "b", "c"]
     for view in pinset_views({"a": report.pinsets}).values():
         assert view["verdict"] == "equal" or view["differs_from"]
 
@@ -87,6 +97,7 @@ def _reports() -> list[bytes]:
         is_disk_full=False,
         leader=None,
         version="0.4.0",
+        relay=RelayReport(is_enabled=True, relayed={"b": "c"}, carried=(("b", "c"),)),
         disk=DiskReport(is_full=False, is_low=True, free_bytes=5),
         pinsets={name: PinsetReport(is_equal=name == "b", age_s=1.5) for name in "bc"},
     )
