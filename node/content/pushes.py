@@ -6,7 +6,8 @@ Invariants:
    not stored. It checks each hash, as for an upload.
 2. It sends nothing to an IPFS daemon that is connected to its own. While the holder's repository grows by
    other means, it sends only pins that have failed.
-3. The members take turns. So the first one's blocks keep the others from sending the same.
+3. The members begin one after another, and none begins while the holder's repository grows. A later one
+   still sends the same blocks if the holder's pin goes on waiting.
 4. A push changes no pin. All work follows from the holder's statuses, so a restart loses none.
 """
 
@@ -15,6 +16,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import AsyncGenerator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
@@ -28,6 +30,7 @@ from node.content.delivery import Delivery, TooFewCopies
 from node.content.member_trackers import silence_s
 from node.content.pin_survey import CALL_FAILED
 from node.content.upload_content import UploadContent
+from node.errors import IPFSError
 from node.ipfs.repo_info import decode_repo_stat
 from node.rpc.methods import REPO_STAT
 from node.rpc.wire import EMPTY_STRUCT
@@ -36,6 +39,7 @@ from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
 from node.tracker.transfers import MAX_TRANSFERS, Transfers
 from pinstate.cid import cid_text
+from raft_over_libp2p.errors import RaftError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -53,6 +57,8 @@ _PYTHON_LOOK_S: Final = 30.0
 """Between two looks at a Python member. It pulls its blocks, unless it runs an earlier release."""
 _LISTED_PIN_S: Final = 0.001
 """Each pin in the pinset adds this to the pause, because Go reads all pins for a list of statuses."""
+_LACKING_LOOK_S: Final = 30.0
+"""The longest pause between two looks at a holder that lacks pins of this peer."""
 _CUT_OFF_S: Final = 10.0
 """For this long after a push, the growth of the holder's repository is no sign that it can fetch."""
 
@@ -124,23 +130,37 @@ class Pushes:
             nursery.start_soon(self._transfers.run)
             while True:
                 await trio.sleep(_GO_LOOK_S)
-                now, known = trio.current_time(), self._holders
-                others = (peer for peer in self._consensus.peers() if peer != self._own)
-                self._holders = {peer: known.get(peer) or _Holder(now) for peer in others}
-                for peer, holder in self._holders.items():
-                    if not holder.is_looking and now >= holder.looked_at + self._pause_s(peer):
-                        holder.is_looking = True
-                        nursery.start_soon(self._look, peer, holder)
+                with suppress(RaftError):  # The pinset may be unreadable for a while.
+                    self._begin_looks(nursery)
 
-    def _pause_s(self, peer: PeerID) -> float:
+    def _begin_looks(self, nursery: trio.Nursery) -> None:
+        now, known = trio.current_time(), self._holders
+        others = (peer for peer in self._consensus.peers() if peer != self._own)
+        self._holders = {peer: known.get(peer) or _Holder(now) for peer in others}
+        for peer, holder in self._holders.items():
+            if not holder.is_looking and now >= holder.looked_at + self._pause_s(peer, holder):
+                holder.is_looking = True
+                nursery.start_soon(self._look, peer, holder)
+
+    def _pause_s(self, peer: PeerID, holder: _Holder) -> float:
         is_python = self._directory.latest(peer).version == self._version
-        return is_python * _PYTHON_LOOK_S + len(pinset_of(self._consensus)) * _LISTED_PIN_S
+        pause_s = is_python * _PYTHON_LOOK_S + len(pinset_of(self._consensus)) * _LISTED_PIN_S
+        return min(pause_s, _LACKING_LOOK_S) if holder.lacks else pause_s
+
+    async def _is_apart(self, peer: PeerID) -> bool:
+        """Tell whether the IPFS daemon of ``peer`` is another one, and is not connected to this peer's."""
+        if not (daemon := self._directory.latest(peer).ipfs.id):
+            # A busy daemon may not describe itself in time. That must not cancel the pushes to it.
+            raise IPFSError("its IPFS daemon is not known")
+        if daemon == self._directory.latest(self._own).ipfs.id:
+            return False
+        with suppress(IPFSError):  # A daemon that runs offline lists no peers.
+            return daemon not in map(str, await self._ipfs.swarm_peers())
+        return True
 
     async def _look(self, peer: PeerID, holder: _Holder) -> None:
         try:
-            daemon = self._directory.latest(peer).ipfs.id
-            is_apart = bool(daemon) and daemon not in map(str, await self._ipfs.swarm_peers())
-            lacks = await self._lacks(peer, holder) if is_apart else {}
+            lacks = await self._lacks(peer, holder) if await self._is_apart(peer) else {}
             for cid in holder.lacks:
                 if cid not in lacks:
                     self._transfers.discard((peer, cid))
@@ -199,20 +219,23 @@ class Pushes:
         A waiting pin may not notice the blocks, and Go can retry a pin only after it has failed.
         """
         peer, cid = key
-        holder, pin = self._holders.get(peer), self._pins.find(cid)
-        if holder is None or pin is None or (lack := holder.lacks.get(cid)) is None:
+        holder = self._holders.get(peer)
+        if holder is None or (lack := holder.lacks.get(cid)) is None:
             return
-        content = UploadContent(cid, self._ipfs, self._ipfs if pin.max_depth else _Root(self._ipfs))
-        delivery = Delivery(
-            content, self._own, self._pins, self._ipfs, self._client, self._directory
-        )
         holder.pushes += 1
         try:
-            if not lack.is_sent:
+            if (pin := self._pins.find(cid)) is None:
+                return
+            if is_sent_now := not lack.is_sent:
+                source = self._ipfs if pin.max_depth else _Root(self._ipfs)
+                content = UploadContent(cid, self._ipfs, source)
+                delivery = Delivery(
+                    content, self._own, self._pins, self._ipfs, self._client, self._directory
+                )
                 await delivery.send([peer], 1, is_pinned=False)
-                holder.pushed_at = trio.current_time()
+                holder.pushed_at, lack.is_sent = trio.current_time(), True
             await self._pins.trackers.recover(peer, cid)
-            lack.is_sent, lack.has_failed = not lack.is_sent, False
+            lack.is_sent, lack.has_failed = is_sent_now, False
         except (TooFewCopies, *CALL_FAILED) as error:
             logger.debug("the blocks of %s did not reach %s: %s", cid_text(cid), peer, error)
         finally:

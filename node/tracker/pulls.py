@@ -37,9 +37,13 @@ class Pulls:
     """The pulls of one tracker."""
 
     def __init__(
-        self, ipfs: IPFSDaemon, share: Share, scratch: Path, on_arrival: Callable[[bytes], None]
+        self,
+        ipfs: IPFSDaemon,
+        share: Share,
+        scratch: Path,
+        on_arrival: Callable[[bytes, bool], None],
     ) -> None:
-        """``on_arrival`` is called with a CID whose pin must start again."""
+        """``on_arrival`` is called with a CID whose pin must start again, and with whether blocks came."""
         self.sources: BlockSources | None = None
         self.transfers = Transfers(self._pull)
         self._ipfs = ipfs
@@ -94,7 +98,7 @@ class Pulls:
             self._walks.pop(cid, None)
         if walk.stored_count:
             self._helped_at = trio.current_time()
-            self._on_arrival(cid)
+            self._on_arrival(cid, True)  # noqa: FBT003
         elif walk.lost is None and len(self._whole) < MAX_TRANSFERS:
             self._whole.add(cid)
-            self._on_arrival(cid)
+            self._on_arrival(cid, False)  # noqa: FBT003

@@ -211,11 +211,13 @@ class Workers:
         self._renew(operation)
         return True
 
-    def _start_again(self, cid: bytes) -> None:
+    def _start_again(self, cid: bytes, has_new_blocks: bool) -> None:  # noqa: FBT001
         """Repeat a pin whose blocks were pulled. One that waits for its first attempt keeps its place."""
         operation = self._operations.get(cid)
         if operation is None or not operation.is_pin:
             return
+        if operation.error and not has_new_blocks:
+            return  # Another attempt would only hide the error.
         if operation.has_failed:
             self.plan(cid, self._share.wanted(cid))
         elif operation.is_slow or operation.is_running:

@@ -8,7 +8,15 @@ from unittest.mock import patch
 import pytest
 import trio
 
+from node.consensus import Consensus
+from node.content.delivery import Delivery
+from node.errors import IPFSError
+from node.ipfs.daemon import IPFSDaemon
+from node.peers.directory import Directory
+from node.rpc.peer_description import IPFSDescription
+from node.tracker import dag_repair
 from node.tracker.transfers import Transfers
+from raft_over_libp2p.errors import InconsistentState
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, pin, scenario
@@ -117,5 +125,69 @@ async def test_automatic_repair_replaces_a_lost_holder(cluster: Cluster) -> None
 
     lost.crash(math.inf)
     await trio.sleep(400)
+
+    assert has(new, file)
+
+
+@scenario(has_transfers=True, size=3, has_go_holder=True)
+async def test_source_whose_kubo_runs_offline_pushes(cluster: Cluster) -> None:
+    old, _, go = cluster.machines
+    [file] = await stored_on(old, 1)
+
+    with patch.object(IPFSDaemon, "swarm_peers", side_effect=IPFSError("must run in online mode")):
+        await pin(old, file.cid, go)
+        await trio.sleep(200)
+
+    assert has(go, file)
+
+
+@scenario(has_transfers=True, size=3, has_go_holder=True)
+async def test_long_push_outlasts_gaps_in_the_holders_description(cluster: Cluster) -> None:
+    old, _, go = cluster.machines
+    [file] = await stored_on(old, 1)
+    send, describe = Delivery.send, Directory._describe_ipfs
+
+    async def send_slowly(*arguments, **options):
+        await trio.sleep(100)
+        await send(*arguments, **options)
+
+    async def describe_with_gaps(directory):
+        if directory._consensus.peer_id == go.peer and trio.current_time() % 80 < 16:
+            return IPFSDescription(error="no answer in time")
+        return await describe(directory)
+
+    with (
+        patch.object(Delivery, "send", send_slowly),
+        patch.object(Directory, "_describe_ipfs", describe_with_gaps),
+    ):
+        await pin(old, file.cid, go)
+        await trio.sleep(400)
+
+    assert has(go, file)
+
+
+@scenario(has_transfers=True)
+async def test_pull_that_brings_nothing_hides_no_timeout(cluster: Cluster) -> None:
+    old, new = cluster.machines
+    file = File("in a codec whose links only Kubo knows")
+    new.kubo.add_blocks({file.cid: file.blocks[file.cid]})
+
+    with patch.object(dag_repair, "links_of", lambda *_: iter(())):
+        await pin(old, file.cid, new)
+        await trio.sleep(100)
+        for _ in range(20):
+            await trio.sleep(3)
+            assert "pin_error" in repr(await new.request(f"GET /pins/{file.text}?local=true"))
+
+
+@scenario(has_transfers=True)
+async def test_members_outlive_a_pinset_that_is_unreadable_for_a_while(cluster: Cluster) -> None:
+    old, new = cluster.machines
+    [file] = await stored_on(old, 1)
+    with patch.object(Consensus, "state", side_effect=InconsistentState("seeded")):
+        await trio.sleep(60)
+
+    await pin(old, file.cid, new)
+    await trio.sleep(100)
 
     assert has(new, file)
