@@ -101,7 +101,8 @@ class Process:
         machine, config, host = self.machine, self._config, self._host
         ipfs = IPFSDaemon(self._kubo, config.ipfs)
         tracker = GoTracker(consensus, ipfs, machine) if machine.is_go else None
-        swarm = SimpleNamespace(host=host, dial=None)
+        relay, circuits = SimpleNamespace(is_enabled=False, pairs=set), SimpleNamespace(relays=dict)
+        swarm = SimpleNamespace(host=host, dial=None, relay=relay, circuits=circuits)
         async with trio.open_nursery() as nursery:
             await trio.lowlevel.checkpoint()
             if machine.has_store:
