@@ -359,3 +359,25 @@ async def test_only_relay_may_lose_its_vote(autojump_clock) -> None:
         await world.followers[0].demote_peer(hub.peer_id)
 
         assert not world.leader.raft.configuration().is_voter(hub.raft.server_id)
+
+
+@pytest.mark.slow
+async def test_late_report_of_the_relay_of_go_voters_is_awaited(autojump_clock) -> None:
+    async with voters(4) as world:
+        go, hub, asked = world.followers
+        await world.leader.raft.demote_voter(asked.raft.server_id)
+        relay_through(world, hub, go=[world.leader, go])
+        relay = RelayReport(carried=((world.leader.raft.server_id, go.raft.server_id),))
+
+        async def late_report(_caller: PeerID, _argument: bytes) -> bytes:
+            await trio.sleep(0.5)
+            return encode_report(
+                PeerReport(has_ipfs=False, is_disk_full=False, leader=None, relay=relay)
+            )
+
+        server = RpcServer({"Cluster.Report": late_report}, None)
+        world.swarm.host(hub.peer_id).serve(PROTOCOL_ID, server.handle)
+        await trio.sleep(1)
+
+        with pytest.raises(ChangeConflict, match="cannot connect to each other"):
+            await asked.log_rm_peer(hub.peer_id)

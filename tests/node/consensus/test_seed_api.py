@@ -35,6 +35,7 @@ BEYOND_THE_SEED = {
     "promote_peer",
     "demote_peer",
     "check_removal",
+    "set_relay_report",
     "database",
 }
 """Of ``Consensus``: what the seed had nothing like."""
