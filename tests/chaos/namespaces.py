@@ -42,10 +42,14 @@ class Namespace:
     address: str
 
     @property
+    def path(self) -> str:
+        """The file by which other processes name this namespace."""
+        return f"/proc/{os.getpid()}/fd/{self.fd}"
+
+    @property
     def command(self) -> list[str]:
         """The prefix of a command that runs it in this namespace, and ends it with this process."""
-        own = f"/proc/{os.getpid()}/fd/{self.fd}"
-        return ["setpriv", "--pdeathsig", "KILL", "nsenter", f"--net={own}", "--"]
+        return ["setpriv", "--pdeathsig", "KILL", "nsenter", f"--net={self.path}", "--"]
 
     @contextmanager
     def entered(self) -> Iterator[None]:

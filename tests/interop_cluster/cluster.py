@@ -35,7 +35,7 @@ _PAUSE_S: Final = 0.03
 _LOG_END_CHARS: Final = 3000
 _NEEDED_METRICS: Final = ("ping", "freespace", "tag:group")
 """A peer gets no allocations from members that lack one of these."""
-_TIMERS: Final = {
+TIMERS: Final = {
     "CLUSTER_MONITORPINGINTERVAL": "2s",
     "CLUSTER_STATESYNCINTERVAL": "2s",
     "CLUSTER_PUBSUBMON_CHECKINTERVAL": "2s",
@@ -63,7 +63,7 @@ class Member:
     @property
     def is_python(self) -> bool:
         """Whether :meth:`Daemon.start` runs this project's daemon, and not IPFS Cluster's."""
-        return self.daemon.program == _PYTHON
+        return self.daemon.program[-len(_PYTHON) :] == _PYTHON
 
     def set_language(self, language: str) -> None:
         """Choose the program that :meth:`Daemon.start` runs: "go" or "python"."""
@@ -201,7 +201,7 @@ def open_cluster(
         )
         cluster = Cluster()
         for daemon, kubo, language in zip(daemons, kubos, names, strict=True):
-            daemon.environment = _TIMERS | (environment or {})
+            daemon.environment = TIMERS | (environment or {})
             cluster.members.append(Member(daemon, kubo))
             cluster.members[-1].set_language(language)
         for member in cluster.members[:founders]:

@@ -10,6 +10,7 @@ import pytest
 from tests.chaos.namespaces import missing_for_namespaces, open_namespace
 from tests.interop.go_build import build_cluster_ctl, build_cluster_daemon, build_ipfs, go_command
 from tests.interop_cluster.cluster import ADDRESS, Cluster
+from tests.interop_cluster.nat import missing_for_nat
 
 _CASE_TIMEOUT_S = 120
 """Without the start of clusters that cases share."""
@@ -35,11 +36,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
 @pytest.fixture(scope="package")
 def network() -> Iterator[None]:
     """Build all programs, then move the tests to a network namespace that contains only them."""
-    missing = "go is not installed" if go_command() is None else missing_for_namespaces()
-    if missing is not None:
-        if os.environ.get("CI"):
-            pytest.fail(missing)
-        pytest.skip(missing)
+    _require("go is not installed" if go_command() is None else missing_for_namespaces())
     for build in (build_cluster_daemon, build_cluster_ctl, build_ipfs):
         build()
     namespace = open_namespace(ADDRESS)
@@ -48,3 +45,16 @@ def network() -> Iterator[None]:
             yield
     finally:
         namespace.close()
+
+
+@pytest.fixture(scope="package")
+def nftables(network: None) -> None:
+    """Make sure that the machine can run NAT routers."""
+    _require(missing_for_nat())
+
+
+def _require(missing: str | None) -> None:
+    if missing is not None:
+        if os.environ.get("CI"):
+            pytest.fail(missing)
+        pytest.skip(missing)
