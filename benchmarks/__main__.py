@@ -12,6 +12,7 @@ from benchmarks.parts import (
     large_pinset,
     raft,
     read,
+    relay,
     scrub,
     until_held,
     verify,
@@ -20,7 +21,7 @@ from benchmarks.parts import (
 from benchmarks.runner import run
 
 _MODULES = (
-    *(until_held, large_pinset, verify, scrub, read),
+    *(until_held, large_pinset, verify, scrub, read, relay),
     *(raft, http, failover, catch_up, growth, wide),
 )
 PARTS = [*(module.PART for module in _MODULES), large_pinset.TENFOLD]
