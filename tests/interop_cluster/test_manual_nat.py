@@ -70,6 +70,17 @@ def check_read_and_healing(cluster: NatCluster, one: Member, two: Member) -> Non
     assert text == one.kubo.read(cid)
 
 
+def check_new_holder(cluster: NatCluster, one: Member, two: Member) -> None:
+    """Make ``one`` a further holder of a file that only ``two`` has."""
+    cid, text = upload(cluster, two, two)
+    assert one.kubo.read(cid) is None
+    query = {"replication": 2, "user-allocations": f"{one.peer_id},{two.peer_id}"}
+    with two.daemon.http() as http:
+        http.post(f"/pins/{cid}", params=query).raise_for_status()
+    cluster.wait_until(lambda: one.holds(cid), "the new holder has the file")
+    assert text == one.kubo.read(cid)
+
+
 def restart(member: Member, secret: str, previous: str = "") -> None:
     stop(member)
     member.daemon.set_secrets(secret, previous)
@@ -120,7 +131,7 @@ def test_a_member_joins_a_leader_behind_nat_and_all_calls_pass_through_the_relay
     check_calls(cluster, one, two)
 
 
-@follows("Behind NAT")
+@follows("Behind NAT", "IPFS daemons that cannot reach each other")
 @pytest.mark.timeout(240, func_only=True)
 def test_a_pair_is_unconnected_without_a_relay_and_relayed_while_the_secret_changes(
     cluster: NatCluster,
@@ -153,3 +164,4 @@ def test_a_pair_is_unconnected_without_a_relay_and_relayed_while_the_secret_chan
     restart(two, new)
     cluster.wait_until_ready()
     check_calls(cluster, one, two)  # The second member knows only the new secret.
+    check_new_holder(cluster, one, two)
