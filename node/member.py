@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 
 import trio
@@ -69,6 +70,7 @@ from node.tracker.block_sources import BlockSources, block_methods
 from node.tracker.interface import PinTracker
 from node.tracker.keeper import Keeper
 from node.tracker.tracker import IPFSTracker
+from raft_over_libp2p.errors import ProposalRefused
 from raft_over_libp2p.host.host import PeerSwarm
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.transport.streams import RaftStream
@@ -255,8 +257,10 @@ class Member:
         )
 
     def _is_voter(self) -> bool:
-        raft = self._consensus.raft
-        return raft.configuration().is_voter(raft.server_id)
+        with suppress(ProposalRefused):  # Messages still arrive after consensus has stopped.
+            raft = self._consensus.raft
+            return raft.configuration().is_voter(raft.server_id)
+        return False
 
     def _checks(self) -> ChecksReport | None:
         tracker, ipfs = self._tracker, self.backend.ipfs

@@ -426,7 +426,9 @@ class ClusterMembership:
         self, member: ServerID, deadline: float, checked: CheckedChange
     ) -> None:
         raft, left_s = self._oplog().raft, deadline - trio.current_time()
-        is_needed = member == raft.server_id or member in self.relay_report().relayed.values()
+        relays = set(self.relay_report().relayed.values())
+        staying = set(raft.configuration().ids) - {member}
+        is_needed = member == raft.server_id or not relays <= staying
         if is_needed and self._forwarder.has_client:
             client, kind = self._forwarder.client, ChangeKind.REMOVE_SERVER
             await check_successor(

@@ -52,9 +52,19 @@ class Topology:
         members: Collection[str],
         links: Mapping[str, Mapping[str, bool]],
         relays: Mapping[str, RelayReport],
+        down: Collection[str] = (),
     ) -> None:
+        """The members that are ``down`` count as no relays, although their circuits are not closed yet."""
         self.relayed = relayed_pairs(members, relays)
         self._links = links
+        self._down = frozenset(down)
+        self.orphaned = {
+            _pair(reporter, other)
+            for reporter, report in relays.items()
+            for other, relay in report.relayed.items()
+            if relay not in members
+        }
+        """The pairs whose relay was removed. Their circuit ends within seconds."""
         self._direct_of_relays = {
             relay: {peer for peer, is_up in links.get(relay, {}).items() if is_up}
             - report.relayed.keys()
@@ -87,9 +97,9 @@ class Topology:
         routes: dict[str, tuple[set[str], dict[str, set[str]]]] = {v: ({v}, {}) for v in voters}
         for pair in combinations(sorted(voters), 2):
             ends = (pair, pair[::-1])
-            if relay := self.relayed.get(pair):
+            if (relay := self.relayed.get(pair)) or pair in self.orphaned:
                 spare = (r for r, peers in self._direct_of_relays.items() if peers.issuperset(pair))
-                relays = {relay, *spare}
+                relays = ({relay, *spare} if relay else set(spare)) - self._down
                 for one, other in ends:
                     routes[one][1][other] = relays
             elif {self._links[a].get(b) for a, b in ends if a in self._links} != {False}:

@@ -139,8 +139,9 @@ class _Survey:
 
     def relays_for_voters(self, member: ServerID) -> bool:
         """Tell whether two future voters reach each other through ``member``."""
-        relayed = self._topology().relayed.items()
-        return any(relay == member and self._voters.issuperset(pair) for pair, relay in relayed)
+        topology = self._topology()
+        pairs = topology.orphaned.union(p for p, r in topology.relayed.items() if r == member)
+        return any(map(self._voters.issuperset, pairs))
 
     def _topology(self) -> Topology:
         return Topology(self._raft.configuration().ids, self._links, self._relays)

@@ -186,7 +186,8 @@ class Overview:
             if each and each.links is not None
         }
         relays = {str(peer): each.relay for peer, each in answers.items() if each and each.relay}
-        topology = Topology(core.configuration.ids, links, relays)
+        down = [each["id"] for each in members if not each["is_reachable"]]
+        topology = Topology(core.configuration.ids, links, relays, down)
         body = OverviewBody(
             id=core.server_id,
             peername=self._directory.name_of(self._consensus.peer_id),

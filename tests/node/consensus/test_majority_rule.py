@@ -351,6 +351,19 @@ async def test_relay_is_removed_if_a_non_voter_can_take_over(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("go_leads", [False, True])
+async def test_spare_relay_is_not_removed_before_it_has_taken_over(go_leads, autojump_clock):
+    async with voters(4) as world:
+        hub, spare, asked = world.followers
+        relay_through(world, hub, spare=spare, go=[world.leader] if go_leads else [])
+        await asked.log_rm_peer(hub.peer_id)
+        await trio.sleep(1)
+
+        with pytest.raises(ChangeConflict, match="cannot connect to each other"):
+            await asked.log_rm_peer(spare.peer_id)
+
+
+@pytest.mark.slow
 async def test_only_relay_may_lose_its_vote(autojump_clock) -> None:
     async with voters(3) as world:
         hub = world.leader

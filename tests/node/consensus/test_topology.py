@@ -93,3 +93,10 @@ def test_report_carries_a_limited_number_of_circuits():
     ):
         with pytest.raises(MalformedMessage):
             sent(too_large)
+
+
+@pytest.mark.parametrize(("down", "tolerance"), [("", 1), ("r", 0)])
+def test_relay_that_is_down_connects_nobody(down, tolerance):
+    reports = {member: relay_report_of(member, {("a", "b"): "r"}) for member in "ab"}
+
+    assert tolerance == Topology("abcr", {}, reports, down).tolerance("abc", 2)
