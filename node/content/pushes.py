@@ -52,13 +52,13 @@ logger = logging.getLogger(__name__)
 
 _UNSTORED: Final = TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING | TrackerStatus.PIN_ERROR
 _GO_LOOK_S: Final = 2.0
-"""Between two looks at a Go member."""
+"""The pause between two listings of the pins that a Go member lacks."""
 _PYTHON_LOOK_S: Final = 30.0
-"""Between two looks at a Python member. It pulls its blocks, unless it runs an earlier release."""
+"""The same pause for a Python member. That member pulls its blocks, unless it runs an earlier release."""
 _LISTED_PIN_S: Final = 0.001
-"""Each pin in the pinset adds this to the pause, because Go reads all pins for a list of statuses."""
+"""Each pin in the pinset adds this to the pause between listings, because Go reads all pins for a list of statuses."""
 _LACKING_LOOK_S: Final = 30.0
-"""The longest pause between two looks at a holder that lacks pins of this peer."""
+"""The longest pause between two listings while a holder lacks pins that this peer has."""
 _CUT_OFF_S: Final = 10.0
 """For this long after a push, the growth of the holder's repository is no sign that it can fetch."""
 
@@ -80,7 +80,7 @@ class _Holder:
     size_bytes: float = math.inf
     grew_at: float = -math.inf
     pushes: int = 0
-    """How many are running."""
+    """The number of pushes to this holder that are running."""
     pushed_at: float = -math.inf
 
 

@@ -23,9 +23,9 @@ from raft_over_libp2p.host.circuit_wire import STOP_PROTOCOL
 from raft_over_libp2p.wire import greeting
 
 _DIAL_S: Final = 2.0
-"""For the Go member's dial. Two members behind NAT wait this long for their circuit."""
+"""The time that the Go member gets for its dial. Two members behind NAT wait this long for their circuit."""
 _PAUSE_S: Final = 0.5
-"""Between two calls. A Go member that has just joined does not know the other members yet."""
+"""The pause before the call is repeated. A Go member that has just joined does not know the members yet."""
 
 
 async def connects_itself(

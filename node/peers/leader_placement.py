@@ -48,7 +48,10 @@ _LONGEST_CONFIRMATION_S: Final = 600.0
 _CALM_S: Final = 3600.0
 """After this long without a transfer, the pause before confirming an offer resets to ``_FIRST_PAUSE_S``."""
 _LASTING_S: Final = 12.0
-"""With the confirmation, this leaves time for four direct dials after a circuit has opened."""
+"""A member must be relayed for this long before the leader looks for a better voter.
+
+Together with the confirmation, this leaves time for four direct dials after the circuit has opened.
+"""
 _NO_ANSWER: Final = (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError)
 
 

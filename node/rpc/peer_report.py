@@ -22,7 +22,7 @@ MAX_NAMED_PINS: Final = 5
 """Of the pins with a block that no member has."""
 MAX_BYTES: Final = 2**63 - 1
 MAX_CIRCUITS: Final = 4096
-"""In each list of a ``RelayReport``."""
+"""The most entries in each list of a ``RelayReport``."""
 
 _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=2**62)]
 _Bytes: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=MAX_BYTES)]

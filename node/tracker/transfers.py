@@ -23,21 +23,21 @@ from node.tracker.turns import Turns
 K = TypeVar("K", bound=Hashable)
 
 MAX_TRANSFERS: Final = 4096
-"""Transfers that wait or run. As many pauses are remembered."""
+"""The most transfers that wait or run, and the most keys whose pauses are remembered."""
 _SHORT_AT_ONCE: Final = 8
 _LONG_AT_ONCE: Final = 4
 _SHORT_S: Final = 5.0
 _FIRST_PAUSE_S: Final = 2.0
 _LONGEST_PAUSE_S: Final = 60.0
 _PAUSE_FACTOR: Final = 3
-"""A pause is at least so many times as long as the transfer before it."""
+"""A pause is at least this many times as long as the transfer before it."""
 
 
 class Transfers(Generic[K]):
     """The requested transfers, and the tasks that run them."""
 
     def __init__(self, transfer: Callable[[K], Awaitable[None]]) -> None:
-        """``transfer`` may be cancelled at any time, and must raise nothing."""
+        """Run ``transfer`` for each requested key. It may be cancelled at any time, and must raise nothing."""
         self._transfer = transfer
         self._short: Turns[K] = Turns()
         self._long: Turns[K] = Turns()

@@ -48,7 +48,7 @@ _REFUSALS: Final[dict[int, str]] = {
     Status.RESOURCE_LIMIT_EXCEEDED: "the relay has its largest number of circuits",
     Status.CONNECTION_FAILED: "the peer accepted no circuit",
 }
-"""The answers of a relay that an operator should see. The others only say that it is no way to the peer."""
+"""The refusals that an operator should see. The others only mean that this relay does not reach the peer."""
 
 _log = logging.getLogger(__name__)
 
@@ -224,7 +224,7 @@ class Circuits:
 
 
 async def _until_quiet(relayed: YamuxConnection, end: CircuitEnd, calls: Collection[str]) -> None:
-    """Wait for the calls and snapshots on ``relayed``. Raft's and pubsub's streams would never end."""
+    """Wait until ``relayed`` has no call and little traffic. The streams of Raft and pubsub never end."""
     with trio.move_on_after(limits.CIRCUIT_DRAIN_S):
         while True:
             before = end.carried_bytes

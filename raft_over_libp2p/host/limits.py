@@ -75,13 +75,13 @@ GOODBYE_S: Final = 0.2
 """For queued bytes to leave when a connection is closed."""
 
 MAX_RELAY_MESSAGE_BYTES: Final = 4096
-"""One message of the relay protocol, as in go-libp2p."""
+"""Maximum size of one message of the relay protocol, as in go-libp2p."""
 MAX_CIRCUITS: Final = 256
 """Circuits between members that one relay carries. If both ends of each pair dial, 16 members need 240."""
 MAX_STRANGER_CIRCUITS: Final = 32
 """Further circuits, between a member and a peer that has not joined."""
 STRANGER_CIRCUIT_S: Final = 60.0
-"""For a peer to join. After that, the relay ends its circuit."""
+"""The time in which a peer that is no member must join. After that, the relay ends its circuit."""
 CIRCUIT_WINDOW_BYTES: Final = 512 * KIB
 """The largest window of a stream that carries a circuit. A relay buffers this much in each direction."""
 MAX_CIRCUIT_FRAME_BYTES: Final = 16 * KIB
@@ -95,17 +95,17 @@ RELAY_AFTER_S: Final = 0.5
 RELAY_STAGGER_S: Final = 1.0
 """If a circuit is not open after this time, the next relay is asked in parallel."""
 RELAY_ANSWER_S: Final = 5.0
-"""For one message of the relay protocol."""
+"""Timeout for one message of the relay protocol."""
 CIRCUIT_DIAL_S: Final = 10.0
-"""For a circuit and the handshakes inside it."""
+"""Timeout for opening a circuit, including the handshakes inside it."""
 CIRCUIT_PAUSE_S: Final = 0.5
 """After no relay has reached a peer, the relays are not asked for it again for this time."""
 CIRCUIT_CHECK_S: Final = 5.0
 """How often a circuit is checked: by the relay for its permission, and by its ends for traffic."""
 FIRST_DIRECT_PAUSE_S: Final = 1.0
-"""Before a peer that is connected through a relay is dialled directly. The pause then doubles."""
+"""The first pause before a peer that is connected through a relay is dialled directly. It then doubles."""
 LONGEST_DIRECT_PAUSE_S: Final = 30.0
 QUIET_CIRCUIT_BYTES: Final = 64 * KIB
 """A circuit that carries less between two checks is not in the middle of a snapshot."""
 CIRCUIT_DRAIN_S: Final = 600.0
-"""For a circuit to become quiet after a direct connection was made. Then it is closed anyway."""
+"""The time for a circuit's calls to end after a direct connection was made. Then it is closed anyway."""

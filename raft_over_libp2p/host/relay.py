@@ -58,7 +58,7 @@ class Relay:
         """Relay between the direct connections of ``swarm``, once ``is_member`` is set."""
         self.is_member: Callable[[str], bool] | None = None
         self.connects_itself: Callable[[str, str], Awaitable[bool]] | None = None
-        """Takes two members, caller and target. Tells whether the target has connected to the caller."""
+        """Called with caller and target before a circuit opens. True means that the two need none."""
         self._swarm = swarm
         self._circuits: dict[tuple[str, str], _Circuit] = {}
         """By caller and target."""
@@ -165,7 +165,7 @@ class Relay:
     async def _watch(
         self, ends: tuple[str, str], circuit: _Circuit, streams: tuple[YamuxStream, YamuxStream]
     ) -> None:
-        """Return when the circuit must end. A copy that waits for one end does not see the other end go."""
+        """Return when the circuit has lost its permission, or a stream that no task reads was reset."""
         joined_by = trio.current_time() + limits.STRANGER_CIRCUIT_S
         while not any(stream.is_closed for stream in streams):
             await trio.sleep(limits.CIRCUIT_CHECK_S)

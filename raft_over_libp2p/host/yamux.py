@@ -72,7 +72,7 @@ class YamuxStream(IMuxedStream):
         """Create the stream ``stream_id`` of ``conn``."""
         self.stream_id = stream_id
         self.protocol = ""
-        """Set by the user of the stream."""
+        """The ID of the stream's protocol, if the code that uses the stream has set it."""
         self.window_bytes = limits.INITIAL_WINDOW_BYTES
         """The most bytes that the peer may have sent and this side has not read."""
         self.max_window_bytes = limits.LARGE_WINDOW_BYTES
