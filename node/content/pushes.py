@@ -56,7 +56,7 @@ _GO_LOOK_S: Final = 2.0
 _PYTHON_LOOK_S: Final = 30.0
 """The same pause for a Python member. That member pulls its blocks, unless it runs an earlier release."""
 _LISTED_PIN_S: Final = 0.001
-"""Each pin in the pinset adds this to the pause between listings, because Go reads all pins for a list of statuses."""
+"""Each pin in the pinset adds this to the pause between listings, because Go reads all pins for each."""
 _LACKING_LOOK_S: Final = 30.0
 """The longest pause between two listings while a holder lacks pins that this peer has."""
 _CUT_OFF_S: Final = 10.0

@@ -37,7 +37,7 @@ class Transfers(Generic[K]):
     """The requested transfers, and the tasks that run them."""
 
     def __init__(self, transfer: Callable[[K], Awaitable[None]]) -> None:
-        """Run ``transfer`` for each requested key. It may be cancelled at any time, and must raise nothing."""
+        """Run ``transfer`` for each key. It may be cancelled at any time, and must raise nothing."""
         self._transfer = transfer
         self._short: Turns[K] = Turns()
         self._long: Turns[K] = Turns()
