@@ -462,7 +462,9 @@ class YamuxConnection(IMuxedConn):
         """Ping the peer; return whether any data arrived within ``within_s``."""
         if self.is_closed:
             return False
-        self._next_data = next_data = self._next_data or trio.Event()
+        if self._next_data is None:
+            self._next_data = trio.Event()
+        next_data = self._next_data
         self._ping()
         with trio.move_on_after(within_s):
             await next_data.wait()

@@ -421,3 +421,19 @@ async def test_random_losses_change_no_byte_and_leave_no_circuit_behind(seed):
             for connection in filter(is_relayed, open_connections(end._swarm)):
                 await connection.close()
         await until(lambda: not any(hub.relay._circuits for hub in hubs))
+
+
+async def test_two_tasks_ping_one_connection_at_once():
+    """Each circuit of a pair pings the direct connection before it closes, and so does Raft."""
+    async with open_world() as world:
+        hub, one = await world.add(is_public=True), await world.add()
+        connection, answers = direct_connection(one._swarm, hub.host.get_id()), []
+
+        async def ping():
+            answers.append(await connection.shows_life(10))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(ping)
+            nursery.start_soon(ping)
+
+        assert answers == [True, True]
