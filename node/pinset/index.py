@@ -13,6 +13,7 @@ from typing import Final, TypeAlias
 import trio
 
 from node.pinset import limits, terms
+from node.pinset.completion import Completion
 from node.pinset.database import Database, Version
 from node.pinset.search import Hit, PinSearch, Place, name_key
 from node.pinset.writer import Unwritten
@@ -40,11 +41,20 @@ class DatabaseIndex:
         """
         self._written = written
         self.generation = ""
+        self.completion = Completion()
+
+    def check_complete(self) -> None:
+        self.completion.check()
+
+    async def _indexed(self) -> tuple[Version, Unwritten]:
+        """As ``written``, for a search that reads the tables ``times`` or ``terms``."""
+        await self.completion.wait()
+        return await self._written()
 
     async def find(
         self, search: PinSearch, after: Place | None = None
     ) -> AsyncGenerator[list[Hit]]:
-        version, unwritten = await self._written()
+        version, unwritten = await self._indexed()
 
         def rank(place: Place) -> tuple[bytes, int]:
             return place if search.name_prefix else (b"", -place.created_ms)
@@ -67,7 +77,7 @@ class DatabaseIndex:
     async def count(self, search: PinSearch) -> int:
         if (exact := _exact_terms(search)) is None:
             return sum([len(hits) async for hits in self.find(search)])
-        version, unwritten = await self._written()
+        version, unwritten = await self._indexed()
         count = sum(map(search.admits, unwritten.new)) - sum(map(search.admits, unwritten.old))
         if search == PinSearch():
             return count + version.database.head.count
@@ -97,7 +107,7 @@ class DatabaseIndex:
         return hits
 
     async def allocated_peers(self) -> set[bytes]:
-        version, unwritten = await self._written()
+        version, unwritten = await self._indexed()
         peers = {peer for hit in unwritten.new for peer in hit.pin.allocations or ()}
         query = """
             SELECT term, cid, terms.created, crc, value

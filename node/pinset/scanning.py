@@ -25,6 +25,9 @@ class ScanningIndex:
     def __init__(self, state: Callable[[], PinState]) -> None:
         self._state = state
 
+    def check_complete(self) -> None:
+        """Do nothing: a scan needs no index."""
+
     async def find(
         self, search: PinSearch, after: Place | None = None
     ) -> AsyncGenerator[list[Hit]]:

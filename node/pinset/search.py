@@ -104,11 +104,18 @@ class PinIndex(Protocol):
 
     A search is no snapshot: a pin that changes meanwhile may be found in either version, or not at all.
     The methods let other tasks run between two pages. They raise ``StorageError``.
+
+    While the peer builds its indexes, ``find``, ``count`` and ``allocated_peers`` wait for them. These
+    methods raise ``IndexesUnfinished`` if the build has stopped, for example on a full disk.
     """
 
     @property
     def generation(self) -> str:
         """Changes when the pins get new values of ``created_ms``. Earlier places are then invalid."""
+        ...
+
+    def check_complete(self) -> None:
+        """Raise ``IndexesUnfinished`` if a search would wait for the build of the indexes."""
         ...
 
     def find(self, search: PinSearch, after: Place | None = None) -> AsyncGenerator[list[Hit]]:

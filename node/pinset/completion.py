@@ -1,0 +1,58 @@
+"""Tells searches whether the indexes of the current database are complete."""
+
+from __future__ import annotations
+
+from copy import copy
+
+import trio
+
+from raft_over_libp2p.errors import ProposalRefused, StorageError
+
+
+class IndexesUnfinished(ProposalRefused):
+    """The search was not done, because this peer still builds its indexes. It may be repeated."""
+
+
+class Completion:
+    """The state of the indexes. They are complete until :meth:`begin` is called."""
+
+    def __init__(self) -> None:
+        self.is_complete = True
+        self.error: StorageError | None = None
+        """Why the build makes no progress, for example a full disk."""
+        self._changed = trio.Event()
+
+    def begin(self) -> None:
+        """Record that the indexes are unfinished, and that their build can go on."""
+        self._set(is_complete=False)
+
+    def fail(self, error: StorageError) -> None:
+        """Record that the build has stopped."""
+        self._set(is_complete=False, error=error)
+
+    def end(self) -> None:
+        """Record that the indexes are complete."""
+        self._set(is_complete=True)
+
+    def _set(self, *, is_complete: bool, error: StorageError | None = None) -> None:
+        self.is_complete, self.error = is_complete, error and copy(error)  # without its frames
+        self._changed.set()
+        self._changed = trio.Event()
+
+    def check(self) -> None:
+        """Raise ``IndexesUnfinished`` unless the indexes are complete."""
+        if not self.is_complete:
+            advice = f"the build has stopped: {self.error}" if self.error else "try again soon"
+            raise IndexesUnfinished(f"this peer is still building its search indexes; {advice}")
+
+    async def wait(self) -> None:
+        """Return when the indexes are complete. No other task runs between that and the return.
+
+        Raises:
+            IndexesUnfinished: the build has stopped, so the wait might never end.
+
+        """
+        while not self.is_complete:
+            if self.error:
+                self.check()
+            await self._changed.wait()
