@@ -5,7 +5,8 @@ A status or a survey may add a holder. Only a fresh verification may drop one.
 Writes
     ``cluster_pins`` adds and removes pins. ``allocation`` and ``own_allocator`` choose the first holders, by
     the metrics of ``informer`` and ``metric_store``. ``uploads`` and ``delivery`` send them the
-    ``upload_content``. ``pushes`` sends stored content to a holder that can neither fetch nor pull it.
+    ``upload_content``, which their ``block_intake`` stores. ``pushes`` sends stored content to a holder
+    that can neither fetch nor pull it.
     ``replacing``, ``shards``, ``clocks`` and ``follower`` have the rules for replaced pins, sharded files,
     expiry and follower mode. ``garbage`` runs the garbage collection of the cluster.
 

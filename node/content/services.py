@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from contextlib import aclosing
-from typing import Final
+from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
 
 import trio
 
 from keys.peer_id import PeerID
+from node.content.block_intake import store_blocks
 from node.errors import IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.repo_info import encode_repo_stat
@@ -30,15 +30,11 @@ from node.rpc.methods import (
 from node.rpc.peer_description import encode_description
 from node.rpc.server import Method
 from node.rpc.streaming import StreamingMethod
-from node.rpc.wire import decode_bytes, decode_object, read_map
+from node.rpc.wire import decode_bytes
 from node.tracker.interface import PinTracker, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
 from pinstate import go_msgpack
 from pinstate.cid import check_cid_bytes
-
-_PUT_BLOCKS: Final = 64
-_PUT_BYTES: Final = 64 * 1024
-"""Received blocks are buffered up to ``_PUT_BLOCKS`` blocks or this size, and then stored together."""
 
 
 class ContentServices:
@@ -66,7 +62,7 @@ class ContentServices:
             str(CLUSTER_PEERS): self._peers,
             str(PIN_TRACKER_STATUS_ALL): self._status_all,
             str(RECOVER_ALL_LOCAL): self._recover_all,
-            str(BLOCK_STREAM): self._put_blocks,
+            str(BLOCK_STREAM): partial(store_blocks, self._ipfs),
         }
 
     async def _status(self, argument: bytes) -> bytes:
@@ -110,37 +106,6 @@ class ContentServices:
         async with closing(statuses):
             async for status in statuses:
                 yield encode_pin_info(status)
-
-    async def _put_blocks(
-        self, _caller: PeerID, arguments: AsyncIterator[bytes]
-    ) -> AsyncIterator[bytes]:
-        """Store the blocks of content that is added at another peer."""
-        with self._ipfs.activity.putting():
-            async with aclosing(_batches_of_blocks(arguments)) as batches:
-                async for blocks in batches:
-                    await self._ipfs.put_blocks(blocks)
-                    self._ipfs.activity.stored(len(blocks), sum(len(data) for _, data in blocks))
-        return
-        yield  # The method has no replies, but has to be an async generator.
-
-
-async def _batches_of_blocks(
-    arguments: AsyncIterator[bytes],
-) -> AsyncGenerator[list[tuple[bytes, bytes]]]:
-    """Yield the CID and data of each block of a stream, in lists that are not empty."""
-    batch: list[tuple[bytes, bytes]] = []
-    size_bytes = 0
-    async for argument in arguments:
-        fields = read_map(decode_object(argument))
-        cid, data = (go_msgpack.read_bytes(fields.get(key)) for key in "cd")
-        check_cid_bytes(cid)
-        batch.append((cid, data))
-        size_bytes += len(cid) + len(data)
-        if len(batch) == _PUT_BLOCKS or size_bytes >= _PUT_BYTES:
-            yield batch
-            batch, size_bytes = [], 0
-    if batch:
-        yield batch
 
 
 def in_time(serve: Callable[[bytes], Awaitable[bytes]]) -> Method:

@@ -1,0 +1,56 @@
+"""Serves ``IPFSConnector.BlockStream``: stores the blocks that another member sends.
+
+The blocks go to ``block/put``, and not to ``dag/import``. Kubo imports with its network switched off, so a
+pin that waits for an imported block would not notice that block.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing
+from typing import TYPE_CHECKING, Final
+
+from keys.peer_id import PeerID
+from node.rpc.wire import decode_object, read_map
+from pinstate import go_msgpack
+from pinstate.cid import check_cid_bytes
+
+if TYPE_CHECKING:
+    from node.ipfs.daemon import IPFSDaemon
+
+_PUT_BLOCKS: Final = 256
+_PUT_BYTES: Final = 512 * 1024
+"""Received blocks are buffered up to ``_PUT_BLOCKS`` blocks or this size, and then stored together.
+All served streams together then buffer 16 MiB."""
+
+
+async def store_blocks(
+    ipfs: IPFSDaemon, _caller: PeerID, arguments: AsyncIterator[bytes]
+) -> AsyncIterator[bytes]:
+    """Store the blocks of content that is added at another peer."""
+    with ipfs.activity.putting():
+        async with aclosing(_batches_of_blocks(arguments)) as batches:
+            async for blocks in batches:
+                await ipfs.put_blocks(blocks)
+                ipfs.activity.stored(len(blocks), sum(len(data) for _, data in blocks))
+    return
+    yield  # The method has no replies, but has to be an async generator.
+
+
+async def _batches_of_blocks(
+    arguments: AsyncIterator[bytes],
+) -> AsyncGenerator[list[tuple[bytes, bytes]]]:
+    """Yield the CID and data of each block of a stream, in lists that are not empty."""
+    batch: list[tuple[bytes, bytes]] = []
+    size_bytes = 0
+    async for argument in arguments:
+        fields = read_map(decode_object(argument))
+        cid, data = (go_msgpack.read_bytes(fields.get(key)) for key in "cd")
+        check_cid_bytes(cid)
+        batch.append((cid, data))
+        size_bytes += len(cid) + len(data)
+        if len(batch) == _PUT_BLOCKS or size_bytes >= _PUT_BYTES:
+            yield batch
+            batch, size_bytes = [], 0
+    if batch:
+        yield batch
