@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 import sys
@@ -10,10 +11,13 @@ from typing import Final, NoReturn
 
 _DAEMON_MODULES: Final = ("click", "rich")
 """The modules of the extra ``daemon``."""
+_GC_THRESHOLD: Final = 100_000
+"""New objects between two collections. The imports of a short command make fewer, and no garbage."""
 
 
 def main() -> NoReturn:
     """Run the command line."""
+    gc.set_threshold(_GC_THRESHOLD)
     if os.getpid() == 1:
         _end_at_sigterm()
     if missing := [name for name in _DAEMON_MODULES if find_spec(name) is None]:
@@ -24,7 +28,10 @@ def main() -> NoReturn:
         )
     from node.cli.main import main as run
 
-    run()
+    try:
+        run()
+    finally:
+        gc.freeze()  # Python would otherwise collect all modules at its exit.
 
 
 def _end_at_sigterm() -> None:

@@ -1,7 +1,11 @@
-"""Output of commands: coloured on a terminal, plain in a pipe, or JSON."""
+"""Output of commands: coloured on a terminal, plain in a pipe, or JSON.
+
+Only spinners and progress bars use rich, because its import would take a tenth of a short command's time.
+"""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
@@ -18,21 +22,36 @@ _PIPE_WIDTH = 10_000
 """Wide enough that rich never breaks a line in a pipe."""
 
 
-def new_console(*, stderr: bool = False) -> Console:
-    """Return a console on standard output or standard error."""
+def new_console() -> Console:
+    """Return a console on standard error, for a spinner or a progress bar."""
     from rich.console import Console
 
-    console = Console(stderr=stderr, highlight=False, soft_wrap=True)
+    console = Console(stderr=True, highlight=False, soft_wrap=True)
     if not console.is_terminal:
         console.width = _PIPE_WIDTH
     return console
 
 
+def styled(text: str, style: str) -> str:
+    """Return ``text`` in ``style``, which is "bold", a colour, or "" for none.
+
+    ``click.echo`` removes the style unless it writes to a terminal.
+    """
+    if not style or os.environ.get("TERM") == "dumb":
+        return text
+    if style == "bold":
+        return click.style(text, bold=True)
+    return text if os.environ.get("NO_COLOR") else click.style(text, fg=style)
+
+
+def print_styled(line: str, *, err: bool = False) -> None:
+    """Print a line that has parts from :func:`styled`. ``FORCE_COLOR`` keeps their styles in a pipe."""
+    click.echo(line, err=err, color=bool(os.environ.get("FORCE_COLOR")) or None)
+
+
 def warn(message: str) -> None:
     """Print a warning on standard error."""
-    from rich.text import Text
-
-    new_console(stderr=True).print(Text.assemble(("warning: ", "yellow"), escape_controls(message)))
+    print_styled(styled("warning: ", "yellow") + escape_controls(message), err=True)
 
 
 def print_json(value: object) -> None:
@@ -50,12 +69,9 @@ def print_answer(value: object, text: str, *, is_json: bool) -> None:
 
 def print_fields(fields: Mapping[str, str]) -> None:
     """Print names and values in two columns."""
-    from rich.text import Text
-
-    console = new_console()
     width = max(map(len, fields), default=0)
     for name, value in fields.items():
-        console.print(Text.assemble((name.ljust(width), "cyan"), "  ", escape_controls(value)))
+        print_styled(f"{styled(name.ljust(width), 'cyan')}  {escape_controls(value)}")
 
 
 def print_table(
@@ -69,27 +85,21 @@ def print_table(
 
     Columns named in ``right`` are aligned to the right. ``styles`` maps a cell's text to its style.
     """
-    from rich.text import Text
-
     if not rows:
         return
     rows = [[escape_controls(cell) for cell in row] for row in rows]
-    console = new_console()
     widths = [max([len(name), *(len(row[i]) for row in rows)]) for i, name in enumerate(columns)]
 
-    def line(cells: Sequence[str]) -> Text:
-        text = Text()
+    def line(cells: Sequence[str], style_of: Mapping[str, str]) -> str:
+        parts = []
         for name, cell, width in zip(columns, cells, widths, strict=True):
-            padded = cell.rjust(width) if name in right else cell.ljust(width)
-            text.append(padded, (styles or {}).get(cell, "")).append("  ")
-        text.rstrip()
-        return text
+            text, padding = styled(cell, style_of.get(cell, "")), " " * (width - len(cell))
+            parts.append(padding + text if name in right else text + padding)
+        return "  ".join(parts).rstrip()
 
-    heading = line([name.upper() for name in columns])
-    heading.stylize("bold")
-    console.print(heading)
+    print_styled(styled(line([name.upper() for name in columns], {}), "bold"))
     for row in rows:
-        console.print(line(row))
+        print_styled(line(row, styles or {}))
 
 
 @contextmanager
@@ -107,7 +117,7 @@ def progress_bar(total: int, *, is_bytes: bool = False) -> Iterator[Callable[[in
         TransferSpeedColumn,
     )
 
-    console = new_console(stderr=True)
+    console = new_console()
     counts = (
         (DownloadColumn(), TransferSpeedColumn())
         if is_bytes

@@ -61,7 +61,7 @@ class ListChange:
         Raises ``NodeError`` if the list fails the check, in which case nothing was sent. Also raises it if
         the peer refuses some of the pins.
         """
-        with new_console(stderr=True).status("checking the list"):
+        with new_console().status("checking the list"):
             total = self._check()
         summary = self._list.summary()
         for line in summary:

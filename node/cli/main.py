@@ -14,6 +14,7 @@ from typing import Final, NoReturn
 import click
 
 from node.cli.options import Options, global_options
+from node.cli.startup import skip_httpx_command_line
 
 _COMMANDS: Final = {
     "init": ("node.cli.init", "Create a folder for a new peer."),
@@ -84,8 +85,7 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
     """Run the command line and exit with a code of ``node.errors.ExitCode``."""
     from node.errors import ExitCode, NodeError
 
-    # httpx works without its own command line, whose import takes half of httpx's import time.
-    sys.modules.setdefault("httpx._main", None)  # type: ignore[arg-type]
+    skip_httpx_command_line()
     try:
         given = sys.argv[1:] if arguments is None else list(arguments)
         code = cli.main(given, prog_name="raft-node", standalone_mode=False, obj=given)

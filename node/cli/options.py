@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, TypeAlias
 import click
 
 from node.cli.pipes import guard_pipes
+from node.cli.startup import import_blocking_httpcore
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -63,6 +64,7 @@ class Options:
             click.UsageError: an option is malformed.
 
         """
+        import_blocking_httpcore()
         from node.api.errors import Unsupported
         from node.client.answers import Unreachable
         from node.client.daemons import Daemons

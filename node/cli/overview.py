@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from node.cli.console import new_console, print_fields, print_table
+from node.cli.console import print_fields, print_styled, print_table, styled
 from node.cli.sizes import size_text
 from node.escaping import escape_controls
 
@@ -88,9 +88,6 @@ def _fitted(
 
 
 def _print_sentences(sentences: list[str], mark: str, style: str, width: int) -> None:
-    from rich.text import Text
-
-    console = new_console()
     for sentence in sentences:
         lines = textwrap.wrap(
             escape_controls(" ".join(sentence.split())),
@@ -99,7 +96,7 @@ def _print_sentences(sentences: list[str], mark: str, style: str, width: int) ->
             max_lines=_PROBLEM_LINES,
         )
         for number, line in enumerate(lines):
-            console.print(Text.assemble((" " * len(mark) if number else mark, style), line))
+            print_styled((" " * len(mark) if number else styled(mark, style)) + line)
 
 
 def _content_row(member: MemberView) -> tuple[str, ...]:

@@ -10,7 +10,7 @@ import click
 
 from node.api.errors import ClusterError, OutcomeUnknown
 from node.api.rounds import Line
-from node.cli.console import new_console, print_answer, print_json, print_table, warn
+from node.cli.console import print_answer, print_json, print_styled, print_table, styled, warn
 from node.cli.options import Options, api_options
 from node.cli.rounds import STALL_TIMEOUT, count_of, read_round, run_rounds
 from node.cli.status import find_overview, get_status
@@ -302,24 +302,19 @@ def _with_membership(error: ClusterError, client: JSONClient, peer: str) -> Clus
 
 def _print_peer(peer: dict[str, object]) -> None:
     """Print a peer in the format of ipfs-cluster-ctl."""
-    from rich.text import Text
-
-    console = new_console()
     others = len(cast("list[str]", peer.get("cluster_peers") or [])) - 1
     name = escape_controls(str(peer.get("peername", "")))
-    head = Text.assemble((str(peer["id"]), "bold"), f" | {name}")
+    head = f"{styled(escape_controls(str(peer['id'])), 'bold')} | {name}"
     if peer.get("error"):
-        console.print(
-            Text.assemble(head, " | ", ("ERROR", "red"), f": {escape_controls(str(peer['error']))}")
-        )
+        print_styled(f"{head} | {styled('ERROR', 'red')}: {escape_controls(str(peer['error']))}")
         return
-    console.print(Text.assemble(head, f" | Sees {max(others, 0)} other peers"))
+    print_styled(f"{head} | Sees {max(others, 0)} other peers")
     ipfs = cast("dict[str, Any]", peer.get("ipfs") or {})
     title = f"IPFS ERROR: {ipfs['error']}" if ipfs.get("error") else f"IPFS: {ipfs.get('id', '')}"
     for heading, addresses in (
         ("Addresses:", peer.get("addresses")),
         (title, ipfs.get("addresses")),
     ):
-        console.print(Text(f"  > {escape_controls(heading)}"))
+        click.echo(f"  > {escape_controls(heading)}")
         for address in cast("list[str]", addresses or []):
-            console.print(Text(f"    - {escape_controls(address)}"))
+            click.echo(f"    - {escape_controls(address)}")

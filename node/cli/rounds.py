@@ -61,7 +61,7 @@ def run_rounds(
 
     async def read(query: Mapping[str, str]) -> AsyncGenerator[Line]:
         lines = client.stream(path, query, method=method, timeout_s=timeout_s)
-        with closing(lines), new_console(stderr=True).status("checking the pins") as status:
+        with closing(lines), new_console().status("checking the pins") as status:
             for line in lines:
                 yield line
                 status.update(f"checked {line['checked']} of {count_of(line['total'])}")

@@ -45,7 +45,7 @@ def save_command(options: Options, *, file: Path, stale: bool) -> None:
         options.client() as client,
         storage_errors(disk_full=""),
         progress_lines(),
-        new_console(stderr=True).status("the peer is writing its snapshot") as status,
+        new_console().status("the peer is writing its snapshot") as status,
     ):
         try:
             _download(client, file, status.stop, is_stale=stale)

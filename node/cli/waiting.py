@@ -49,7 +49,7 @@ def until_pinned(
     cid, minimum = pin["cid"], pin.get("replication_factor_min")
     last: dict[str, Any] = {}
     waiter = _waiter(client, last.update)
-    with new_console(stderr=True).status(f"{cid}  waiting") as shown:
+    with new_console().status(f"{cid}  waiting") as shown:
         run_now(
             waiter.until_pinned(cid, minimum, limit=limit, timeout_s=timeout_s, show=shown.update)
         )

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from contextlib import suppress
+from ipaddress import IPv4Address
 from typing import Final
 
 from keys.errors import InvalidPeerID
@@ -15,6 +17,7 @@ from node.config.schema import JSONValue, Kind, Setting
 from node.config.users import User, users_from_text, users_of
 from pinstate.multiaddr_check import parse_multiaddr
 
+_MAX_PORT: Final = 65535
 _HEX_SECRET: Final = re.compile(r"[0-9a-fA-F]{64}")
 _SECRETS: Final = frozenset(
     {Kind.SECRET, Kind.AUTH_SECRET, Kind.PRIVATE_KEY, Kind.CREDENTIALS, Kind.USERS}
@@ -169,10 +172,25 @@ def _texts(setting: Setting, value: JSONValue) -> tuple[str, ...]:
 
 
 def _multiaddr(text: str) -> str:
+    if _is_plain_tcp_address(text):  # This saves each command the import of the multiaddr package.
+        return text
     try:
         return str(parse_multiaddr(text))
     except ValueError as error:
         raise ValueError(f"{error}; write, for example, /ip4/127.0.0.1/tcp/9096") from error
+
+
+def _is_plain_tcp_address(text: str) -> bool:
+    """Tell whether ``text`` has the form ``/ip4/ADDRESS/tcp/PORT``, with no leading zeros."""
+    match text.split("/"):
+        case ["", "ip4", host, "tcp", port]:
+            with suppress(ValueError):
+                return (
+                    str(IPv4Address(host)) == host
+                    and 0 <= int(port) <= _MAX_PORT
+                    and str(int(port)) == port
+                )
+    return False
 
 
 def _multiaddrs(setting: Setting, value: JSONValue) -> tuple[str, ...]:

@@ -57,16 +57,32 @@ def test_help_imports_neither_libp2p_nor_trio_and_is_fast() -> None:
     "command", ["id", "status", "pin ls", "peers ls", "leader transfer", "version", "init"]
 )
 def test_no_client_command_imports_libp2p(command: str, tmp_path: Path) -> None:
+    assert "libp2p" not in imports_of("-c", str(tmp_path / "p"), *command.split())
+
+
+def imports_of(*arguments):
+    """Run a command in a new process, and return the names of the modules that it has imported."""
     code = (
-        f"import sys; sys.argv = ['raft-node', '-c', {str(tmp_path / 'p')!r}, *{command.split()!r}]\n"
-        "from node.cli.main import main\n"
+        f"import sys; sys.argv = ['raft-node', *{arguments!r}]\n"
+        "from node.__main__ import main\n"
         "try:\n    main()\nexcept SystemExit:\n    pass\n"
-        "print('libp2p' in sys.modules)\n"
+        "print(*(name for name, module in sys.modules.items() if module))\n"
+        "import trio\n"
     )
-
     ran = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    return set(ran.stdout.splitlines()[-1].split())
 
-    assert ran.stdout.splitlines()[-1] == "False"
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["status", f"pin add {CID_V0}"])
+def test_short_commands_leave_out_the_large_libraries(command, tmp_path):
+    folder = str(tmp_path / "p")
+    imports_of("-c", folder, "init", "--api-listen", f"/unix{tmp_path}/api.sock")
+
+    imported = imports_of("-c", folder, *command.split())
+
+    assert {"httpcore", "node.config.loading"} <= imported
+    assert not imported & {"trio", "anyio", "rich", "multiaddr", "google.protobuf"}
 
 
 @pytest.mark.parametrize(
