@@ -141,7 +141,6 @@ class Member:
             self._tracker.heal_from(sources)
             custody = self._tracker.custody
         self._keeper = Keeper(consensus, custody, ipfs) if custody else None
-        self._intake = Intake(consensus.peer_id, self.client, config.folder.draining)
         self._informer = Informer(
             self._monitor,
             self._floodsub,
@@ -151,6 +150,9 @@ class Member:
             peer_id=consensus.peer_id,
             peername=peername,
             is_closed=self._is_closed_to_pins,
+        )
+        self._intake = Intake(
+            consensus.peer_id, self.client, config.folder.draining, withdraw=self._informer.withdraw
         )
         self._pins = ClusterPins(
             consensus,

@@ -6,6 +6,7 @@ import json
 import logging
 import time
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import TypeVar
 
 import trio
@@ -56,6 +57,8 @@ class Informer:
         self._clock = clock
         self._is_closed = is_closed
         self._was_closed = False
+        self._offers: dict[str, Metric] = {}
+        """The latest metrics besides the ping, until they are withdrawn."""
         self._interval_s = min(
             config.ping_interval_s,
             config.disk_metric_ttl_s / 2,
@@ -77,13 +80,21 @@ class Informer:
                     with trio.move_on_after(limits.MIN_METRICS_INTERVAL_S):
                         await next_subscriber.wait()
 
+    def withdraw(self) -> None:
+        """Withdraw all metrics but the ping now. Call this when ``is_closed`` has become true."""
+        for metric in self._offers.values():
+            self._monitor.publish(replace(metric, expires=WITHDRAWN, received=self._clock()))
+        self._offers, self._was_closed = {}, True
+
     async def _publish_all(self) -> None:
         config = self._config
         self._last_identity = await self._ask(self._ipfs.identity) or self._last_identity
         self._publish(PING, self._ping_value(), 2 * config.ping_interval_s)
         repo = await self._ask(self._ipfs.repo_stat)
-        was_closed, self._was_closed = self._was_closed, self._is_closed()
-        if repo is None or (was_closed and self._was_closed):
+        self._was_closed = self._is_closed()
+        if self._was_closed:
+            self.withdraw()
+        if repo is None or self._was_closed:
             return
         if "tags" in config.informers:
             for tag, value in config.tags.items():
@@ -134,15 +145,15 @@ class Informer:
         is_partitionable: bool = False,
     ) -> None:
         now = self._clock()
-        is_withdrawn = self._was_closed and name != PING
-        self._monitor.publish(
-            Metric(
-                name=name,
-                peer=self._peer_id,
-                value=value,
-                expires=WITHDRAWN if is_withdrawn else now + int(lifetime_s * NANOSECONDS_PER_S),
-                weight=weight,
-                is_partitionable=is_partitionable,
-                received=now,
-            )
+        metric = Metric(
+            name=name,
+            peer=self._peer_id,
+            value=value,
+            expires=now + int(lifetime_s * NANOSECONDS_PER_S),
+            weight=weight,
+            is_partitionable=is_partitionable,
+            received=now,
         )
+        if name != PING:
+            self._offers[name] = metric
+        self._monitor.publish(metric)

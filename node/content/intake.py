@@ -5,6 +5,7 @@ Such a member publishes no metrics but its ping, so neither Go nor Python peers 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 from keys.peer_id import PeerID
@@ -20,9 +21,12 @@ from raft_over_libp2p.errors import StorageError
 class Intake:
     """Whether members accept new pins."""
 
-    def __init__(self, own: PeerID, client: RpcClient, flag: Path) -> None:
-        """The file ``flag`` exists while this peer is drained."""
+    def __init__(
+        self, own: PeerID, client: RpcClient, flag: Path, *, withdraw: Callable[[], object] = bool
+    ) -> None:
+        """The file ``flag`` exists while this peer is drained. ``withdraw`` takes back its metrics."""
         self.is_draining = flag.exists()
+        self._withdraw = withdraw
         self._own = own
         self._client = client
         self._flag = flag
@@ -62,3 +66,5 @@ class Intake:
         except OSError as error:
             raise StorageError(f"cannot change {self._flag}: {error}") from error
         self.is_draining = is_draining
+        if is_draining:
+            self._withdraw()

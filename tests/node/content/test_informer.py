@@ -65,7 +65,7 @@ class World:
 
     async def run(self, seconds: float, **config: object) -> None:
         """Start the informer, and let it run for ``seconds``."""
-        informer = Informer(
+        informer = self.informer = Informer(
             self,
             self.floodsub,
             self.ipfs,
@@ -233,6 +233,18 @@ async def test_drained_member_withdraws_all_metrics_but_its_ping(
         await trio.sleep(seconds)
         latest = {metric.name: metric.expires for metric in world.published}
         assert ["ping"] == [name for name, expires in latest.items() if expires != WITHDRAWN]
+
+
+async def test_metrics_are_withdrawn_at_once_while_the_ipfs_daemon_hangs(
+    autojump_clock, world: World
+) -> None:
+    await world.run(2.5)
+    world.names()
+    world.is_draining, world.ipfs.state = True, "hangs"
+
+    world.informer.withdraw()
+
+    assert dict.fromkeys(ALL[1:], WITHDRAWN) == {m.name: m.expires for m in world.published}
 
 
 @pytest.mark.parametrize(
