@@ -85,14 +85,17 @@ class OpFSM(Generic[StateT, OpT]):
         self.inconsistent_since: Index | None = None
         self.subscriptions: WeakSet[Changes[StateT, OpT]] = WeakSet()
         self._codec = codec
+        self._prepared: dict[Index, OpT] = {}
+        """The operations of the next entries, if they are decoded already."""
 
     def apply(self, entries: Sequence[LogEntry]) -> Sequence[StateT]:
-        decode = self._codec.decode
+        decode, prepared = self._codec.decode, self._prepared
         ops: list[OpT] = []
         decoded: list[LogEntry] = []
         for entry in entries:
             try:
-                ops.append(decode(entry.data))
+                op = prepared.pop(entry.index, None)
+                ops.append(decode(entry.data) if op is None else op)
                 decoded.append(entry)
             except ValueError:
                 self._apply(ops, decoded)
@@ -145,6 +148,7 @@ class OpFSM(Generic[StateT, OpT]):
 
     def adopt(self, image: StateT) -> None:
         self.state = image
+        self._prepared = {}
         self.has_state = True
         self.inconsistent_since = None
         self._publish(None)
@@ -152,6 +156,20 @@ class OpFSM(Generic[StateT, OpT]):
 
 class PersistentOpFSM(OpFSM[StateT, OpT], PersistentFSM[StateT, StateT]):
     """The base of an ``OpFSM`` that stores its state by itself."""
+
+    def prepare(self, commands: Sequence[LogEntry]) -> int:
+        self._prepared = prepared = {}
+        for entry in commands:
+            try:
+                prepared[entry.index] = self._codec.decode(entry.data)
+            except ValueError:  # a rollback, or an entry that ``apply`` reports
+                break
+        count = self.count_ready(list(prepared.values()))
+        return count if count < len(prepared) else min(count + 1, len(commands))
+
+    def count_ready(self, ops: Sequence[OpT]) -> int:
+        """As ``prepare``, for decoded operations."""
+        return len(ops)
 
 
 class OpLog(Generic[StateT, OpT]):

@@ -15,13 +15,13 @@ from typing import Final
 import trio
 
 from keys.peer_id import PeerID
-from node import limits
 from node.consensus.digests import digests_method
 from node.consensus.interface import ServedConsensus, pinset_of
 from node.consensus.lineage import catch_up, lineage_of
 from node.consensus.policy import policy_of
 from node.consensus.services import VERSION, description_of, member_methods, member_streams
 from node.errors import IPFSUnavailable
+from node.pinset.stored_state import pages_of
 from node.rpc import methods
 from node.rpc.client import RpcClient
 from node.rpc.peer_description import (
@@ -38,7 +38,7 @@ from node.rpc.unusual import Closing, Opening, decode_question, encode_message
 from node.rpc.wire import EMPTY_STRUCT, decode_bytes
 from node.swarm.addresses import SwarmAddresses, own_addresses
 from node.swarm.plain_host import PlainHost
-from pinstate import go_msgpack
+from pinstate import go_msgpack, pin_protobuf
 from pinstate.cid import check_cid_bytes
 from pinstate.pin import Pin, PinType
 
@@ -142,11 +142,11 @@ class BareMember:
         argument = await anext(arguments, go_msgpack.NIL)
         wanted = go_msgpack.read_int(go_msgpack.unpack_first(argument)) or _OF_A_PIN
         if wanted & _OF_A_PIN:
-            for count, pin in enumerate(pinset_of(self._consensus).unordered(), 1):
-                if (status := _status_of(pin)) & wanted:
-                    yield self._encode(pin, status)
-                if count % limits.TRACKER_CHUNK_PINS == 0:
-                    await trio.lowlevel.checkpoint()
+            async for page in pages_of(pinset_of(self._consensus)):
+                for cid, value in page:
+                    if (status := _status_of(pin := pin_protobuf.decode_pin(value, cid))) & wanted:
+                        yield self._encode(pin, status)
+                await trio.lowlevel.checkpoint()
 
     async def _unusual(
         self, _caller: PeerID, arguments: AsyncIterator[bytes]

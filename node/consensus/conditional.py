@@ -34,6 +34,7 @@ import trio
 from keys.peer_id import PeerID
 from node.consensus.arguments import checked_pin
 from node.consensus.forwarding import Forwarder, call_to_commit
+from node.pinset.stored_state import look_up
 from node.rpc.client import RemoteCall
 from node.rpc.limits import MAX_RPC_MESSAGE_BYTES
 from node.rpc.methods import LOG_IF_UNCHANGED
@@ -180,6 +181,7 @@ async def _commit_as_leader(
         allowed.extend(write.is_allowed_in(state) for write in writes)
         return [write.op for write in compress(writes, allowed)]
 
+    await look_up(oplog.local_state, [write.op.subject.cid for write in writes])
     await oplog.commit_chosen(choose, timeout_s=timeout_s)
     return allowed
 

@@ -8,6 +8,7 @@ from typing import Final
 
 import trio
 
+from node.pinset.stored_state import reading
 from pinstate.log_op import LogOp
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NotLeader
@@ -22,7 +23,7 @@ async def roll_back(oplog: OpLog[PinState, LogOp], state: PinState, deadline: fl
     if not oplog.raft.is_leader:
         raise NotLeader(oplog.raft.leader())
     await oplog.raft.read_index(timeout_s=deadline - trio.current_time())
-    for ops in _difference(oplog.local_state, state):
+    async for ops in reading(oplog.local_state, _difference(oplog.local_state, state)):
         await trio.lowlevel.checkpoint()
         if ops:
             await oplog.commit_ops(ops, timeout_s=deadline - trio.current_time())

@@ -13,6 +13,7 @@ from node.consensus.interface import Operation, ServedConsensus, pinset_of
 from node.consensus.joining import joining_methods, peer_add_method
 from node.consensus.member_addresses import address_method
 from node.consensus.membership import CHECK_REMOVAL
+from node.pinset.stored_state import pages_of
 from node.rpc.limits import SERVED_S
 from node.rpc.methods import (
     ADD_NON_VOTER,
@@ -37,7 +38,7 @@ from node.rpc.server import Method
 from node.rpc.streaming import StreamingMethod
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, decode_bytes, encode_bytes, encode_object
 from node.swarm.addresses import SwarmAddresses
-from pinstate import go_msgpack
+from pinstate import go_msgpack, pin_protobuf
 from pinstate.multiaddr_check import parse_multiaddr
 from pinstate.pin import Pin
 from pinstate.pin_msgpack import decode_pin, encode_pin
@@ -85,8 +86,9 @@ def member_streams(consensus: ServedConsensus) -> dict[str, StreamingMethod]:
             await consensus.raft.wait_applied(Index(index), timeout_s=limits.PINSET_LAG_S)
         except ProposalRefused as error:  # A merge of its old pins would undo newer writes.
             raise ProposalRefused(f"it lags: {error}") from error
-        for pin in pinset_of(consensus).list():
-            yield encode_pin(pin)
+        async for page in pages_of(pinset_of(consensus)):
+            for cid, value in page:
+                yield encode_pin(pin_protobuf.decode_pin(value, cid))
 
     return {str(PINSET): pinset}
 

@@ -18,6 +18,7 @@ from node.content.pinset_versions import Version, changed_pins
 from node.content.placement_counts import PlacementCounts
 from node.content.placements import PAGE_PAUSE_S, Placement, placement_of
 from node.content.shortages import Shortage, Shortages
+from node.pinset.stored_state import look_up, reading
 from pinstate.pin import NANOSECONDS_PER_S
 from pinstate.state import PinState
 
@@ -51,14 +52,14 @@ class CensusRound:
         The caller syncs before it takes the ``later`` version, because members may have been ahead.
         """
         found = Counter[_Condition]()
-        for changes in changed_pins(asked, later):
+        async for changes in reading(later.state, changed_pins(asked, later)):
             for old, new in changes:
                 if old and not old.is_meta:
                     found[self._condition(old)] -= 1
                     found[_Condition("new", 0)] += new is not None
             await self._rest()
         await self._correct_lacks(found, asked.state, later.state, now_ns)
-        for counts in placements.count(asked):
+        async for counts in reading(asked.state, placements.count(asked)):
             for placement, count in counts:
                 found[self._condition(placement)] += count
             await self._rest()
@@ -84,6 +85,8 @@ class CensusRound:
         """Move the unchanged pins that a member lacks to their conditions, and pass them on."""
         for lacks in self._missing.lacks():
             short = []
+            for state in (asked, later):
+                await look_up(state, [cid for cid, *_ in lacks])
             for cid, lacking, fetching, is_unhealable in lacks:
                 pin = asked.get(cid)
                 if pin and (later is asked or later.get(cid) == pin):

@@ -26,6 +26,7 @@ from node.content.moves import Moves, has_surplus
 from node.content.replacing import marked, unmarked
 from node.content.shards import parts_of
 from node.ipfs.repo_info import PeerGarbage
+from node.pinset.stored_state import look_up
 from node.rpc.client import RpcClient
 from node.tracker.adoption import CannotAdopt
 from node.tracker.interface import PinTracker
@@ -269,6 +270,7 @@ class ClusterPins(ClusterStatus):
         """
         self.check_may_write()
         deadline = trio.current_time() + timeout_s
+        await look_up(self._state(), [cid])
         if self.find(cid) is None:
             await self._sync(deadline)
         elif not self._consensus.raft.is_in_sync:
@@ -304,6 +306,7 @@ class ClusterPins(ClusterStatus):
     ) -> Pin:
         """Commit ``wanted`` with the holders that ``allocate`` chooses for it and the stored pin."""
         raft, cid = self._consensus.raft, wanted.cid
+        await look_up(self._state(), [cid])
 
         def decide() -> tuple[Pin | None, Pin]:
             stored = self.find(cid)

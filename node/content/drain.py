@@ -33,6 +33,7 @@ from node.content.progress import (
     Rounds,
 )
 from node.content.reconciler import LACKING, Reconciler
+from node.pinset.stored_state import reading
 from node.rpc.client import CallOutcomeUnknown
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -91,7 +92,7 @@ class Drain:
                     break
                 await trio.sleep(SETTLE_S)
                 progress.total, progress.checked = len(state), 0
-                for batch in progress.batches(state.unordered()):
+                async for batch in reading(state, progress.batches(state.unordered())):
                     written = [pin for pin in batch if pin != checked.get(pin.cid)]
                     stored = checks.unverified(
                         await self._move(written, peer, progress, known, began, retries=retries)
@@ -119,7 +120,7 @@ class Drain:
             Progress(total=len(state)),
             KnownCopies(self._consensus, self._pins.holders),
         )
-        for batch in progress.batches(state.unordered()):
+        async for batch in reading(state, progress.batches(state.unordered())):
             copies = await known.of(batch, without=[peer.multihash])
             for pin in batch:
                 if not copies[pin.cid]:

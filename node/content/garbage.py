@@ -37,6 +37,7 @@ from node.content.pin_survey import CALL_FAILED, Survey, reason_of
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
 from node.ipfs.repo_info import PeerGarbage, decode_garbage, encode_garbage
+from node.pinset.stored_state import pages_of, reading
 from node.rpc.client import RemoteError
 from node.rpc.iteration import closing
 from node.rpc.limits import MAX_GARBAGE_REPLY_BYTES, MAX_LISTED_GARBAGE
@@ -181,7 +182,7 @@ class GarbageCollection:
     async def _verify(self, peer: PeerID, began: float) -> None:
         """Have ``peer`` verify its copies. Its statuses then show the damage that it cannot heal."""
         with suppress(*CALL_FAILED):
-            for page in pinset_of(self._consensus).pages():
+            async for page in pages_of(pinset_of(self._consensus)):
                 pins = (decode_pin(value, cid) for cid, value in page)
                 cids = [p.cid for p in pins if p.type != PinType.META and is_holder(peer, p)]
                 await trio.lowlevel.checkpoint()
@@ -201,7 +202,9 @@ class GarbageCollection:
             )
             exposed_count, restoring = 0, Counter[PeerID]()
             suspects = self._suspects(survey)
-            while batch := list(islice(suspects, _BATCH_PINS)):
+            async for batch in reading(
+                survey.state, iter(lambda: list(islice(suspects, _BATCH_PINS)), [])
+            ):
                 found = [risk for risk in batch if risk and not risk.is_exposed]
                 found += await self._ask([r.pin for r in batch if r and r.is_exposed], risks)
                 for risk in found:

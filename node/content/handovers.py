@@ -22,6 +22,7 @@ from node.content.moves import has_surplus
 from node.content.placements import PAGE_PAUSE_S, placement_in
 from node.content.reconciler import Reconciler
 from node.content.replacing import may_be_marked, successor_of
+from node.pinset.stored_state import look_up, pages_of
 from node.tracker.backlog import Backlog
 from pinstate.log_op import LogOpType
 from pinstate.pin import Pin
@@ -105,7 +106,7 @@ class Handovers:
     async def _search(self) -> None:
         """Watch all handovers. Try once those that do not fit, because the watched ones may be stuck."""
         unwatched: list[bytes] = []
-        for page in pinset_of(self._consensus).pages():
+        async for page in pages_of(pinset_of(self._consensus)):
             for cid, value in page:
                 may_be_open = placement_in(value).has_surplus or may_be_marked(value)
                 began = self._began.get(cid, self._unwatched_since)
@@ -122,6 +123,7 @@ class Handovers:
         """Finish those handovers of ``cids`` whose new content is stored, and pause."""
         try:
             state = await self._pins.latest_state()
+            await look_up(state, cids)
             pins = [pin for pin in map(state.get, cids) if pin and _is_open(pin)]
             for cid in set(cids).difference(pin.cid for pin in pins):
                 self._backlog.discard(cid)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
+from itertools import islice
 from typing import Final
 
 import trio
@@ -15,6 +16,7 @@ from node.content.replacing import MARK_KEY, successor_of
 from node.content.surveyor import mark_hits
 from node.pinset.scratch_tables import ScratchTables
 from node.pinset.search import Hit, PinSearch
+from node.pinset.stored_state import reading
 from node.tracker.interface import TrackerStatus
 from pinstate.limits import PAGE_PINS
 from pinstate.pin import PinType
@@ -82,13 +84,17 @@ class Exceptions:
                 lambda pin: self._storing.isdisjoint(pin.allocations or ()),
             )
         found: dict[bytes, str] = {}
-        for count, info in enumerate(survey.reported(), 1):
-            if info.pin.cid and (outcome := await self._outcome(info)) != self.usual:
-                found[info.cid] = outcome
-            if len(found) == PAGE_PINS:
-                await self._add(found)
-                found = {}
-            if count % _CHUNK_PINS == 0:
+        reported = survey.reported()
+        async for infos in reading(
+            survey.state, iter(lambda: list(islice(reported, _CHUNK_PINS)), [])
+        ):
+            for info in infos:
+                if info.pin.cid and (outcome := await self._outcome(info)) != self.usual:
+                    found[info.cid] = outcome
+                if len(found) == PAGE_PINS:
+                    await self._add(found)
+                    found = {}
+            if len(infos) == _CHUNK_PINS:
                 await trio.lowlevel.checkpoint()
         await self._add(found)
 

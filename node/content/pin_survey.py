@@ -7,7 +7,15 @@ silence about a pin means that it holds the pin.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import aclosing
 from dataclasses import dataclass
 from itertools import chain, islice
@@ -21,6 +29,7 @@ from node.content.copies import is_holder
 from node.content.orphans import Orphans
 from node.content.status_table import Reports, StatusTable
 from node.errors import IPFSError
+from node.pinset.stored_state import reading
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
 from node.rpc.pin_size import PinSize
 from node.rpc.wire import ErrorType
@@ -222,13 +231,15 @@ class PinSurvey:
 
     def __init__(self, ask: Callable[[], Awaitable[Survey]]) -> None:
         self._ask = ask
-        self._found: Iterator[GlobalPinInfo | None] | None = None
+        self._survey: Survey | None = None
+        self._pages: AsyncIterator[StatusPage]
+        self._found: Iterator[GlobalPinInfo] = iter(())
 
     async def pages(self) -> AsyncGenerator[tuple[Survey, StatusPage]]:
         """Yield the same results as the iteration, without objects for the pins that nobody reported."""
         survey = await self._ask()
         async with aclosing(survey.table):
-            for page in survey.pages():
+            async for page in reading(survey.state, survey.pages()):
                 yield survey, page
                 await trio.lowlevel.checkpoint()
 
@@ -236,24 +247,22 @@ class PinSurvey:
         return self
 
     async def __anext__(self) -> GlobalPinInfo:
-        if self._found is None:
-            self._found = _one_by_one(await self._ask())
-        for info in self._found:
-            if info:
-                return info
-            await trio.lowlevel.checkpoint()
-        raise StopAsyncIteration
+        while (info := next(self._found, None)) is None:
+            if self._survey is None:
+                self._survey = await self._ask()
+                self._pages = reading(self._survey.state, self._survey.pages())
+            else:
+                await trio.lowlevel.checkpoint()
+            self._found = _one_by_one(self._survey, await anext(self._pages))
+        return info
 
 
-def _one_by_one(survey: Survey) -> Iterator[GlobalPinInfo | None]:
-    """Yield the results, and None after each page."""
-    for page in survey.pages():
-        yield from page.reported
-        for cid, value in page.plain:
-            pin = decode_pin(value, cid)
-            if peers := survey.peers_of(pin):
-                yield GlobalPinInfo(cid, pin, peers)
-        yield None
+def _one_by_one(survey: Survey, page: StatusPage) -> Iterator[GlobalPinInfo]:
+    yield from page.reported
+    for cid, value in page.plain:
+        pin = decode_pin(value, cid)
+        if peers := survey.peers_of(pin):
+            yield GlobalPinInfo(cid, pin, peers)
 
 
 def status_without_asking(peer: PeerID, pin: Pin) -> TrackerStatus | None:

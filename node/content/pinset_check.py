@@ -20,6 +20,7 @@ from node import limits
 from node.consensus.interface import pinset_of
 from node.content.member_trackers import SILENCE_PER_PIN_S
 from node.pinset.scratch_tables import ScratchTables
+from node.pinset.stored_state import look_up, pages_of, reading
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import PIN_TRACKER_STATUS_ALL, PINSET
 from node.rpc.wire import ErrorType, ServiceID
@@ -66,15 +67,19 @@ class Comparison:
         self._own = own
         self._scratch = scratch
 
-    def differences(self) -> Iterator[list[Difference]]:
+    def differences(self) -> AsyncIterator[list[Difference]]:
         """Yield all differences in pages. Raises ``StorageError``."""
+        return reading(self._own, self._pages())
+
+    def _pages(self) -> Iterator[list[Difference]]:
         query = "SELECT cid, there FROM differences WHERE rowid > ? ORDER BY rowid LIMIT ?"
         for start in range(0, self.count, limits.MAX_STREAM_CHUNK_PINS):
             rows = self._scratch.read(query, start, limits.MAX_STREAM_CHUNK_PINS)
             yield [self._difference(cid, value) for cid, value in rows]
 
-    def add(self, pins: Sequence[Pin]) -> None:
+    async def add(self, pins: Sequence[Pin]) -> None:
         """Compare some ``pins`` of the member."""
+        await look_up(self._own, [pin.cid for pin in pins])
         # The state has a form of its own, for example whole seconds.
         values = [(pin.cid, pin_protobuf.encode_pin(pin)) for pin in pins]
         self._scratch.write("INSERT OR IGNORE INTO seen VALUES (?)", [(pin.cid,) for pin in pins])
@@ -83,7 +88,7 @@ class Comparison:
     async def add_absent(self) -> None:
         """Add the pins that the member did not send."""
         query = "SELECT 1 FROM seen WHERE cid = ?"
-        for page in self._own.pages():
+        async for page in pages_of(self._own):
             self._record([(cid, None) for cid, _ in page if not self._scratch.read(query, cid)])
             await trio.lowlevel.checkpoint()
 
@@ -157,9 +162,9 @@ class PinsetCheck:
             async for reply in replies:
                 pins.append(decode(reply))
                 if len(pins) == limits.MAX_STREAM_CHUNK_PINS:
-                    result.add(pins)
+                    await result.add(pins)
                     pins = []
-        result.add(pins)
+        await result.add(pins)
 
 
 def _pin_in_status(data: bytes) -> Pin:

@@ -86,11 +86,15 @@ class Versions:
 def changed_pins(old: Version, new: Version) -> Iterator[list[Changed]]:
     """Yield the pins that differ in the later version ``new``, in small batches that may be empty."""
     if old.state is new.state:
-        return
+        return iter(())
     if old.written is None:
-        yield from _merged(old.state, new.state)
-        return
-    cids = list(old.written)
+        return _merged(old.state, new.state)
+    return _looked_up(
+        old, new, list(old.written)
+    )  # A thread may take the batches while the set grows.
+
+
+def _looked_up(old: Version, new: Version, cids: list[bytes]) -> Iterator[list[Changed]]:
     for start in range(0, len(cids), _LOOKUP_PINS):
         pairs = ((old.state.get(c), new.state.get(c)) for c in cids[start : start + _LOOKUP_PINS])
         yield [(_placement(a), _placement(b)) for a, b in pairs if a != b]

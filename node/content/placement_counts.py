@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from node.content.pinset_versions import Version, changed_pins
+from node.content.pinset_versions import Changed, Version, changed_pins
 from node.content.placements import Placement
 from pinstate.limits import PAGE_PINS
 from pinstate.state import PinState
@@ -27,11 +27,17 @@ class PlacementCounts:
         """Yield placements with numbers, whose sums are the numbers of pins in ``version``.
 
         ``version`` is newer than that of the last call. A batch takes little time, and may be empty.
+        A thread may take the batches.
         """
         self.forget_outdated()
         (old, counts), self._last = self._last or (Version(PinState()), Counter[Placement]()), None
+        return self._counted(counts, changed_pins(old, version), version)
+
+    def _counted(
+        self, counts: Counter[Placement], changes: Iterator[list[Changed]], version: Version
+    ) -> Iterator[list[tuple[Placement, int]]]:
         has_all = True
-        for batch in changed_pins(old, version):
+        for batch in changes:
             counts.subtract(before for before, _ in batch if before)
             counts.update(after for _, after in batch if after)
             yield []

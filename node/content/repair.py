@@ -24,6 +24,7 @@ from node.content.progress import (
     Rounds,
 )
 from node.content.reconciler import LACKING, Reconciler
+from node.pinset.stored_state import reading
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -59,7 +60,7 @@ class Repair:
         began = rounds.begin(is_first=retries)
         async with aclosing(KnownCopies(self._consensus, self._pins.holders)) as known:
             await known.survey(self._pins.surveyor, len(state))
-            for batch in progress.batches(state.unordered()):
+            async for batch in reading(state, progress.batches(state.unordered())):
                 plans = await self._reconciler.plan(batch, Goal(spreads=True), known)
                 leaving = known.inquiry.without_ipfs
                 shrinking = {plan.old.cid for plan in plans if plan.can_spare(leaving)}

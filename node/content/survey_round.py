@@ -40,6 +40,7 @@ from node.content.pin_survey import CALL_FAILED, Surveyed, reason_of, status_wit
 from node.content.status_table import StatusTable
 from node.content.unusual import ListsUnusual, answer, report_of
 from node.pinset.scratch_tables import ScratchFailed
+from node.pinset.stored_state import look_up
 from node.rpc.client import RemoteError
 from node.rpc.methods import PIN_TRACKER_UNUSUAL
 from node.rpc.unusual import (
@@ -324,6 +325,7 @@ class SurveyRound:
                         self._table.add(number, [report_of(info)])
 
         for page in pages:
+            await look_up(self._state, page)
             shared = iter(page)
             with _first_failure():
                 async with trio.open_nursery() as nursery:

@@ -10,7 +10,7 @@ Invariants:
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -26,6 +26,7 @@ from node.content.orphans import Orphans
 from node.content.pin_survey import CALL_FAILED, reason_of
 from node.content.shards import needed_parts
 from node.errors import IPFSError
+from node.pinset.stored_state import look_up, pages_of
 from node.rpc.verify import MAX_VERIFY_PINS
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.verification import DAMAGED, NO_PIN, Finding, Verification
@@ -138,8 +139,7 @@ class VerifyRound:
     async def _begin_each(
         self, state: PinState, named: dict[bytes, None] | None
     ) -> AsyncGenerator[PinResult]:
-        cids = (cid for page in state.pages() for cid, _ in page) if named is None else list(named)
-        for cid in cids:
+        async for cid in _each_cid(state, named):
             pin = self._pins.find(cid)
             if pin is None:
                 absent = Copy(None, Condition.NOT_PINNED, "it is not in the pinset")
@@ -303,3 +303,16 @@ def _lack(info: PinInfo) -> str:
 
 def _reason_of(error: Exception) -> str:
     return "it did not answer in time" if isinstance(error, trio.TooSlowError) else reason_of(error)
+
+
+async def _each_cid(state: PinState, named: Iterable[bytes] | None) -> AsyncIterator[bytes]:
+    """Yield the ``named`` CIDs, or else all of ``state``. Each pin was just looked up."""
+    if named is not None:
+        for cid in list(named):
+            await look_up(state, [cid])
+            yield cid
+        return
+    async for page in pages_of(state):
+        for cid, _ in page:
+            await look_up(state, [cid])
+            yield cid

@@ -39,6 +39,7 @@ from node.http.rest.pins import PinHandlers
 from node.http.rest.search import SearchHandlers
 from node.http.upload.request import upload_request
 from node.http.upload.uploader import Uploader
+from node.pinset.stored_state import pages_of
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin
 from pinstate.pin_protobuf import decode_pin
@@ -152,7 +153,7 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
         types = wanted_types(query.get("filter", "all"))
         state = await self._pinset(query, timeout_s)
         with as_cluster_error():
-            for page in state.pages():
+            async for page in pages_of(state):
                 await trio.lowlevel.checkpoint()
                 for cid, value in page:
                     if (pin := decode_pin(value, cid)).type in types:

@@ -44,15 +44,6 @@ SCHEMA: Final = """
     CREATE TABLE times (created INTEGER PRIMARY KEY, cid BLOB);
     CREATE TABLE terms (term BLOB, created INTEGER, PRIMARY KEY (term, created)) WITHOUT ROWID;
 """
-_GET: Final = """
-    SELECT crc, value FROM pins WHERE cid = ?1 AND born <= ?2 UNION ALL
-    SELECT crc, value FROM replaced WHERE cid = ?1 AND born <= ?2 AND died > ?2
-"""
-_PRESENT_CIDS: Final = 16
-_PRESENT: Final = """
-    SELECT cid FROM pins WHERE born <= ?1 AND cid IN ({0}) UNION ALL
-    SELECT cid FROM replaced WHERE born <= ?1 AND +died > ?1 AND cid IN ({0})
-""".format(",".join(f"?{2 + n}" for n in range(_PRESENT_CIDS)))  # noqa: S608 - a constant
 # The caller skips the rows of other versions. In SQL, that could take any time for one page.
 _PAGE: Final = f"""
     SELECT cid, born, NULL, crc, value FROM pins WHERE (cid, born) > (?1, ?2) UNION ALL
@@ -205,33 +196,6 @@ class Version:
     def __init__(self, database: Database, head: Head) -> None:
         self.database = database
         self.head = head
-        self._lookups: dict[bytes, bytes | None] = {}
-
-    def get(self, cid: bytes) -> bytes | None:
-        """Return the protobuf form of the pin of ``cid``, or None."""
-        lookups = self._lookups
-        if cid in lookups:
-            return lookups[cid]
-        rows = self.database.read(_GET, cid, self.head.version)
-        value = self.database.checked(cid, *rows[0]) if rows else None
-        if len(lookups) >= limits.MAX_CACHED_LOOKUPS:
-            self._lookups = {}
-        elif len(value or b"") <= limits.MAX_CACHED_PIN_BYTES:
-            lookups[cid] = value
-        return value
-
-    def present(self, cids: Sequence[bytes]) -> set[bytes]:
-        """Return those of ``cids`` that have a pin. One query costs much less than one for each."""
-        lookups = self._lookups
-        found = {cid for cid in cids if lookups.get(cid) is not None}
-        unknown = [cid for cid in cids if cid not in lookups]
-        if len(unknown) == 1:
-            return found if self.get(unknown[0]) is None else found | {unknown[0]}
-        for start in range(0, len(unknown), _PRESENT_CIDS):
-            part = unknown[start : start + _PRESENT_CIDS]
-            part += part[:1] * (_PRESENT_CIDS - len(part))
-            found.update(cid for (cid,) in self.database.read(_PRESENT, self.head.version, *part))
-        return found
 
     def pages(self) -> Iterator[list[tuple[bytes, bytes]]]:
         """Yield the CID and the protobuf form of all pins, in the order of the CIDs."""

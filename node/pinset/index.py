@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import insort
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
+from functools import partial
 from typing import Final, TypeAlias
 
 import trio
@@ -15,6 +16,7 @@ import trio
 from node.pinset import limits, terms
 from node.pinset.completion import Completion
 from node.pinset.database import Database, Version
+from node.pinset.reader import Reader
 from node.pinset.search import Hit, PinSearch, Place, name_key
 from node.pinset.writer import Unwritten
 from pinstate.limits import PAGE_PINS
@@ -23,6 +25,8 @@ from pinstate.pin_protobuf import decode_pin
 
 _Terms: TypeAlias = Sequence[bytes | None]
 """The pins that have any of these terms. None stands for all pins."""
+_Row: TypeAlias = tuple[bytes, int, int, bytes]
+"""The CID, ``created``, the CRC and the protobuf form of a pin."""
 
 _MAX_MS: Final = (1 << 63) - 1
 _PROBED_ENTRIES: Final = 2048
@@ -34,12 +38,15 @@ _ABOVE: Final = b"\xff"
 class DatabaseIndex:
     """A ``PinIndex`` for a database."""
 
-    def __init__(self, written: Callable[[], Awaitable[tuple[Version, Unwritten]]]) -> None:
+    def __init__(
+        self, written: Callable[[], Awaitable[tuple[Version, Unwritten]]], reader: Reader
+    ) -> None:
         """``written`` writes the applied changes, and returns those for which the disk has no space.
 
         It also returns a version, which keeps the file open.
         """
         self._written = written
+        self._reader = reader
         self.generation = ""
         self.completion = Completion()
 
@@ -62,14 +69,14 @@ class DatabaseIndex:
         # These are merged into the pages of the database. The first one is at the end.
         extra = [(rank(hit.place), hit) for hit in filter(search.admits, unwritten.new)]
         extra = sorted([item for item in extra if not after or item[0] > rank(after)], reverse=True)
-        for candidates in _candidates(version.database, search, after):
-            for page in _hits(version.database, candidates):
-                hits = [h for h in filter(search.admits, page) if h.pin.cid not in unwritten.cids]
-                while extra and hits and extra[-1][0] < rank(hits[-1].place):
-                    insort(hits, extra.pop()[1], key=lambda hit: rank(hit.place))
-                if hits:
-                    yield hits
-                await trio.lowlevel.checkpoint()
+        async for rows in self._reader.each(_pages(version.database, search, after)):
+            page = (_hit(version.database, *row) for row in rows)
+            hits = [h for h in filter(search.admits, page) if h.pin.cid not in unwritten.cids]
+            while extra and hits and extra[-1][0] < rank(hits[-1].place):
+                insort(hits, extra.pop()[1], key=lambda hit: rank(hit.place))
+            if hits:
+                yield hits
+            await trio.lowlevel.checkpoint()
         while extra:
             yield [extra.pop()[1] for _ in range(min(PAGE_PINS, len(extra)))]
             await trio.lowlevel.checkpoint()
@@ -85,8 +92,10 @@ class DatabaseIndex:
         for term in exact:
             start_ms: int | None = after_ms
             while start_ms is not None:
-                found, start_ms = _count(
-                    version.database, term, start_ms, before_ms, limits.COUNT_PAGE_PINS
+                found, start_ms = await self._reader.run(
+                    partial(
+                        _count, version.database, term, start_ms, before_ms, limits.COUNT_PAGE_PINS
+                    )
                 )
                 count += found
                 await trio.lowlevel.checkpoint()
@@ -97,14 +106,17 @@ class DatabaseIndex:
 
     async def get_all(self, cids: Sequence[bytes]) -> list[Hit]:
         version, unwritten = await self._written()
-        database, new, hits = version.database, {hit.pin.cid: hit for hit in unwritten.new}, []
-        for cid in cids:
-            if cid in new:
-                hits.append(new[cid])
-            elif cid not in unwritten.cids:
-                rows = database.read("SELECT cid, created, crc, value FROM pins WHERE cid = ?", cid)
-                hits += [_hit(database, *row) for row in rows]
-        return hits
+        database, hits = version.database, {hit.pin.cid: hit for hit in unwritten.new}
+
+        def fetch(part: Sequence[bytes]) -> None:
+            for cid in part:
+                for row in database.read(
+                    "SELECT cid, created, crc, value FROM pins WHERE cid = ?", cid
+                ):
+                    hits[cid] = _hit(database, *row)
+
+        await self._reader.look_up(fetch, [cid for cid in cids if cid not in unwritten.cids])
+        return [hits[cid] for cid in cids if cid in hits]
 
     async def allocated_peers(self) -> set[bytes]:
         version, unwritten = await self._indexed()
@@ -114,9 +126,10 @@ class DatabaseIndex:
             FROM terms CROSS JOIN times USING (created) CROSS JOIN pins USING (cid)
             WHERE term > ? AND term < ? ORDER BY term LIMIT 1
         """
+        read = partial(version.database.read, query)
         for kind in (terms.HOLDER, terms.EXTRA_HOLDER):
             term = kind
-            while rows := version.database.read(query, term, kind + _ABOVE):
+            while rows := await self._reader.run(partial(read, term, kind + _ABOVE)):
                 term, *row = rows[0]  # A term is a hash. Any of its pins has the peer itself.
                 peers.update(_hit(version.database, *row).pin.allocations or ())
                 await trio.lowlevel.checkpoint()
@@ -153,6 +166,12 @@ def _exact_terms(search: PinSearch) -> _Terms | None:
     if search.name_prefix or search.name_part or set(others) != {None} or len(conditions) > 1:
         return None
     return conditions[0] if conditions else [None]
+
+
+def _pages(database: Database, search: PinSearch, after: Place | None) -> Iterator[list[_Row]]:
+    """Yield the rows of :func:`_candidates`. A page may be empty."""
+    for candidates in _candidates(database, search, after):
+        yield from _rows(database, candidates)
 
 
 def _candidates(database: Database, search: PinSearch, after: Place | None) -> Iterator[list[int]]:
@@ -226,7 +245,7 @@ def _by_term(database: Database, start: tuple[bytes, int], end: bytes) -> Iterat
         start, limit = rows[-1], min(4 * limit, PAGE_PINS)
 
 
-def _hits(database: Database, candidates: Sequence[int]) -> Iterator[list[Hit]]:
+def _rows(database: Database, candidates: Sequence[int]) -> Iterator[list[_Row]]:
     """Yield the pins with these values of ``created``, in the same order. A page may be empty."""
     query = """
         SELECT cid, times.created, crc, pins.value FROM json_each(?) AS wanted
@@ -236,12 +255,12 @@ def _hits(database: Database, candidates: Sequence[int]) -> Iterator[list[Hit]]:
         page, size_bytes = [], 0
         with database.rows(query, str(list(candidates))) as rows:
             for row in rows:
-                page.append(_hit(database, *row))
-                size_bytes += len(row[-1])
+                page.append(row)
+                size_bytes += len(database.checked(row[0], *row[2:]))
                 if size_bytes > limits.PAGE_BYTES:
                     break
         is_cut = size_bytes > limits.PAGE_BYTES
-        candidates = candidates[candidates.index(page[-1].created_ms) + 1 :] if is_cut else ()
+        candidates = candidates[candidates.index(page[-1][1]) + 1 :] if is_cut else ()
         yield page
 
 

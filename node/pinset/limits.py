@@ -20,9 +20,22 @@ FIRST_SEARCH_PAGE_PINS: Final = 16
 """Most searches want few hits. Later pages are larger."""
 COUNT_PAGE_PINS: Final = 16 * KIB
 """Entries of an index that are counted at once, in about a millisecond."""
-MAX_CACHED_LOOKUPS: Final = 1024
-"""A write looks its CID up several times before it is applied."""
-MAX_CACHED_PIN_BYTES: Final = 2 * KIB
+LOOKUP_LAYERS: Final = 6
+"""Versions for which a lookup is remembered. A write looks its CID up several times until it is applied."""
+LOOKUP_LAYER_BYTES: Final = 256 * KIB
+"""So many lookups count as a version. The layers together hold those of the largest batch of entries."""
+QUERY_CIDS: Final = 8
+"""Lookups in one query. Each may take a read, and the event loop may be waiting."""
+MAX_HOLD_S: Final = 0.04
+"""How long lookups may hold the event loop. A leader steps down after half a second without answers."""
+SLOW_PAUSE_RATIO: Final = 50
+"""The event loop spends at most one part in so many on finding out whether the disk is still slow."""
+PAGE_THREADS: Final = 4
+"""Listings and searches that read at once. Each thread needs a connection, with up to 2 MB of cache."""
+LOOKUP_THREADS: Final = 4
+"""Lookups have their own threads, so that no write waits for a listing."""
+PAGES_AHEAD: Final = 4
+"""Pages of a listing that share one switch to a thread, which costs a third of reading a page."""
 CACHE_KIB: Final = 16 * KIB
 """SQLite's memory for a transaction, and for a sort. The operating system caches the file."""
 WAL_PAGES: Final = 4096

@@ -39,6 +39,8 @@ from node.pinset.database import (
 from node.pinset.digest import Checkpoint, is_shared
 from node.pinset.index import DatabaseIndex
 from node.pinset.loading import SUFFIX, load, read_digest
+from node.pinset.lookahead import Lookahead
+from node.pinset.reader import Reader
 from node.pinset.stored_state import StoredPinState
 from node.pinset.writer import Unwritten, Writer
 from pinstate.log_op import LogOp, OpCodec
@@ -73,7 +75,9 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
     ) -> None:
         """With ``is_inline``, no thread is used."""
         super().__init__(initial, OpCodec(), applied)
-        self.index = DatabaseIndex(self._for_search)
+        self._reader = Reader(is_inline=is_inline)
+        self._lookahead = Lookahead()
+        self.index = DatabaseIndex(self._for_search, self._reader)
         self.applied_index = Index(0)
         self._folder = folder
         self._is_inline = is_inline
@@ -128,6 +132,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
                 trio.open_nursery() as nursery,
             ):
                 nursery.start_soon(self._keep_writing)
+                nursery.start_soon(self._lookahead.run)
                 yield oplog
                 nursery.cancel_scope.cancel()
         finally:
@@ -248,6 +253,9 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
 
     # -- entries
 
+    def count_ready(self, ops: Sequence[LogOp]) -> int:
+        return self._lookahead.ready(_stored(self.state), [op.subject.cid for op in ops])
+
     def apply(self, entries: Sequence[LogEntry]) -> Sequence[PinState]:
         """Apply ``entries``, and end a step at each checkpoint that the members share."""
         start = 0
@@ -270,7 +278,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
 
     def has_room(self) -> bool:
         if self._writer.unwritten_bytes < limits.MAX_UNWRITTEN_BYTES:
-            return True
+            return not self._lookahead.is_busy
         if self._write_error is not None:
             raise DiskFull(str(self._write_error))
         return False
@@ -301,7 +309,8 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
         return self._state_of(load(self._folder, pins, self._check_cancelled))
 
     def _state_of(self, database: Database) -> PinState:
-        state = StoredPinState(database.newest())  # First: a file without a state is deleted.
+        # The state comes first, because a file without a state is deleted.
+        state = StoredPinState(database.newest(), self._reader)
         self._writers.append(Writer(database))
         return state
 

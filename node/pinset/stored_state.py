@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TypeAlias
+from typing import TypeAlias, TypeVar
 
 from rpds import HashTrieMap
 
+from node.pinset import limits
 from node.pinset.database import Position, Version
+from node.pinset.lookups import Lookups
+from node.pinset.reader import Pages, Reader
 from node.pinset.writer import Change, Writer
 from pinstate.limits import PAGE_PINS
 from pinstate.log_op import LogOp, LogOpType
@@ -16,6 +19,7 @@ from pinstate.pin_protobuf import encode_pin
 from pinstate.snapshot import read_rollback
 from pinstate.state import PinState
 
+_T = TypeVar("_T")
 _Journal: TypeAlias = "tuple[_Journal, Sequence[Change]] | None"
 """Earlier changes, and the latest ones."""
 
@@ -24,18 +28,29 @@ class StoredPinState(PinState):
     """A version of a database with changes on top. It is immutable, and any thread may read it.
 
     Its methods raise ``StorageError`` if the database cannot be read, also after the peer has stopped.
+    They block, so a task reads through :func:`pages_of`, :func:`reading` and :func:`look_up`.
     """
 
-    __slots__ = ("_count", "_journal", "_recent", "version")
+    __slots__ = ("_count", "_journal", "_recent", "lookups", "reader")
 
-    def __init__(self, version: Version) -> None:
+    def __init__(self, version: Version, reader: Reader | None = None) -> None:
         super().__init__()
-        self.version = version
+        self.lookups = Lookups(version)
+        self.reader = reader or Reader(is_inline=True)
         self._count = version.head.count
         self._recent: HashTrieMap[bytes, Change] = HashTrieMap()
         """The latest change of each CID since the version."""
         self._journal: _Journal = None
         """The changes that no writer has got yet."""
+
+    @property
+    def version(self) -> Version:
+        """The pins without the latest changes."""
+        return self.lookups.version
+
+    def unknown(self, cids: Iterable[bytes]) -> list[bytes]:
+        """Return those of ``cids`` whose lookup would read the database."""
+        return [cid for cid in self.lookups.unknown(cids) if cid and cid not in self._recent]
 
     def apply(self, ops: Sequence[LogOp]) -> StoredPinState:
         changes = []
@@ -52,13 +67,13 @@ class StoredPinState(PinState):
 
     def _changed(self, changes: Sequence[Change]) -> StoredPinState:
         recent, count = self._recent, self._count
-        stored = self.version.present([c.cid for c in changes if c.cid not in recent])
+        self.lookups.fetch(self.unknown([change.cid for change in changes]))
         for change in changes:
             earlier = recent.get(change.cid)
-            was_there = change.cid in stored if earlier is None else earlier.value is not None
-            count += (change.value is not None) - was_there
+            old = self.lookups.get(change.cid) if earlier is None else earlier.value
+            count += (change.value is not None) - (old is not None)
             recent = recent.insert(change.cid, change)
-        return self._with(self.version, recent, count, (self._journal, changes))
+        return self._with(self.lookups, recent, count, (self._journal, changes))
 
     def handed_to(self, writer: Writer, position: Position) -> StoredPinState:
         """Queue the new changes. Return an equal state without the changes that are written.
@@ -72,23 +87,25 @@ class StoredPinState(PinState):
         writer.add([change for changes in reversed(parts) for change in changes], position)
         if not parts:
             return self
-        version, recent = self.version, self._recent
-        for version, written in writer.take_written():  # noqa: B007 - the last version counts
+        lookups, recent = self.lookups, self._recent
+        for version, written in writer.take_written():
+            lookups = lookups.after(version, written)
             for change in written:
                 if recent.get(change.cid) is change:
                     recent = recent.remove(change.cid)
-        return self._with(version, recent, self._count, None)
+        return self._with(lookups, recent, self._count, None)
 
     def _with(
-        self, version: Version, recent: HashTrieMap[bytes, Change], count: int, journal: _Journal
+        self, lookups: Lookups, recent: HashTrieMap[bytes, Change], count: int, journal: _Journal
     ) -> StoredPinState:
-        state = StoredPinState(version)
+        state = StoredPinState(lookups.version, self.reader)
+        state.lookups = lookups
         state._recent, state._count, state._journal = recent, count, journal
         return state
 
     def _value(self, cid: bytes) -> bytes | None:
         change = self._recent.get(cid)
-        return self.version.get(cid) if change is None else change.value
+        return self.lookups.get(cid) if change is None else change.value
 
     def _items(self) -> Iterable[tuple[bytes, bytes]]:
         return (pin for page in self.pages() for pin in page)
@@ -120,3 +137,27 @@ class StoredPinState(PinState):
 
     def __len__(self) -> int:
         return self._count
+
+
+def reader_of(state: PinState) -> Reader:
+    """Return what runs the reads of ``state``. A pinset in memory needs no thread."""
+    return state.reader if isinstance(state, StoredPinState) else Reader(is_inline=True)
+
+
+def pages_of(state: PinState) -> Pages[Sequence[tuple[bytes, bytes]]]:
+    """Return ``state.pages()`` for ``async for``. The caller lets other tasks run after each page."""
+    return reader_of(state).each(state.pages(), ahead=limits.PAGES_AHEAD)
+
+
+def reading(state: PinState, batches: Iterable[_T]) -> Pages[_T]:
+    """As :func:`pages_of`, for ``batches`` that read ``state``, and nothing that other tasks change."""
+    return reader_of(state).each(batches)
+
+
+async def look_up(state: PinState, cids: Iterable[bytes]) -> None:
+    """Read the pins of up to a page of ``cids``, so that ``get`` needs no disk for them in the next moment.
+
+    That also holds for the states that follow ``state``. Other tasks run only if the disk is slow.
+    """
+    if isinstance(state, StoredPinState) and (unknown := state.unknown(cids)):
+        await state.reader.look_up(state.lookups.fetch, unknown)

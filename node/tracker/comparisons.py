@@ -29,6 +29,8 @@ import trio
 
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
+from node.pinset.scratch_tables import ScratchFailed
+from node.pinset.stored_state import reader_of, reading
 from node.tracker.histories import AFTER_ALL_CIDS, Histories
 from node.tracker.interface import TrackerStatus
 from node.tracker.listed_pins import ListedPins
@@ -86,8 +88,9 @@ class Comparisons:
         self._share = share
         self._operations = operations
         self._workers = workers
+        self._on_loss = on_loss
         self._new_table = partial(CidTable, scratch, on_loss)
-        self._new_list = partial(ListedPins, scratch, on_loss)
+        self._new_list = partial(ListedPins, scratch)
         self.lost = self._new_table()
         """The pins of this peer that the daemon lacks, and that have no operation."""
         self._doubts = 1
@@ -179,6 +182,8 @@ class Comparisons:
                     self._repaired_doubts = comparison.doubts
                 comparison.ended.set()
         except (IPFSError, StorageError) as error:
+            if isinstance(error, ScratchFailed):
+                self._on_loss(error)
             # Its frames refer to the comparison. That cycle would hold their pinset for a long time.
             clear_frames(error.__traceback__)
             comparison.error = error
@@ -194,7 +199,7 @@ class Comparisons:
     async def _compare(self, comparison: Comparison) -> None:
         state, first, after = self._share.state, self._histories.first_pinset, b""
         await self._list_daemon(comparison)
-        for page, modes, last in _side_by_side(state, comparison.listed):
+        async for page, modes, last in reading(state, _side_by_side(state, comparison.listed)):
             wanted = self._compare_page(comparison, page, modes)
             await trio.lowlevel.checkpoint()
             if comparison.repairs:
@@ -215,7 +220,7 @@ class Comparisons:
             async with aclosing(self._ipfs.pin_pages(mode, with_names=searches)) as pages:
                 async for page in pages:
                     cids = [cid for cid, _ in page]
-                    comparison.listed.add(cids, mode)
+                    await comparison.listed.add(cids, mode, reader_of(self._share.state))
                     if searches:
                         await self._histories.search(page)
                     elif comparison.repairs and self._ipfs.tells_names:

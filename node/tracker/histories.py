@@ -20,6 +20,7 @@ from node import limits
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.pinlist.owner_mark import NAME_PREFIX
+from node.pinset.stored_state import look_up
 from node.tracker.record import Entry, PinRecord, marks
 from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState
@@ -174,6 +175,7 @@ class Histories:
         while page := self.record.outlines(after, last):
             after = page[-1][0]
             if cids := [cid for cid, is_plain in page if not (is_plain and cid in wanted)]:
+                await look_up(self._pinset(), cids)
                 on_daemon = held(cids)
                 pinset, joining, gone = self._pinset(), [], []
                 for entry in filter(self._must_join, self.record.entries(cids).values()):

@@ -8,26 +8,26 @@ from __future__ import annotations
 
 import heapq
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from node.pinset.reader import Reader
+from node.pinset.scratch_tables import ScratchTables
 from node.tracker import limits
-from node.tracker.scratch import Scratch
 from pinstate.pin import PinMode
-from raft_over_libp2p.errors import StorageError
 
 _SCHEMA: Final = "CREATE TABLE blocks (number INTEGER PRIMARY KEY, entries BLOB);"
 
 
 class ListedPins:
-    """First add all pins, and then take them in the order of their CIDs."""
+    """First add all pins, and then take them in the order of their CIDs. Both raise ``ScratchFailed``."""
 
-    def __init__(self, folder: Path, on_loss: Callable[[StorageError], None]) -> None:
-        self._scratch = Scratch(folder, _SCHEMA, on_loss)
+    def __init__(self, folder: Path) -> None:
+        self._scratch = ScratchTables(_SCHEMA, folder)
         self._unsorted: list[bytes] = []
         """An entry is a CID and a byte for its mode. No CID is the start of another one."""
         self._runs: list[range] = []
@@ -35,12 +35,12 @@ class ListedPins:
         self._merged: Iterator[bytes] | None = None
         self._next: list[bytes] = []
 
-    def add(self, cids: Sequence[bytes], mode: PinMode) -> None:
-        """Add a page of the daemon's list."""
+    async def add(self, cids: Sequence[bytes], mode: PinMode, reader: Reader) -> None:
+        """Add a page of the daemon's list. A write can wait for a busy disk, so ``reader`` does it."""
         suffix = mode.to_bytes()
         self._unsorted += [cid + suffix for cid in cids]
         if len(self._unsorted) >= limits.SORTED_RUN_PINS:
-            self._store_run()
+            await reader.run(self._store_run)
 
     def _store_run(self) -> None:
         entries, self._unsorted = sorted(self._unsorted), []
@@ -49,12 +49,12 @@ class ListedPins:
         self._runs.append(range(first, first + len(starts)))
         for number, start in zip(self._runs[-1], starts, strict=True):
             block = msgspec.msgpack.encode(entries[start : start + starts.step])
-            self._scratch.run("INSERT INTO blocks VALUES (?, ?)", (number, block))
+            self._scratch.write("INSERT INTO blocks VALUES (?, ?)", [(number, block)])
 
     def _read_run(self, numbers: range) -> Iterator[bytes]:
         for number in numbers:
-            for (block,) in self._scratch.run(
-                "SELECT entries FROM blocks WHERE number = ?", [number]
+            for (block,) in self._scratch.read(
+                "SELECT entries FROM blocks WHERE number = ?", number
             ):
                 yield from msgspec.msgpack.decode(block)
 

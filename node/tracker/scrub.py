@@ -24,6 +24,7 @@ from typing import Final, NamedTuple
 
 import trio
 
+from node.pinset.stored_state import look_up, pages_of, reader_of
 from node.tracker.histories import AFTER_ALL_CIDS, Histories
 from node.tracker.limits import PAGE_PINS
 from node.tracker.operations import Operation
@@ -33,6 +34,7 @@ from node.tracker.share import Share
 from node.tracker.verification import Finding, Verifies
 from pinstate.cid import cid_text
 from pinstate.pin import NANOSECONDS_PER_S
+from pinstate.state import PinState
 from raft_over_libp2p.errors import StorageError
 
 logger = logging.getLogger(__name__)
@@ -176,7 +178,7 @@ class Scrub:
 
     async def _search_unrecorded(self, record: ScrubRecord) -> None:
         since_s = self._suspect_since_s
-        for page in self._share.catch_up().pages():
+        async for page in pages_of(self._share.catch_up()):
             unrecorded = record.unrecorded([cid for cid, _ in page])
             ours = self._share.of_page([row for row in page if row[0] in unrecorded])
             if found := {c: pin.timestamp for c, pin in ours.items() if pin.timestamp >= since_s}:
@@ -201,7 +203,11 @@ class Scrub:
             return await _sleep(self._checker, rest_s)
         if len(self._batches) >= MAX_RUNNING_BATCHES:
             return await _sleep(self._checker, TICK_S)
-        batch, wait_s = self._next_batch(record)
+        state, cursor = self._share.catch_up(), record.cursor
+        page, is_last = await reader_of(state).run(partial(_page_after, state, cursor))
+        await look_up(self._share.state, record.due(PAGE_PINS))
+        is_current = (stops, cursor) == (self._stops, record.cursor)
+        batch, wait_s = self._next_batch(record, page, is_last=is_last) if is_current else (None, 0)
         if batch is None:
             return await _sleep(self._checker, min(wait_s, TICK_S))
         await nursery.start(self._run_batch, record, batch)
@@ -209,15 +215,14 @@ class Scrub:
             await batch.ended.wait()
         return None
 
-    def _next_batch(self, record: ScrubRecord) -> tuple[_Batch | None, float]:
-        """Return the batch that is due, or else the time until one is."""
-        state = self._share.catch_up()
-        page = state.page_after(record.cursor)
+    def _next_batch(
+        self, record: ScrubRecord, page: Sequence[tuple[bytes, bytes]], *, is_last: bool
+    ) -> tuple[_Batch | None, float]:
+        """Return the batch that is due, or else the time until one is. ``page`` follows the cursor."""
+        self._share.catch_up()
         walk = self._batch_of([cid for cid, _ in page], self._share.of_page(page))
         last = page[walk.covered_pins - 1][0] if page else AFTER_ALL_CIDS
-        walk.last = (
-            last if walk.covered_pins < len(page) or state.page_after(last) else AFTER_ALL_CIDS
-        )
+        walk.last = AFTER_ALL_CIDS if is_last and walk.covered_pins >= len(page) else last
         walk_at = min(
             record.latest_range_at + self._part_of_round_s(walk),
             record.oldest_range_at + self._round_s,
@@ -345,3 +350,9 @@ async def _pausing_on_error(step: Callable[[], Awaitable[None]]) -> None:
 async def _sleep(lot: trio.lowlevel.ParkingLot, most_s: float) -> None:
     with trio.move_on_after(most_s):
         await lot.park()
+
+
+def _page_after(state: PinState, cid: bytes) -> tuple[Sequence[tuple[bytes, bytes]], bool]:
+    """Return the page that follows ``cid``, and whether it is the last one."""
+    page = state.page_after(cid)
+    return page, not (page and state.page_after(page[-1][0]))

@@ -17,6 +17,7 @@ import trio
 
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import HeldPin, IPFSDaemon, short_question
+from node.pinset.stored_state import look_up, pages_of
 from node.rpc.peer_description import IPFSDescription
 from node.tracker import limits
 from node.tracker.comparisons import Comparisons
@@ -47,12 +48,16 @@ class _Scan:
 
     def __init__(self, state: PinState) -> None:
         self.state = state
-        self._pages = state.pages()
+        self._pages = pages_of(state)
         self._page: list[tuple[bytes, bytes]] = []
+
+    async def read(self) -> list[bytes]:
+        """Read the pins for the next call of :meth:`take`, and return their CIDs."""
+        self._page = self._page or list(await anext(self._pages, None) or ())
+        return [cid for cid, _ in self._page[:_SCAN_PINS]]
 
     def take(self, after: bytes, last: bytes) -> tuple[dict[bytes, bytes], bytes]:
         """Return pins in a range of CIDs, and the CID up to which that is all of them."""
-        self._page = self._page or list(next(self._pages, ()))
         end = min(_SCAN_PINS, bisect_right(self._page, last, key=itemgetter(0)))
         taken, self._page = self._page[:end], self._page[end:]
         pins = {cid: value for cid, value in taken if cid > after}
@@ -115,6 +120,7 @@ class Statuses:
         return info
 
     async def _status(self, cid: bytes) -> PinInfo:
+        await look_up(self._share.state, [cid])
         pin = self._share.catch_up().get(cid)
         held, outage = None, self.outage
         before = self._operations.get(cid)
@@ -174,6 +180,7 @@ class Statuses:
         needs_list = self._ipfs.is_configured and bool(wanted & _KNOWN_BY_DAEMON)
         scan, after, failure = None, b"", ""
         while after != AFTER_ALL_CIDS:
+            await self._read_ahead(wanted, after, scan)
             self._share.catch_up()
             outage = (self.outage or failure) if self._ipfs.is_configured else ""
             if needs_list and not outage and (is_fresh or not self._comparisons.is_known):
@@ -184,6 +191,7 @@ class Statuses:
                 continue
             if scan is None and wanted & (USUAL | (TrackerStatus.CLUSTER_ERROR if outage else 0)):
                 scan = _Scan(self._share.state)
+                continue
             infos, last = self._page(wanted, after, scan, outage)
             if self.outage and not outage and self._ipfs.is_configured:
                 scan = None  # A table was lost during this page, so it is read again.
@@ -191,6 +199,21 @@ class Statuses:
                 after = last
                 yield infos
             await trio.lowlevel.checkpoint()
+
+    async def _read_ahead(self, wanted: TrackerStatus, after: bytes, scan: _Scan | None) -> None:
+        """Read the pins that the next call of :meth:`_page` will probably need."""
+        cids = await scan.read() if scan else self._others(wanted, after)[:_SCAN_PINS]
+        if (state := self._share.catch_up()) is not (scan and scan.state):
+            await look_up(state, cids)
+
+    def _others(self, wanted: TrackerStatus, after: bytes) -> list[bytes]:
+        """Return the next CIDs that may have an unusual status."""
+        others = self._operations.after(after, with_queued=bool(wanted & QUEUED))
+        if wanted & _OF_MISSING_PINS:
+            others = sorted({*others, *self._comparisons.lost.after(after)})
+        if self._custody.damage:
+            others = sorted({*others, *self._custody.damage.after(after)})
+        return others
 
     async def _await_list(self, *, is_fresh: bool) -> AsyncGenerator[str]:
         """Wait for a comparison. Yield an empty text now and then, and at last its error, if any."""
@@ -206,11 +229,7 @@ class Statuses:
     ) -> tuple[list[PinInfo], bytes]:
         """Return statuses of CIDs that follow ``after``, and the CID up to which that is all."""
         lost, damage = self._comparisons.lost, self._custody.damage
-        others = self._operations.after(after, with_queued=bool(wanted & QUEUED))
-        if wanted & _OF_MISSING_PINS:
-            others = sorted({*others, *lost.after(after)})
-        if damage:
-            others = sorted({*others, *damage.after(after)})
+        others = self._others(wanted, after)
         most = min(_SCAN_PINS, limits.PAGE_PINS)
         last = others[most - 1] if len(others) >= most else AFTER_ALL_CIDS
         values, last = scan.take(after, last) if scan else ({}, last)

@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequen
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 from random import SystemRandom
 from typing import Any, Final
 from weakref import WeakSet
@@ -581,7 +582,14 @@ class Driver:
         return self._process(core.take_ready(), now) or has_changed
 
     def _apply(self, now: float) -> bool:
-        self.core.handle(Applied(self._apply_some(now)), now)
+        batch = list(islice(self._to_apply, limits.MAX_APPLY_BATCH_ENTRIES))
+        command = LogType.COMMAND
+        commands = [entry for entry in batch if entry.type is command]
+        if self._persistent and (count := self._persistent.prepare(commands)) < len(commands):
+            del batch[commands[count].index - batch[0].index :], commands[count:]
+        if not batch:
+            return False
+        self.core.handle(Applied(self._apply_some(batch, commands, now)), now)
         self._process(self.core.take_ready(), now)
         return True
 
@@ -714,12 +722,10 @@ class Driver:
         self.metrics.totals.snapshots_adopted += 1
         self._announce_change()
 
-    def _apply_some(self, now: float) -> Index:
-        """Apply at most ``MAX_APPLY_BATCH_ENTRIES`` committed entries; return the last index."""
-        count = min(len(self._to_apply), limits.MAX_APPLY_BATCH_ENTRIES)
-        batch = [self._to_apply.popleft() for _ in range(count)]
-        command = LogType.COMMAND
-        commands = [entry for entry in batch if entry.type is command]
+    def _apply_some(self, batch: list[LogEntry], commands: list[LogEntry], now: float) -> Index:
+        """Apply ``batch``, the next committed entries, which has ``commands``. Return the last index."""
+        for _ in batch:
+            self._to_apply.popleft()
         results: Sequence[Any] = ()
         begun = ended = now
         if commands:

@@ -142,6 +142,13 @@ class PersistentFSM(FSM[Result_co, Image], Protocol[Result_co, Image]):
         """
         ...
 
+    def prepare(self, commands: Sequence[LogEntry]) -> int:
+        """Return how many of the next ``commands`` can be applied now, without a wait for the disk.
+
+        If none can, :meth:`has_room` must return False until one can.
+        """
+        return len(commands)
+
 
 def encode_op(codec: OpCodec[Op], op: Op) -> bytes:
     """Encode ``op``, and check that the codec can decode the result.

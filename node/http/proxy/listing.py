@@ -12,6 +12,7 @@ import trio
 from node.http.errors import APIError
 from node.http.json_objects import Lines
 from node.http.proxy.command import Command
+from node.pinset.stored_state import look_up, reading
 from pinstate import pin_pb2
 from pinstate.cid import cid_texts
 from pinstate.pin import Pin, PinType
@@ -58,10 +59,11 @@ class Listing:
         """Yield the pins of the CIDs in ``paths``, or else all pins. A CID without a pin is an error."""
         pages: Iterable[list[_Row]] = self._pages(state)
         if paths:
+            await look_up(state, paths)
             pages = [[self._row(state.get(cid), path) for cid, path in paths.items()]]
         start = b"" if self.has_lines else b'{"Keys":{'
         separator = b""
-        for page in pages:
+        async for page in reading(state, pages):
             if page:
                 yield start + separator + self._encode(page)
                 start, separator = b"", b"" if self.has_lines else b","

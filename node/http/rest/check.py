@@ -61,7 +61,7 @@ class CheckHandlers:
                     yield [line | {"error": str(error)}]
                     continue
                 yield [line | {"compared": result.fields, "count": result.count}]
-                for page in result.differences():
+                async for page in result.differences():
                     yield [_to_json(peer, difference) for difference in page]
 
     async def _own_lag(self) -> str:

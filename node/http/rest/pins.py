@@ -28,6 +28,7 @@ from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import StreamResponse, json_response, marked_if_broken
 from node.http.pin_options import cid_of, pin_options, timeout_of, wanted_types
 from node.http.roles import REST_ROLES, require_role, role_of
+from node.pinset.stored_state import look_up, pages_of
 from pinstate.pin import Pin
 from pinstate.pin_json import pin_to_json
 from pinstate.pin_lines import json_lines
@@ -123,6 +124,7 @@ class PinHandlers:
     async def _get(self, request: Request) -> Response:
         cid = cid_of(request.path_params["cid"])
         state, headers = await self.read_pinset(request.query_params)
+        await look_up(state, [cid])
         pin = state.get(cid)
         if pin is None:
             raise APIError(404, _NOT_PINNED, headers=headers)
@@ -154,7 +156,7 @@ def freshness_headers(core: CoreStatus) -> dict[str, str]:
 
 
 async def _in_json(state: PinState, types: frozenset[int]) -> AsyncGenerator[bytes]:
-    for page in state.pages():
+    async for page in pages_of(state):
         if lines := json_lines(page, types):
             yield lines
         await trio.lowlevel.checkpoint()

@@ -16,6 +16,7 @@ from node.consensus.interface import pinset_of
 from node.http.backend import Backend
 from node.http.rest.pins import freshness_headers
 from node.monitoring.status_body import status_body
+from node.pinset.stored_state import reading
 from raft_over_libp2p.errors import InconsistentState
 
 
@@ -45,7 +46,7 @@ class RaftHandlers:
             state = pinset_of(self._consensus)
             pins = len(state)
             if request.query_params.get("digest") == "true":
-                for _ in state.digest_steps():
+                async for _ in reading(state, state.digest_steps()):
                     await trio.lowlevel.checkpoint()
                 digest = state.digest()
         except InconsistentState as error:

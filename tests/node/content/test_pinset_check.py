@@ -60,7 +60,7 @@ class FakeClient:
 async def compare_with(client: FakeClient, consensus: FakeConsensus) -> SimpleNamespace:
     with TemporaryDirectory() as folder:
         async with PinsetCheck(consensus, client, Path(folder)).compare(PEER) as result:
-            differences = [each for page in result.differences() for each in page]
+            differences = [each async for page in result.differences() for each in page]
     return SimpleNamespace(count=result.count, fields=result.fields, differences=differences)
 
 
@@ -158,7 +158,7 @@ async def test_memory_does_not_grow_with_the_differences(tmp_path: Path) -> None
         )
         with traced_peak() as peak:
             async with check.compare(PEER) as result:
-                assert count == sum(map(len, result.differences()))
+                assert count == sum([len(page) async for page in result.differences()])
         return peak.size_bytes
 
     small = await peak_bytes(400)

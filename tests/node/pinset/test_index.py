@@ -12,6 +12,7 @@ from node.pinset import limits
 from node.pinset.database import Position
 from node.pinset.index import DatabaseIndex
 from node.pinset.loading import load
+from node.pinset.reader import Reader
 from node.pinset.scanning import ScanningIndex
 from node.pinset.search import PinSearch
 from node.pinset.stored_state import StoredPinState
@@ -35,7 +36,7 @@ class Pinset:
         self.database = load(folder, [(pin.cid, encode_pin(pin)) for pin in pins])
         self.writer = Writer(self.database)
         self.state = StoredPinState(self.database.newest())
-        self.index = DatabaseIndex(self.written)
+        self.index = DatabaseIndex(self.written, Reader(is_inline=True))
 
     def apply(self, *ops: LogOp) -> None:
         self.state = self.state.apply(ops).handed_to(self.writer, Position())

@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from node.pinset.reader import Reader
 from node.tracker import limits
 from node.tracker.comparisons import _side_by_side
 from node.tracker.histories import AFTER_ALL_CIDS
@@ -23,12 +24,12 @@ async def test_each_range_has_all_pins_of_both_lists(tmp_path, monkeypatch, pinn
     cids = [raw_sha256_cid(b"%d" % n) for n in range(600)]
     cids += [identity_multiaddr_cid(b"\xff" * n) for n in range(20)]
     state = PinState(map(Pin.of, rng.sample(cids, pinned)))
-    listed, expected = ListedPins(tmp_path, pytest.fail), {}
+    listed, expected = ListedPins(tmp_path), {}
     for mode in PinMode:
         chosen = rng.sample(cids, held)
         expected = dict.fromkeys(chosen, mode) | expected
         for start in range(0, held, 30):
-            listed.add(chosen[start : start + 30], mode)
+            await listed.add(chosen[start : start + 30], mode, Reader(is_inline=False))
 
     after = b""
     for page, modes, last in _side_by_side(state, listed):
