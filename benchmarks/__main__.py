@@ -24,7 +24,8 @@ _MODULES = (
     *(until_held, large_pinset, verify, scrub, read, relay),
     *(raft, http, failover, catch_up, growth, wide),
 )
-PARTS = [*(module.PART for module in _MODULES), large_pinset.TENFOLD]
+_OPTIONAL = (until_held.STALLS, until_held.TENFOLD, large_pinset.TENFOLD)
+PARTS = [*(module.PART for module in _MODULES), *_OPTIONAL]
 
 if __name__ == "__main__":
     sys.exit(run(PARTS))

@@ -35,6 +35,7 @@ def parse_arguments(parts: Sequence[Part], argv: Sequence[str] | None) -> Argume
     add("--seconds", type=float, help="measured time of each load")
     add("--in-flight", type=int, nargs="+", metavar="N", help="numbers of clients")
     add("--pins", type=int, help="size of the large pinset")
+    add("--content-percent", type=int, metavar="N", help="size of the loads on real Kubo daemons")
     add("--round-trips-ms", type=int, nargs="+", metavar="MS", help="simulated round trips")
     add("--limits", action="store_true", help="add Go in memory, and PySyncObj's defaults")
     add("--private-network", action="store_true", help="give plain Raft peers a cluster secret")
@@ -48,8 +49,8 @@ def parse_arguments(parts: Sequence[Part], argv: Sequence[str] | None) -> Argume
     if "reuse_go" in given:
         changes["only"] = "python"
     plan = replace(QUICK if "quick" in given else Plan(), **changes)
-    if min(plan.rounds, plan.seconds, plan.pins, *plan.in_flight) <= 0:
-        parser.error("--rounds, --seconds, --pins and --in-flight must be greater than 0")
+    if min(plan.rounds, plan.seconds, plan.pins, plan.content_percent, *plan.in_flight) <= 0:
+        parser.error("--rounds, --seconds, the sizes and --in-flight must be greater than 0")
     if "update_docs" in given and not _is_complete(plan):
         parser.error("--update-docs refuses --only, and fewer rounds or other sizes")
     return Arguments(

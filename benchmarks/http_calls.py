@@ -7,28 +7,40 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException
 from typing import Final
+from urllib.parse import quote_plus
 
 from benchmarks.validity import InvalidRun
 
 FORM: Final = {"Content-Type": "multipart/form-data; boundary=a-boundary"}
 _PART: Final = (
-    b'--a-boundary\r\nContent-Disposition: form-data; name="file"; filename="%d"\r\n'
-    b"Content-Type: application/octet-stream\r\n\r\n"
+    b'--a-boundary\r\nContent-Disposition: form-data; name="file"; filename="%b"\r\n'
+    b"Content-Type: application/%b\r\n\r\n"
 )
+_END: Final = b"--a-boundary--\r\n"
 _READ_BYTES: Final = 1 << 18
 
 
 def streamed_form(files: Iterable[Iterable[bytes]]) -> Iterator[bytes]:
     """Yield a body for the headers ``FORM``. Each file is given in pieces, and named by its number."""
     for number, pieces in enumerate(files):
-        yield _PART % number
+        yield _PART % (b"%d" % number, b"octet-stream")
         yield from pieces
         yield b"\r\n"
-    yield b"--a-boundary--\r\n"
+    yield _END
 
 
 def form_of(files: Iterable[bytes]) -> bytes:
     return b"".join(streamed_form([file] for file in files))
+
+
+def form_of_tree(entries: Mapping[str, bytes | None]) -> bytes:
+    """Return a body with files by their paths. None is a folder, and must precede its entries."""
+    parts = (
+        _PART % (quote_plus(path).encode(), b"x-directory" if file is None else b"octet-stream")
+        + (file or b"")
+        for path, file in entries.items()
+    )
+    return b"\r\n".join([*parts, _END])
 
 
 def port_of(address: str) -> int:
@@ -57,7 +69,9 @@ def stream(
             connection.request(method, path, body, headers or {})
             response = connection.getresponse()
             if response.status not in {200, 204}:
-                raise InvalidRun(f"{request}: status {response.status}: {response.read(300)!r}")
+                raise InvalidRun(
+                    f"{request[:200]}: status {response.status}: {response.read(300)!r}"
+                )
             while chunk := response.read(_READ_BYTES):
                 if time.monotonic() > deadline:
                     raise InvalidRun(f"{request}: no complete answer in {limit_s:g} s")

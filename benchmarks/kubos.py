@@ -27,17 +27,22 @@ _TIMEOUT_S: Final = 60.0
 
 
 @contextmanager
-def running_kubos(folder: Path, count: int) -> Iterator[list[Kubo]]:
-    """Yield daemons that are connected to each other. As usual, they have no swarm key."""
+def running_kubos(folder: Path, count: int, *, are_apart: bool = False) -> Iterator[list[Kubo]]:
+    """Yield daemons that are connected to each other, or else listen for no other daemon.
+
+    As usual, they have no swarm key.
+    """
     with ExitStack() as stack:
         kubos: list[Kubo] = []
         for number in range(count):
             kubo = Kubo(
                 build_ipfs(), folder / f"kubo-{number}", launcher=LAUNCHER, has_swarm_key=False
             )
-            stack.callback(kubo.stop)
+            if are_apart:
+                kubo.run("config", "--json", "Addresses.Swarm", "[]")
+            stack.callback(kubo.kill)
             kubo.start()
-            for other in kubos:
+            for other in () if are_apart else kubos:
                 kubo.connect(other)
             kubos.append(kubo)
         yield kubos

@@ -33,7 +33,11 @@ def run(parts: Sequence[Part], argv: Sequence[str] | None = None, project: Path 
         machine = describe_machine(folder)
     about = {"commit": describe_commit(), "date": time.strftime("%Y-%m-%d"), "machine": machine}
     print("Commit {commit}, {date}. {machine}.".format(**about))
-    if plan.rounds < Plan().rounds or plan.pins < Plan().pins:
+    if (
+        plan.rounds < Plan().rounds
+        or plan.pins < Plan().pins
+        or plan.content_percent < Plan().content_percent
+    ):
         print("This run has fewer rounds or smaller sizes than the goals assume.")
 
     failed = []

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from threading import Event, Thread
@@ -53,7 +53,14 @@ class Writes:
 class Steps:
     """Runs steps on one cluster, and records them as ``series``."""
 
-    def __init__(self, cluster: DaemonCluster, results: Results, series: str) -> None:
+    def __init__(
+        self,
+        cluster: DaemonCluster,
+        results: Results,
+        series: str,
+        counters: Mapping[str, Callable[[], float]] | None = None,
+    ) -> None:
+        """The growth of each of the ``counters`` during a step becomes one of its details."""
         self.details: dict[Metric, dict[str, float]] = {}
         """The figures of each step, apart from its time."""
         self.writes = Writes()
@@ -62,6 +69,7 @@ class Steps:
         self._cluster = cluster
         self._results = results
         self._series = series
+        self._counters = counters or {}
 
     @property
     def sent_pins(self) -> int:
@@ -117,7 +125,9 @@ class Steps:
         term, used_s = cluster.term(), cluster.processor_s()
         for daemon in cluster.daemons:
             reset_peak(daemon)
+        counts = {unit: count() for unit, count in self._counters.items()}
         yield
+        details |= {unit: count() - counts[unit] for unit, count in self._counters.items()}
         details[MEMORY] = max(map(peak_bytes, cluster.daemons), default=0) / 1e6
         details["disk, MB"] = max(map(disk_bytes, cluster.daemons), default=0) / 1e6
         details["processor, s"] = cluster.processor_s() - used_s

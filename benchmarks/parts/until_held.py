@@ -1,167 +1,162 @@
-"""The time from a client's first request until three real Kubo daemons hold the content."""
+"""The time from a client's first request until real Kubo daemons hold the content, or have dropped it."""
 
 from __future__ import annotations
 
-import json
-import os
-import sys
-import time
+import statistics
 from collections.abc import Callable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final
+from itertools import groupby
+from typing import Final, Literal
 
-from benchmarks.daemon_cluster import CLUSTERS, DaemonCluster, GoDaemons
-from benchmarks.http_calls import FORM, call, form_of, port_of
-from benchmarks.kubos import running_kubos
-from benchmarks.plan import LeftOut, Part, Plan, scratch_folder
-from benchmarks.results import Goal, Metric, Results
-from benchmarks.steps import Steps, wait_until_idle
+from benchmarks.content_cluster import CALLS, content_cluster
+from benchmarks.daemon_cluster import CLUSTERS, GoDaemons
+from benchmarks.loads import Loads, Prepared
+from benchmarks.plan import Part, Plan
+from benchmarks.results import OURS, Goal, Metric, Results
+from benchmarks.steps import MEMORY, Steps, wait_until_idle
 from benchmarks.validity import InvalidRun
-from tests.interop.kubo import Kubo
-from tests.system.daemons import Daemon, made_peers
 
-_HELD_S: Final = 120.0
-_POLL_S: Final = 0.01
-
-
-class _Job:
-    """The loads on one cluster. Each ends when all Kubo daemons list its pins."""
-
-    def __init__(self, leader: Daemon, kubos: Sequence[Kubo], steps: Steps) -> None:
-        self._port = port_of(leader.url)
-        self._kubos = [port_of(kubo.api_multiaddr) for kubo in kubos]
-        self._steps = steps
-        self._content: dict[str, bytes] = {}
-
-    def store_blocks(self, count: int) -> list[str]:
-        """Give each Kubo the same new blocks without pins, so that a pin needs no transfer."""
-        files = [os.urandom(16) for _ in range(count)]
-        for port in self._kubos:
-            answer = call(port, "POST /api/v0/add?pin=false", form_of(files), FORM)
-        added = {int(line["Name"]): line["Hash"] for line in map(json.loads, answer.splitlines())}
-        self._content |= {cid: files[number] for number, cid in added.items()}
-        return list(added.values())
-
-    def pin(self, cids: Sequence[str], clients: int) -> None:
-        with ThreadPoolExecutor(clients) as threads:
-            list(threads.map(lambda cid: self._write(f"POST /pins/{cid}"), cids))
-        self._wait_until_held(cids)
-
-    def upload(self, forms: Mapping[bytes, bytes]) -> None:
-        """Upload files one after another. ``forms`` has the body of each file's request."""
-        cids = []
-        for file, form in forms.items():
-            answer = self._write("POST /add?stream-channels=false", form, FORM)
-            cids.append(json.loads(answer)[-1]["cid"])
-            self._content[cids[-1]] = file
-        self._wait_until_held(cids)
-
-    def _write(
-        self, request: str, body: bytes | None = None, headers: Mapping[str, str] | None = None
-    ) -> bytes:
-        return self._steps.writes.timed(partial(call, self._port, request, body, headers))
-
-    def _wait_until_held(self, cids: Sequence[str]) -> None:
-        """Wait until each Kubo lists all ``cids``. Between two lists, ask only for one of them."""
-        deadline = time.monotonic() + _HELD_S
-        for port in self._kubos:
-            while missing := _not_listed(port, cids):
-                while not _is_pinned(port, missing[-1]):
-                    if time.monotonic() > deadline:
-                        raise InvalidRun(f"a Kubo lacks {len(missing)} pins after {_HELD_S:g} s")
-                    time.sleep(_POLL_S)
-
-    def check_content(self) -> None:
-        """Raise ``InvalidRun`` unless each Kubo has all content after a garbage collection."""
-        for port in self._kubos:
-            call(port, "POST /api/v0/repo/gc")
-            for cid, file in self._content.items():
-                if call(port, f"POST /api/v0/cat?offline=true&arg={cid}") != file:
-                    raise InvalidRun(f"a Kubo has other content for {cid}")
-        self._content.clear()
+_GO: Final = GoDaemons.name
+_TENTH: Final = "A tenth of the work"
+_MEDIAN: Final = "Median run"
+_LIMIT_S: Final = 300.0
+"""For a load of the usual size. A stalled pin begins again after two minutes, and must be timed."""
+_RUNS_PER_ROUND: Final = 10
+_STALL: Final = 3
+"""A run that takes this many times as long as the median run has stalled."""
 
 
-def _not_listed(port: int, cids: Sequence[str]) -> list[str]:
-    listed = json.loads(call(port, "POST /api/v0/pin/ls?type=recursive")).get("Keys") or {}
-    return [cid for cid in cids if cid not in listed]
+@dataclass(frozen=True, slots=True)
+class _Load:
+    title: str
+    """Has a field for the size."""
+    size: int
+    goal: float
+    """The highest ratio to Go's time."""
+    prepare: Callable[[Loads, int], Prepared]
+    cluster: Literal["usual", "apart", "drained"] = "usual"
+    """Neighbours in ``_LOADS`` with the same value share a cluster."""
+
+    def size_at(self, percent: int) -> int:
+        return max(1, self.size * percent // 100)
+
+    def metric(self, percent: int, goal: Goal) -> Metric:
+        return Metric(self.title.format(self.size_at(percent)), "s", (goal,))
 
 
-def _is_pinned(port: int, cid: str) -> bool:
-    try:
-        return bool(call(port, f"POST /api/v0/pin/ls?type=recursive&arg={cid}"))
-    except InvalidRun:
-        return False
+_small: Final = partial(Loads.uploads, size_bytes=10_000)
+_LOADS: Final = {
+    "serial": _Load("{} pins, 1 client", 300, 1, partial(Loads.pins, clients=1)),
+    "parallel": _Load("{} pins, 32 clients", 1000, 0.8, Loads.pins),
+    "remove": _Load("removing {} pins", 2000, 0.7, Loads.removal),
+    "small": _Load("{} uploads, 1 client", 50, 2, _small),
+    "crowd": _Load("{} uploads, 16 clients", 160, 1.3, partial(_small, clients=16)),
+    "files": _Load("{} files in one request", 200, 0.7, Loads.files),
+    "large": _Load("1 upload of {} MB", 100, 1, lambda loads, mb: loads.uploads(1, mb * 10**6)),
+    "folder": _Load("a folder of {} files", 2000, 1, Loads.folder),
+    "fetch": _Load("{} pins to fetch, 2 of 3", 1000, 1.1, Loads.fetch),
+    "apart": _Load(
+        "a folder of {} files, Kubo daemons apart", 2000, 1.3, Loads.folder_apart, "apart"
+    ),
+    "drain": _Load("draining {} pins", 500, 2, Loads.drain, "drained"),
+}
+_GROWING: Final = tuple(key for key in _LOADS if key != "large")
+"""The part ``read`` has a larger file."""
 
 
-def _start(cluster: DaemonCluster) -> None:
-    """Start the daemons, and wait until the leader has the metrics that an allocation needs."""
-    for daemon in cluster.daemons:
-        with daemon.settings() as service:  # With the defaults, Go needs up to 30 s for this.
-            service["cluster"]["monitor_ping_interval"] = "3s"
-            service["cluster"]["pubsub"]["heartbeat_interval"] = "1s"
-            for informer in ("disk", "tags"):
-                service["informer"][informer]["metric_ttl"] = "8s"
-    cluster.start()
-    leader = cluster.wait_for_leader()
-    for name in ("ping", "freespace", "tag:group"):
-        cluster.wait_until(leader, partial(_has_all_metrics, name))
+def _selected(plan: Plan, keys: Sequence[str]) -> list[_Load]:
+    return [_LOADS[key] for key in keys if key in (plan.steps or keys)]
 
 
-def _has_all_metrics(name: str, daemon: Daemon) -> bool:
-    return len(json.loads(call(port_of(daemon.url), f"GET /monitor/metrics/{name}")) or ()) == 3
-
-
-def _run_round(name: str, plan: Plan, results: Results) -> None:
-    with ExitStack() as stack:
-        folder = stack.enter_context(scratch_folder())
-        kubos = stack.enter_context(running_kubos(folder, 3))
-        ipfs = tuple(kubo.api_multiaddr for kubo in kubos)
-        cluster = CLUSTERS[name](stack.enter_context(made_peers(folder, 3, ipfs=ipfs)))
-        _start(cluster)
-        steps = Steps(cluster, results, name)
-        job = _Job(cluster.known_leader, kubos, steps)
-        for key, (title, bound, prepare) in _loads(job, plan.content_percent).items():
-            if key in (plan.steps or PART.steps):
-                action = prepare()
-                wait_until_idle(cluster)
-                metric = Metric(title, "s", (Goal("<=", bound, GoDaemons.name),))
-                steps.run(metric, action, with_writes=False, check=job.check_content)
-
-
-def _loads(
-    job: _Job, percent: int
-) -> dict[str, tuple[str, float, Callable[[], Callable[[], None]]]]:
-    """Return the title, the goal and a function that prepares each load."""
-
-    def pins(count: int, clients: int) -> Callable[[], None]:
-        return partial(job.pin, job.store_blocks(count), clients)
-
-    def uploads(count: int, size_bytes: int) -> Callable[[], None]:
-        files = [os.urandom(size_bytes) for _ in range(count)]
-        return partial(job.upload, {file: form_of([file]) for file in files})
-
-    few, many, small, size_mb = (max(1, full * percent // 100) for full in (300, 1000, 50, 100))
-    return {
-        "serial": (f"{few} pins, 1 client", 1, partial(pins, few, 1)),
-        "parallel": (f"{many} pins, 32 clients", 0.8, partial(pins, many, 32)),
-        "small": (f"{small} uploads of 10 kB", 2, partial(uploads, small, 10_000)),
-        "large": (f"1 upload of {size_mb} MB", 1, partial(uploads, 1, size_mb * 10**6)),
-    }
+def _run_round(
+    name: str, metrics: Mapping[_Load, Metric], percent: int, results: Results, series: str
+) -> dict[Metric, dict[str, float]]:
+    """Run loads on new clusters of the contender ``name``. Return the details of each load."""
+    details = {}
+    for kind, group in groupby(metrics, lambda load: load.cluster):
+        with content_cluster(
+            name,
+            are_apart=kind == "apart",
+            # Shorter intervals could shorten our drain. Go's removal waits for no metric.
+            has_default_intervals=(kind, name) == ("drained", OURS),
+            repins=(kind, name) == ("drained", _GO),
+        ) as cluster:
+            steps = Steps(cluster.daemons, results, series, {CALLS: cluster.calls_to_kubo})
+            loads = Loads(cluster, steps, _LIMIT_S * max(1, percent / 100))
+            for load in group:
+                try:
+                    run, check = load.prepare(loads, load.size_at(percent))
+                except InvalidRun as error:
+                    results.fail(metrics[load], series, str(error))
+                    print(f"  {series}, {metrics[load].name}: FAILED in the preparation: {error}")
+                    continue
+                wait_until_idle(cluster.daemons)
+                if steps.run(metrics[load], run, with_writes=False, check=check):
+                    details[metrics[load]] = steps.details[metrics[load]]
+    return details
 
 
 def _measure(plan: Plan, results: Results) -> None:
-    if sys.platform != "linux":
-        raise LeftOut("measuring memory needs Linux")
+    percent = plan.content_percent
+    metrics = {
+        load: load.metric(percent, Goal("<=", load.goal, _GO))
+        for load in _selected(plan, PART.steps)
+    }
     for name in plan.turns(plan.selected(*CLUSTERS)):
-        _run_round(name, plan, results)
+        _run_round(name, metrics, percent, results, name)
+
+
+def _measure_tenfold(plan: Plan, results: Results) -> None:
+    """Measure our peers with the usual loads, and with ten times their sizes."""
+    percents = {_TENTH: plan.content_percent, OURS: 10 * plan.content_percent}
+    linear = Goal("<=", 10, _TENTH)
+    metrics = {load: load.metric(percents[OURS], linear) for load in _selected(plan, _GROWING)}
+    # A round takes many minutes, so this part has a third of the usual number.
+    turns = replace(plan, rounds=max(1, plan.rounds // 3)).turns(list(percents))
+    for series in turns if plan.selected(OURS) else ():
+        details = _run_round(OURS, metrics, percents[series], results, series)
+        for unit in (CALLS, MEMORY):
+            for metric, figures in details.items():
+                results.add(replace(metric, unit=unit), series, figures[unit])
+
+
+def _measure_stalls(plan: Plan, results: Results) -> None:
+    """Upload the folder to many new clusters, and compare the slowest run with the median one."""
+    load, runs = _LOADS["folder"], _RUNS_PER_ROUND * plan.rounds
+    metric, each = load.metric(plan.content_percent, Goal("<=", _STALL, _MEDIAN)), Results()
+    for name in replace(plan, rounds=runs).turns(plan.selected(OURS)):
+        _run_round(name, {load: metric}, plan.content_percent, each, name)
+    slowest = replace(metric, name=f"{metric.name}, the slowest of {runs} runs")
+    if times := each.values.get(metric, {}).get(OURS):
+        results.add(slowest, OURS, max(times))
+        results.add(slowest, _MEDIAN, statistics.median(times))
+    for reason in each.failures.values():
+        results.fail(slowest, OURS, reason)
+    results.values |= {
+        detail: {OURS: [max(v[OURS])]} for detail, v in each.values.items() if detail.is_detail
+    }
 
 
 PART: Final = Part(
     "until-held",
-    "Until three Kubo daemons hold the content, with {plan.content_percent} % of the loads",
+    "Until Kubo holds or drops the content, with {plan.content_percent} % of the loads",
     _measure,
-    beside=GoDaemons.name,
-    steps=("serial", "parallel", "small", "large"),
+    beside=_GO,
+    steps=tuple(_LOADS),
+)
+TENFOLD: Final = Part(
+    "tenfold-loads",
+    "Python peers with {plan.content_percent}0 % of the loads",
+    _measure_tenfold,
+    beside=_TENTH,
+    steps=_GROWING,
+    is_optional=True,
+)
+STALLS: Final = Part(
+    "stalls",
+    "Many uploads of a folder, with {plan.content_percent} % of its files",
+    _measure_stalls,
+    beside=_MEDIAN,
+    is_optional=True,
 )
