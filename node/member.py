@@ -19,7 +19,7 @@ from node.content.census import Census
 from node.content.cluster_pins import ClusterPins
 from node.content.duties import Duties
 from node.content.holders import Holders
-from node.content.informer import Informer
+from node.content.informer import Informer, publishing_interval_s
 from node.content.intake import Intake
 from node.content.member_trackers import MemberTrackers
 from node.content.metric_store import TOPIC, MetricStore
@@ -126,7 +126,13 @@ class Member:
         )
         self._finder = MemberFinder(consensus, addresses, DHT(swarm, streams, consensus.peers))
         self._floodsub = Floodsub(
-            streams, identity, TOPIC, consensus.peers, is_voter=self._is_voter
+            streams,
+            identity,
+            TOPIC,
+            consensus.peers,
+            is_voter=self._is_voter,
+            # A metric lasts two intervals, so a late one still comes in time.
+            overdue_s=4 / 3 * publishing_interval_s(config.metrics),
         )
         self._monitor = MetricStore(self._floodsub, consensus.peers, config.metrics)
         record = config.folder.store_pins if ipfs.is_store else config.folder.ipfs_pins
@@ -141,15 +147,17 @@ class Member:
             self._tracker.heal_from(sources)
             custody = self._tracker.custody
         self._keeper = Keeper(consensus, custody, ipfs) if custody else None
+        self._space = IPFSSpace(consensus.peer_id, self._tracker, ipfs, self.client)
         self._informer = Informer(
             self._monitor,
             self._floodsub,
-            ipfs,
+            ipfs.recent,
             lambda: self._tracker.queue_length,
             config.metrics,
             peer_id=consensus.peer_id,
             peername=peername,
             is_closed=self._is_closed_to_pins,
+            on_measured=self._space.note,
         )
         self._intake = Intake(
             consensus.peer_id, self.client, config.folder.draining, withdraw=self._informer.withdraw
@@ -193,12 +201,17 @@ class Member:
             shortages,
         )
         self._pushes = Pushes(
-            consensus, self._pins, ipfs, self.client, self._directory, version=VERSION
+            consensus,
+            self._pins,
+            ipfs,
+            self.client,
+            self._directory,
+            version=VERSION,
+            counts=lambda: self._census.counts,
         )
         self._census = Census(
             consensus, self._tracker, self.client, scratch=config.folder.path, shortages=shortages
         )
-        self._space = IPFSSpace(consensus.peer_id, self._tracker, ipfs, self.client)
         self._overview = Overview(
             consensus,
             self._directory,
@@ -219,6 +232,9 @@ class Member:
                 clock_offsets_s=lambda: self._pins.clocks.offsets_s,
                 space=self._space,
                 checks=self._checks,
+                ipfs_error=lambda: ipfs.recent.error,
+                refresh_space=self._space.refresh,
+                refresh_counts=self._census.refresh,
                 repair_after_s=None
                 if config.cluster.follower_mode
                 else config.cluster.repair_after_s,
@@ -281,6 +297,7 @@ class Member:
             member_methods(
                 backend.consensus, self._swarm, self._addresses, backend.directory.describe_peer
             )
+            | self._directory.methods()
             | content.methods()
             | block_methods(backend.ipfs)
             | settled_method(backend.consensus, backend.tracker)

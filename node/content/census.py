@@ -6,14 +6,18 @@ members count for a while, that costs only time.
 
 The counting member also repairs what it finds (``node.content.shortages``). So a member copies no counts
 from one that would repair later than itself, or never.
+
+Python members answer from memory, except that the IPFS daemons of a small pinset list their pins for some of
+the counts. Only such a list shows a pin that somebody has removed on a running daemon.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections.abc import Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -21,6 +25,7 @@ import trio
 from msgspec.structs import replace
 
 from keys.peer_id import PeerID
+from node.consensus.interface import pinset_of
 from node.content.census_round import CensusRound
 from node.content.copy_counts import NEVER_S, CopyCounts, decode_counts, encode_counts
 from node.content.member_trackers import SILENCE_PER_PIN_S, MemberTrackers
@@ -33,7 +38,7 @@ from node.content.status_table import StatusTable
 from node.content.surveyor import ALWAYS_FRESH_PINS
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.server import Method
-from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID
+from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID, encode_object
 from node.tracker.interface import PinTracker
 from raft_over_libp2p.errors import ProposalRefused, RaftError
 
@@ -48,11 +53,17 @@ PAUSE_FACTOR: Final = 20
 """The pause after a count is this many times its cost."""
 IDLE_PAUSE_S: Final = 5.0
 """The least pause while no pin is new and the pinset does not change."""
+LIST_PAUSE_S: Final = 30.0
+"""The least pause between two lists of an IPFS daemon. While somebody looks, it is ``IDLE_PAUSE_S``."""
+REFRESH_S: Final = 0.8
+"""The longest time that a status waits for a count with new lists."""
 BURST_ENTRIES: Final = 100
 BURST_PAUSE_S: Final = 8.0
 """The least age of counts while more entries than that arrive each second. A count slows the writes.
 Counts of this age are not stale yet."""
 _POLL_S: Final = 1.0
+_FOR_A_STATUS: Final = encode_object({"refresh": True})
+"""The argument of ``COPY_COUNTS`` from a member that shows the counts now. Release 0.3 ignores it."""
 _CALL_S: Final = 3.0
 """For a member to send its counts, and for this peer to sync."""
 _UNSUPPORTED_S: Final = 60.0
@@ -88,6 +99,13 @@ class Census:
         self._versions = Versions(consensus)
         self._placements = PlacementCounts()
         self._skipped_until: dict[str, float] = {}
+        self._is_counting = False
+        """Whether no other member gave this peer its counts when they were last due."""
+        self._listed_at, self._list_pause_s = -math.inf, 0.0
+        """The end of the latest count with new lists, and the pause that its cost requires."""
+        self._lists_wanted = trio.Event()
+        self._waiting = trio.lowlevel.ParkingLot()
+        """The tasks that wait for the next count with new lists."""
 
     @property
     def counts(self) -> CopyCounts | None:
@@ -99,12 +117,39 @@ class Census:
     def methods(self) -> dict[str, Method]:
         """Return the RPC method that other members call."""
 
-        async def counts(_caller: PeerID, _argument: bytes) -> bytes:
+        async def counts(_caller: PeerID, argument: bytes) -> bytes:
+            if argument == _FOR_A_STATUS:
+                await self._await_lists()
             if self._obstacle:
                 raise ProposalRefused(self._obstacle)
             return encode_counts(self.counts)
 
         return {str(COPY_COUNTS): counts}
+
+    async def refresh(self) -> None:
+        """Have a small pinset counted with new lists, unless the latest ones are only seconds old.
+
+        This waits up to ``REFRESH_S``, and only if nothing else has changed since the last count.
+        """
+        with suppress(RaftError):
+            if self._is_counting:
+                await self._await_lists()
+            elif self._counts and self._is_small():
+                with trio.move_on_after(REFRESH_S):
+                    await self._copy(_FOR_A_STATUS)
+
+    async def _await_lists(self) -> None:
+        if self._is_counting and self._is_small() and self._are_lists_due(IDLE_PAUSE_S):
+            self._lists_wanted.set()
+            if self._is_idle() and self._counts and not self._counts.unknown_members:
+                with trio.move_on_after(REFRESH_S):
+                    await self._waiting.park()
+
+    def _is_small(self) -> bool:
+        return 0 < len(pinset_of(self._consensus)) <= ALWAYS_FRESH_PINS
+
+    def _are_lists_due(self, pause_s: float) -> bool:
+        return trio.current_time() - self._listed_at >= max(pause_s, self._list_pause_s)
 
     async def run(self) -> None:
         """Keep :attr:`counts` up to date until cancelled, or until ``consensus`` shuts down."""
@@ -117,20 +162,34 @@ class Census:
         index = 0
         while True:
             self._placements.forget_outdated()
+            is_wanted = self._lists_wanted.is_set()
             try:
                 before, index = index, self._consensus.raft.applied_index
                 counts = self.counts
                 waits = counts and counts.age_s < BURST_PAUSE_S and index - before > BURST_ENTRIES
-                if not await self._copy() and self._is_due() and not waits:
-                    await self.count()
+                # No member has newer counts before that age.
+                if is_wanted or not (counts and counts.age_s < IDLE_PAUSE_S and self._is_idle()):
+                    self._is_counting = not await self._copy()
+                    if self._is_counting and (is_wanted or self._is_due()) and not waits:
+                        is_due = is_wanted or self._are_lists_due(LIST_PAUSE_S)
+                        await self.count(with_lists=is_due)
                 self._obstacle = ""
             except RaftError as error:
                 logger.debug("the copies of the pins were not counted: %s", error)
                 self._obstacle = str(error)
-            await trio.sleep(_POLL_S)
+            await self._pause(was_wanted=is_wanted)
 
-    async def count(self) -> CopyCounts:
-        """Count now, and return the new counts.
+    async def _pause(self, *, was_wanted: bool) -> None:
+        if was_wanted:
+            self._lists_wanted = trio.Event()
+            self._waiting.unpark_all()
+            await trio.sleep(_POLL_S)  # The count may have failed.
+        else:
+            with trio.move_on_after(_POLL_S):
+                await self._lists_wanted.wait()
+
+    async def count(self, *, with_lists: bool = True) -> CopyCounts:
+        """Count now, and return the new counts. ``with_lists`` applies only to a small pinset.
 
         Raises:
             RaftError: this peer is not in sync, or cannot write its table.
@@ -140,10 +199,11 @@ class Census:
         await consensus.wait_for_sync(timeout_s=_CALL_S)
         started, index = trio.current_time(), consensus.raft.applied_index
         asked = self._versions.now()
+        with_lists = with_lists and len(asked.state) <= ALWAYS_FRESH_PINS
         async with aclosing(StatusTable(self._folder)) as table:
             latest = self._versions.latest
             missing = MissingCopies(consensus, self._trackers, asked.state, latest, table)
-            await missing.ask()
+            await missing.ask(is_fresh=with_lists)
             # An election must not undo the work of minutes.
             await consensus.wait_for_sync(timeout_s=_CALL_S + missing.cost_s)
             gone = await self._gone_holders(missing)
@@ -169,6 +229,8 @@ class Census:
         if self._shortages:
             self._shortages.end(counts, gone)
         self._counts, self._counted_at = counts, started
+        if with_lists:
+            self._listed_at, self._list_pause_s = trio.current_time(), counts.pause_s
         return counts
 
     async def _gone_holders(self, missing: MissingCopies) -> set[bytes]:
@@ -186,10 +248,14 @@ class Census:
         counts = self.counts
         if counts is None:
             return True
-        is_idle = not counts.new and counts.index == self._consensus.raft.applied_index
-        return counts.age_s - counts.took_s >= max(counts.pause_s, IDLE_PAUSE_S if is_idle else 0)
+        least_s = IDLE_PAUSE_S if self._is_idle() else 0
+        return counts.age_s - counts.took_s >= max(counts.pause_s, least_s)
 
-    async def _copy(self) -> bool:
+    def _is_idle(self) -> bool:
+        counts, index = self._counts, self._consensus.raft.applied_index
+        return counts is not None and not counts.new and counts.index == index
+
+    async def _copy(self, argument: bytes = EMPTY_STRUCT) -> bool:
         """Take the counts of a member that comes before this peer, and tell whether one answered."""
         status, now = self._consensus.status(), trio.current_time()
         core = status.core
@@ -204,7 +270,7 @@ class Census:
             try:
                 counts = decode_counts(
                     await self._client.call(
-                        PeerID.parse(peer), COPY_COUNTS, EMPTY_STRUCT, timeout_s=_CALL_S
+                        PeerID.parse(peer), COPY_COUNTS, argument, timeout_s=_CALL_S
                     )
                 )
             except CALL_FAILED as error:

@@ -42,6 +42,7 @@ class CensusRound:
         self._missing = missing
         self._shortages = shortages
         self._shared = [users for users in missing.daemons.values() if users.bit_count() > 1]
+        self._lacking = 0
         self._working_since = trio.current_time()
 
     async def tally(
@@ -77,6 +78,11 @@ class CensusRound:
             ),
             unknown_members=self._missing.reasons,
             holders=tuple(sorted(self._missing.holders)),
+            lacking=tuple(
+                str(peer)
+                for peer in self._missing.members
+                if self._lacking & self._missing.bits[peer.multihash]
+            ),
         )
 
     async def _correct_lacks(
@@ -88,6 +94,7 @@ class CensusRound:
             for state in (asked, later):
                 await look_up(state, [cid for cid, *_ in lacks])
             for cid, lacking, fetching, is_unhealable in lacks:
+                self._lacking |= lacking
                 pin = asked.get(cid)
                 if pin and (later is asked or later.get(cid) == pin):
                     placement, age_ns = placement_of(pin), abs(now_ns - (pin.timestamp or 0))

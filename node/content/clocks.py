@@ -18,15 +18,13 @@ from keys.peer_id import PeerID
 from node import limits
 from node.content.member_trackers import MemberTrackers
 from node.content.pin_survey import CALL_FAILED
-from node.tracker.interface import TrackerStatus
-from pinstate.cid import raw_sha256_cid
+from node.tracker.interface import CLOCK_CID, TrackerStatus
 from pinstate.pin import NANOSECONDS_PER_S
 from raft_over_libp2p.errors import ProposalRefused, RaftError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
 
-_NEVER_PINNED: Final = raw_sha256_cid(b"raft-node asks for the time")
 _TOLERANCE_NS: Final = round(limits.CLOCK_TOLERANCE_S * NANOSECONDS_PER_S)
 
 
@@ -102,7 +100,7 @@ class Clocks:
 
         async def ask(peer: PeerID) -> None:
             with suppress(*CALL_FAILED):
-                info = await self._trackers.status(peer, _NEVER_PINNED, timeout_s=limits.CONFIRM_S)
+                info = await self._trackers.status(peer, CLOCK_CID, timeout_s=limits.CONFIRM_S)
                 if info.status == TrackerStatus.UNPINNED and info.since:
                     readings[peer] = info.since - _elapsed_ns()  # A slow answer makes it earlier.
 

@@ -34,6 +34,8 @@ class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
     """Why members did not tell, by their IDs."""
     holders: tuple[str, ...] = ()
     """The IDs of the members whose copies were counted."""
+    lacking: tuple[str, ...] | None = None
+    """The IDs of the members that lack a pin, also a surplus copy. None from 0.3."""
     index: _Count = 0
     """The log index of the counted pinset."""
     age_s: _Seconds = 0.0

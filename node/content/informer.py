@@ -17,6 +17,7 @@ from node.config.settings import MetricsConfig
 from node.content.metric_store import PING, WITHDRAWN, Metric, MetricStore
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon, RepoStat
+from node.ipfs.recent import RecentAnswers
 from node.rpc.peer_description import IPFSDescription
 from node.swarm.floodsub import Floodsub
 from pinstate.pin import NANOSECONDS_PER_S
@@ -24,6 +25,16 @@ from pinstate.pin import NANOSECONDS_PER_S
 _AnswerT = TypeVar("_AnswerT")
 
 _log = logging.getLogger(__name__)
+
+
+def publishing_interval_s(config: MetricsConfig) -> float:
+    """Return the time between two publications. Each metric lasts at least twice as long."""
+    return min(
+        config.ping_interval_s,
+        config.disk_metric_ttl_s / 2,
+        config.pinqueue_metric_ttl_s / 2,
+        config.tags_metric_ttl_s / 2,
+    )
 
 
 class Informer:
@@ -37,13 +48,14 @@ class Informer:
         self,
         monitor: MetricStore,
         floodsub: Floodsub,
-        ipfs: IPFSDaemon,
+        ipfs: IPFSDaemon | RecentAnswers,
         queue_length: Callable[[], int],
         config: MetricsConfig,
         *,
         peer_id: PeerID,
         peername: str,
         is_closed: Callable[[], bool] = bool,
+        on_measured: Callable[[RepoStat], None] = lambda _repo: None,
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
         """Publish metrics of ``ipfs`` and of the pin tracker, whose ``queue_length`` is called."""
@@ -56,15 +68,11 @@ class Informer:
         self._peername = peername
         self._clock = clock
         self._is_closed = is_closed
+        self._on_measured = on_measured
         self._was_closed = False
         self._offers: dict[str, Metric] = {}
         """The latest metrics besides the ping, until they are withdrawn."""
-        self._interval_s = min(
-            config.ping_interval_s,
-            config.disk_metric_ttl_s / 2,
-            config.pinqueue_metric_ttl_s / 2,
-            config.tags_metric_ttl_s / 2,
-        )
+        self._interval_s = publishing_interval_s(config)
         self._last_identity = IPFSDescription()
         """The last answer of the IPFS daemon, which may be down now."""
 
@@ -90,7 +98,8 @@ class Informer:
         config = self._config
         self._last_identity = await self._ask(self._ipfs.identity) or self._last_identity
         self._publish(PING, self._ping_value(), 2 * config.ping_interval_s)
-        repo = await self._ask(self._ipfs.repo_stat)
+        if repo := await self._ask(self._ipfs.repo_stat):
+            self._on_measured(repo)
         self._was_closed = self._is_closed()
         if self._was_closed:
             self.withdraw()

@@ -1,8 +1,10 @@
 """Asks all members once which pins they lack.
 
 Members list only the pins that they lack, so a healthy cluster sends and keeps nearly nothing. A member that
-lags, or has no IPFS daemon, lists nothing either. So each member must first know the latest pin, and answer
-for one of its own pins. A member can lack all pins, so the lists go into a table.
+lags, or has no IPFS daemon, lists nothing either. So each member must first show that it knows the latest
+pin, and that its IPFS daemon works. A Python member tells both from memory. Any other member, and one that
+lags, must answer for the latest pin and for one of its own. A member can lack all pins, so the lists go into
+a table.
 """
 
 from __future__ import annotations
@@ -18,14 +20,18 @@ import trio
 
 from keys.peer_id import PeerID
 from node.consensus.interface import pinset_of
+from node.consensus.lineage import is_one_history, lineage_of
 from node.content.copies import FAILED, FETCHING, has_applied, is_holder, is_outage, is_without_ipfs
 from node.content.member_trackers import SILENCE_PER_PIN_S, MemberTrackers, has_no_tracker
 from node.content.pin_survey import CALL_FAILED, Surveyed, reason_of
 from node.content.status_table import Reports, StatusTable
 from node.content.survey_round import Plan, SurveyRound
-from node.content.surveyor import ALWAYS_FRESH_PINS
-from node.content.unusual import report_of
+from node.content.unusual import ListsUnusual, answer, report_of
 from node.pinset.search import PinSearch
+from node.rpc.client import RemoteError
+from node.rpc.methods import PIN_TRACKER_UNUSUAL
+from node.rpc.unusual import Opening, Question, decode_answer, encode_message
+from node.rpc.wire import ErrorType
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.verification import UNHEALABLE
 from pinstate.pin import PinType
@@ -40,6 +46,8 @@ MAX_RECHECKED_PINS: Final = 256
 """Unexpectedly unpinned pins that a member is asked about again. A Go member gives that status to a pin
 that it finishes during the listing."""
 _PROBE_PAUSE_S: Final = 0.2
+_SHORT_LAG_S: Final = 0.5
+"""For a Python member to catch up with this peer. After that, it is asked about single pins."""
 _BATCH_PINS: Final = 64
 _LACKING: Final = FAILED | FETCHING
 _MAX_REASON_CHARS: Final = 300
@@ -95,8 +103,11 @@ class MissingCopies:
         """The IDs of the members that listed what they lack."""
         return [str(member.peer) for member in self._listing if not member.failure]
 
-    async def ask(self) -> None:
-        """Ask all members which pins they lack. Raises ``ScratchFailed``."""
+    async def ask(self, *, is_fresh: bool) -> None:
+        """Ask all members which pins they lack. Raises ``ScratchFailed``.
+
+        With ``is_fresh``, their IPFS daemons list their pins first.
+        """
         async with trio.open_nursery() as nursery:
             for peer in self.members:
                 nursery.start_soon(self._probe, peer)
@@ -104,7 +115,7 @@ class MissingCopies:
         plan = Plan(
             wanted=_LACKING,
             filter=_LACKING & ~TrackerStatus.UNPIN_ERROR,  # A Go member would have to list twice.
-            is_fresh=len(self._state) <= ALWAYS_FRESH_PINS,
+            is_fresh=is_fresh,
         )
         await SurveyRound(self._consensus, self._trackers, plan, self._listing, self._table).run()
         await self._review()
@@ -205,14 +216,45 @@ class MissingCopies:
             return None
 
         with trio.move_on_after(PROBE_S):
+            if opening := await self._opening_if_current(peer):
+                self._note_daemon(peer, opening.ipfs_id)
+                return opening.has_ipfs
             for cid in list(reversed(self._latest)):
                 if await status(cid):
                     break
             for cid in samples:
                 info, pin = await status(cid), pinset_of(self._consensus).get(cid)
                 if info and pin and is_holder(peer, pin):
-                    daemon = info.ipfs_id or str(peer)
-                    self.daemons[daemon] = self.daemons.get(daemon, 0) | self.bits[peer.multihash]
+                    self._note_daemon(peer, info.ipfs_id)
                     return not is_without_ipfs(info)
             reason = "its pins changed during the count"
         raise _NotTold(reason)
+
+    def _note_daemon(self, peer: PeerID, ipfs_id: str) -> None:
+        daemon = ipfs_id or str(peer)
+        self.daemons[daemon] = self.daemons.get(daemon, 0) | self.bits[peer.multihash]
+
+    async def _opening_if_current(self, peer: PeerID) -> Opening | None:
+        """Return how ``peer`` describes itself, if it has applied all that this peer has."""
+        consensus, tracker = self._consensus, self._trackers.own_tracker
+        index = consensus.raft.applied_index
+        # No list contains this status, so the member reads nothing from its IPFS daemon.
+        question = Question(wanted=int(TrackerStatus.UNPINNED), index=index, wait_s=_SHORT_LAG_S)
+        first = None
+        if peer != consensus.peer_id:
+            try:
+                async with self._trackers.stream(
+                    peer, PIN_TRACKER_UNUSUAL, encode_message(question), decode_answer, PROBE_S
+                ) as answers:
+                    first = await anext(answers, None)
+            except RemoteError as error:
+                if error.error_type is not ErrorType.SERVER:  # Else the member lacks the method.
+                    raise
+        elif isinstance(tracker, ListsUnusual):
+            async with aclosing(answer(question, consensus, tracker)) as own:
+                first = await anext(own)
+        if not isinstance(first, Opening) or first.applied_index < index:
+            return None
+        if first.outage:
+            raise _NotTold(first.outage)
+        return first if is_one_history(first.lineage, lineage_of(consensus)) else None

@@ -9,13 +9,14 @@ Invariants:
 3. The members begin one after another, and none begins while the holder's repository grows. A later one
    still sends the same blocks if the holder's pin goes on waiting.
 4. A push changes no pin. All work follows from the holder's statuses, so a restart loses none.
+5. A holder is not asked while the counts of copies are current, and say that it lacks nothing.
 """
 
 from __future__ import annotations
 
 import logging
 import math
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
@@ -26,6 +27,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import pinset_of
 from node.content.allocation import nearest_peers
+from node.content.copy_counts import CopyCounts
 from node.content.delivery import Delivery, TooFewCopies
 from node.content.member_trackers import silence_s
 from node.content.pin_survey import CALL_FAILED
@@ -110,6 +112,7 @@ class Pushes:
         directory: Directory,
         *,
         version: str,
+        counts: Callable[[], CopyCounts | None],
     ) -> None:
         """``version`` is the one that Python members report."""
         self._consensus = consensus
@@ -119,6 +122,7 @@ class Pushes:
         self._client = client
         self._directory = directory
         self._version = version
+        self._counts = counts
         self._holders: dict[PeerID, _Holder] = {}
         self._transfers = Transfers(self._push)
 
@@ -147,6 +151,16 @@ class Pushes:
         pause_s = is_python * _PYTHON_LOOK_S + len(pinset_of(self._consensus)) * _LISTED_PIN_S
         return min(pause_s, _LACKING_LOOK_S) if holder.lacks else pause_s
 
+    def _may_lack(self, peer: PeerID) -> bool:
+        counts = self._counts()
+        return (
+            counts is None
+            or counts.lacking is None
+            or counts.age_s > _LACKING_LOOK_S
+            or counts.index < self._consensus.raft.applied_index
+            or str(peer) in (*counts.lacking, *counts.unknown_members)
+        )
+
     async def _is_apart(self, peer: PeerID) -> bool:
         """Tell whether the IPFS daemon of ``peer`` is another one, and is not connected to this peer's."""
         if not (daemon := self._directory.latest(peer).ipfs.id):
@@ -160,7 +174,8 @@ class Pushes:
 
     async def _look(self, peer: PeerID, holder: _Holder) -> None:
         try:
-            lacks = await self._lacks(peer, holder) if await self._is_apart(peer) else {}
+            is_watched = self._may_lack(peer) and await self._is_apart(peer)
+            lacks = await self._lacks(peer, holder) if is_watched else {}
             for cid in holder.lacks:
                 if cid not in lacks:
                     self._transfers.discard((peer, cid))

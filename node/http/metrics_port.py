@@ -62,6 +62,7 @@ def build(backend: Backend, config: NodeConfig) -> ASGIApp:
     of_api = MetricsHandlers(backend)
 
     async def metrics(_: Request) -> Response:
+        await backend.overview.content.refresh()
         of_ipfs = "".join(_ipfs_metrics(backend, config.metrics.disk_metric_type))
         return metrics_response(of_api.text() + of_ipfs.encode())
 

@@ -29,6 +29,7 @@ from node.ipfs.blocks import RemovedBlock, RepoStat
 from node.ipfs.commands import checked, http_client, ignore, short_question
 from node.ipfs.http_client import HTTPClient, Query
 from node.ipfs.integrity import IntegrityCommands
+from node.ipfs.recent import RecentAnswers
 from node.rpc.peer_description import IPFSDescription
 from pinstate import base32
 from pinstate.cid import cid_text, cid_texts, parse_cid
@@ -106,6 +107,8 @@ class IPFSDaemon(IntegrityCommands):
         """Differs from ``is_configured`` for a store."""
         self.is_unpin_disabled = config.unpin_disable
         self.pin_timeout_s = config.pin_timeout_s
+        self.recent = RecentAnswers(self)
+        """For periodic checks, which share its answers."""
         self.tells_names = True
         """False if :meth:`identity` found a daemon that is too old for the names of pins."""
         self._release = math.inf
@@ -346,6 +349,11 @@ class IPFSDaemon(IntegrityCommands):
     def restarts(self) -> int:
         """How often :meth:`identity` has found that the daemon was started again, however quickly."""
         return self._http.apart.hang_ups
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether the connection on which the daemon last answered :meth:`identity` is still open."""
+        return self._http.apart.is_connected
 
     async def identity(self) -> IPFSDescription:
         """Return the peer ID and the addresses of the daemon."""

@@ -74,6 +74,11 @@ class HTTPClient:
         self._apart = self._apart or HTTPClient(self._connect, self._host, self._authorization)
         return self._apart
 
+    @property
+    def is_connected(self) -> bool:
+        """Whether the connection of the latest request is idle, and the daemon has not closed it."""
+        return bool(self._idle) and not socket_of(self._idle[-1]).is_readable()
+
     def close(self) -> None:
         """Close the connections that no request uses."""
         while self._idle:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass
+
+import trio
 
 from keys.peer_id import PeerID
 from node.content.copy_counts import CopyCounts
@@ -31,6 +33,15 @@ class ContentSources:
     space: IPFSSpace | None = None
     checks: Callable[[], ChecksReport | None] = lambda: None
     repair_after_s: float | None = None
+    ipfs_error: Callable[[], str] = str
+    refresh_space: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
+    refresh_counts: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
+
+    async def refresh(self) -> None:
+        """Update the facts that are rarely measured while nobody looks. This takes less than a second."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.refresh_space)
+            nursery.start_soon(self.refresh_counts)
 
     def why_full(self, peer: PeerID) -> str:
         """Return why the IPFS daemon of ``peer`` is full; empty if it is not known to be."""

@@ -2,10 +2,14 @@
 
 Kubo goes on storing beyond ``StorageMax``, but the cluster allocates no more pins to it. On a full disk
 ``repo/stat`` still shows free space, and the errors of pins tell the truth.
+
+The size of this peer's repository comes from the informer, which measures it for the metrics. The daemon is
+asked again only if somebody looks at the size, or if the informer measures too rarely.
 """
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -29,8 +33,10 @@ DISK_FULL: Final = "the IPFS disk is full; free space, then `raft-node pin recov
 LIMIT_REACHED: Final = "IPFS is full; raise Datastore.StorageMax, or remove pins"
 CHECK_S: Final = 5.0
 """The time between two checks of a member, and the time for one."""
-CURRENT_S: Final = 3 * CHECK_S
-"""An older measurement is not shown."""
+CURRENT_S: Final = 16.0
+"""An older measurement is not shown. By default the informer measures every 15 s."""
+REFRESH_S: Final = 0.25
+"""For this peer's daemon to tell its size while a status waits."""
 MAX_CHECKED_ERRORS: Final = 100
 """Failed pins of a member whose reasons are read."""
 _NO_SPACE: Final = ("no space left on device", "quota exceeded", "not enough space on the disk")
@@ -47,13 +53,16 @@ class IPFSSpace:
         self._ipfs = ipfs
         self._client = client
         self._trackers = MemberTrackers(own, tracker, client)
-        self._reasons: dict[PeerID, str] = {}
+        self._full_disks: set[PeerID] = set()
         self._checked: set[PeerID] = set()
         self._measured: dict[PeerID, tuple[float, RepoStat]] = {}
 
     def why_full(self, peer: PeerID) -> str:
         """Return why the daemon of ``peer`` was full when it last answered; empty if it was not."""
-        return self._reasons.get(peer, "")
+        if peer in self._full_disks:
+            return DISK_FULL
+        _, stat = self._measured.get(peer, (0.0, None))
+        return LIMIT_REACHED if stat and stat.size_bytes >= stat.max_bytes else ""
 
     def report(self, peer: PeerID, *, is_store: bool = False) -> SpaceReport:
         """Return the latest measurement of ``peer``. A store tells only its free space."""
@@ -65,6 +74,20 @@ class IPFSSpace:
             used_bytes=None if is_store else _in_range(stat.size_bytes),
             free_bytes=_in_range(free_bytes),
         )
+
+    def note(self, stat: RepoStat) -> None:
+        """Take a measurement of this peer's daemon that was made just now."""
+        self._measured[self._own] = trio.current_time(), stat
+
+    async def refresh(self) -> None:
+        """Measure this peer's daemon, unless that was done within ``CHECK_S``. A slow one is left out."""
+        if self._ipfs.is_configured and self._own_age_s() > CHECK_S:
+            with trio.move_on_after(REFRESH_S), suppress(*CALL_FAILED):
+                self.note(await self._ipfs.repo_stat())
+
+    def _own_age_s(self) -> float:
+        measured_at, _ = self._measured.get(self._own, (-math.inf, None))
+        return trio.current_time() - measured_at
 
     async def run(self) -> None:
         """Check this peer's daemon until cancelled."""
@@ -80,13 +103,13 @@ class IPFSSpace:
             return
         self._checked.add(peer)
         with trio.move_on_after(CHECK_S), suppress(*CALL_FAILED):
-            is_disk_full = reads_errors and await self._is_disk_full(peer)
-            if is_disk_full:  # This holds even if the daemon cannot tell its size.
-                self._reasons[peer] = DISK_FULL
-            stat = await self._repo_stat(peer)
-            self._measured[peer] = trio.current_time(), stat
-            if not is_disk_full:
-                self._reasons[peer] = LIMIT_REACHED if stat.size_bytes >= stat.max_bytes else ""
+            if reads_errors and await self._is_disk_full(peer):
+                self._full_disks.add(peer)  # This holds even if the daemon cannot tell its size.
+            else:
+                self._full_disks.discard(peer)
+            if peer != self._own or self._own_age_s() > CURRENT_S:
+                stat = await self._repo_stat(peer)
+                self._measured[peer] = trio.current_time(), stat
 
     async def _is_disk_full(self, peer: PeerID) -> bool:
         if peer == self._own:

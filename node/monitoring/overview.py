@@ -133,6 +133,7 @@ class Overview:
         """Return the RPC method that other peers call."""
 
         async def report(_caller: PeerID, _argument: bytes) -> bytes:
+            await self.content.refresh_space()
             return encode_report(self._own_report())
 
         return {str(PEER_REPORT): report}
@@ -155,6 +156,7 @@ class Overview:
             checks=self.content.checks(),
             repair_after_s=self.content.repair_after_s,
             space=self._space(self._consensus.peer_id, None),
+            ipfs_error=self.content.ipfs_error(),
         )
         return PeerReport(
             has_ipfs=self._has_ipfs,
@@ -275,7 +277,7 @@ class Overview:
         refusing: list[PeerID] = []
         reached_by_go: set[str] = set()
         own = self._consensus.peer_id
-        answers: dict[PeerID, PeerReport | None] = {own: self._own_report()}
+        answers: dict[PeerID, PeerReport | None] = {}
 
         async def ask(peer: PeerID) -> None:
             try:
@@ -303,9 +305,10 @@ class Overview:
         connected = [peer for peer, link in links.items() if link.is_connected]
         with trio.move_on_after(limits.OVERVIEW_CALL_S):
             async with trio.open_nursery() as nursery:
+                nursery.start_soon(self.content.refresh)
                 for peer in connected:
                     nursery.start_soon(ask, PeerID.parse(peer))
-        return answers, refusing, reached_by_go
+        return {own: self._own_report()} | answers, refusing, reached_by_go
 
     def _member(
         self, server: Server, status: RaftStatus, answers: _Answers, led: LeaderReport | None
@@ -386,8 +389,8 @@ class Overview:
         ipfs = self._directory.latest(peer).ipfs
         if report is not None and not report.has_ipfs:
             return "none", ""
-        if ipfs.error:
-            return "down", ipfs.error
+        if error := (report and report.content and report.content.ipfs_error) or ipfs.error:
+            return "down", error
         why_full = (
             report.content.why_full if report and report.content else self.content.why_full(peer)
         )

@@ -1,10 +1,14 @@
-"""Knows the members of the cluster: their names, addresses, versions and IPFS daemons."""
+"""Knows the members of the cluster: their names, addresses, versions and IPFS daemons.
+
+All members ask each other regularly. For that they pass ``_BRIEFLY`` to ``Cluster.ID``. The answer then costs
+the IPFS daemon no request, and does not list the members.
+"""
 
 from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
@@ -15,7 +19,9 @@ from node import limits
 from node.consensus.services import description_of
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.recent import TOO_SLOW
 from node.rpc.client import RpcClient
+from node.rpc.methods import CLUSTER_ID
 from node.rpc.peer_description import (
     IPFSDescription,
     PeerDescription,
@@ -23,6 +29,8 @@ from node.rpc.peer_description import (
     describe_all,
     encode_description,
 )
+from node.rpc.server import Method
+from node.rpc.wire import EMPTY_STRUCT, encode_object
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -34,6 +42,7 @@ _FIRST_PAUSE_S: Final = 1.0
 _REFRESH_EVERY_S: Final = 15.0
 """The interval at which IPFS Cluster's peers publish their metrics."""
 _ASK_NAME_AGAIN_S: Final = 0.25
+_BRIEFLY: Final = encode_object({"brief": True})
 _WORD: Final = re.compile(r"`[^`]*`|[\w/]+")
 MAX_FORMER_NAMES: Final = 256
 """Removed members whose names are kept, because events still mention them."""
@@ -70,6 +79,17 @@ class Directory:
         self._names: dict[PeerID, str] = {}
         """What each member or former member last called itself. The latest answer is last."""
 
+    def methods(self) -> dict[str, Method]:
+        """Return ``Cluster.ID`` with its brief form."""
+
+        async def describe(caller: PeerID, argument: bytes) -> bytes:
+            # A peer that was removed learns that from the list of members.
+            if argument == _BRIEFLY and caller in self._consensus.peers():
+                return encode_description(await self._describe_briefly(self._consensus.peer_id))
+            return await self.encoded_self()
+
+        return {str(CLUSTER_ID): describe}
+
     async def keep_up_to_date(self) -> None:
         """Ask each member for its description from time to time, until cancelled.
 
@@ -80,7 +100,7 @@ class Directory:
         while True:
             turns = {peer: turns.get(peer) or _Turn() for peer in self._consensus.peers()}
             due = [peer for peer, turn in turns.items() if turn.due_at <= trio.current_time()]
-            found = dict(zip(due, await describe_all(due, self.describe_peer), strict=True))
+            found = dict(zip(due, await describe_all(due, self._describe_briefly), strict=True))
             self._latest = {peer: found.get(peer) or self.latest(peer) for peer in turns}
             for peer in due:
                 turn = turns[peer]
@@ -160,7 +180,7 @@ class Directory:
 
     async def describe_self(self) -> PeerDescription:
         """Return the description of this peer. Asks its IPFS daemon."""
-        ipfs = await self._describe_ipfs()
+        ipfs = await self._describe_ipfs(self._ipfs.identity)
         own = description_of(self._consensus, self._addresses, self._version)
         return replace(own, ipfs=ipfs, peername=self._peername)
 
@@ -168,21 +188,38 @@ class Directory:
         """Return the reply of ``Cluster.ID``."""
         return encode_description(await self.describe_self())
 
-    async def _describe_ipfs(self) -> IPFSDescription:
+    async def _describe_ipfs(
+        self, identity: Callable[[], Awaitable[IPFSDescription]]
+    ) -> IPFSDescription:
         with trio.move_on_after(limits.IPFS_PROBE_S):
             try:
-                return await self._ipfs.identity()
+                return await identity()
             except IPFSError as error:
                 return IPFSDescription(error=str(error))
-        return IPFSDescription(
-            error=f"the IPFS daemon did not answer within {limits.IPFS_PROBE_S:g} s"
+        return IPFSDescription(error=TOO_SLOW)
+
+    async def _describe_briefly(self, peer: PeerID) -> PeerDescription:
+        if peer != self._consensus.peer_id:
+            # Only a member of this version is known to accept the argument.
+            is_alike = self.latest(peer).version == self._version
+            return await self._ask(peer, _BRIEFLY if is_alike else EMPTY_STRUCT)
+        ipfs = await self._describe_ipfs(self._ipfs.recent.identity)
+        return PeerDescription(
+            id=str(peer),
+            addresses=self._addresses.own_lines(),
+            version=self._version,
+            ipfs=ipfs,
+            peername=self._peername,
         )
 
     async def describe_peer(self, peer: PeerID) -> PeerDescription:
         """Ask ``peer`` for its description. If it does not answer, the result has an ``error``."""
         if peer == self._consensus.peer_id:
             return await self.describe_self()
-        found = await ask_description(self._client, peer)
+        return await self._ask(peer, EMPTY_STRUCT)
+
+    async def _ask(self, peer: PeerID, argument: bytes) -> PeerDescription:
+        found = await ask_description(self._client, peer, argument=argument)
         if found.peername or not found.error:
             self._remember(peer, found.peername)
         # A member that answered earlier keeps its name.

@@ -133,11 +133,15 @@ def decode_description(data: bytes) -> PeerDescription:
 
 
 async def ask_description(
-    client: RpcClient, peer: PeerID, *, timeout_s: float = DESCRIBE_S
+    client: RpcClient,
+    peer: PeerID,
+    *,
+    timeout_s: float = DESCRIBE_S,
+    argument: bytes = EMPTY_STRUCT,
 ) -> PeerDescription:
     """Ask ``peer`` for its description. If it does not answer, the result has an ``error``."""
     try:
-        reply = await client.call(peer, CLUSTER_ID, EMPTY_STRUCT, timeout_s=timeout_s)
+        reply = await client.call(peer, CLUSTER_ID, argument, timeout_s=timeout_s)
         return decode_description(reply)
     except (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError) as error:
         return PeerDescription(id=str(peer), error=str(error))

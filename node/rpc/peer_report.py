@@ -96,6 +96,8 @@ class ContentReport:
     """0 if its automatic repair is off. None if it has none, or is in follower mode."""
     space: SpaceReport | None = None
     """None from 0.3 and older releases."""
+    ipfs_error: str = ""
+    """Why the latest check of its IPFS daemon has failed. Empty from 0.3 and older releases."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -32,12 +32,18 @@ MAX_PUBSUB_RPC_BYTES: Final = 64 * KIB
 """Go sends each message in an RPC of its own. A metric takes 300 bytes, or some KiB with many addresses."""
 PUBSUB_ITEMS_PER_S: Final = 100
 """Messages and subscriptions that are read from one peer. 50 members publish 20 messages per second,
-and each voter passes all of them on. Above this rate, reading waits."""
+and each Go member passes all of them on. Above this rate, reading waits."""
 PUBSUB_ITEMS_BURST: Final = 1024
 """When a cluster starts, each member publishes its metrics again for each new subscriber."""
 MAX_SEEN_PER_MEMBER: Final = 512
 """Remembered messages of each member: those of 25 minutes (Go: 30 minutes), or of 5 s at the highest
 rate. A message crosses a cluster in less time, so it does not circulate."""
+PUBSUB_OVERDUE_S: Final = 20.0
+"""By default, a member that has published nothing directly for this time is received through the voters."""
+MAX_DIRECT_TOPICS: Final = 1024
+"""Publishers that one member says it receives directly. The messages of further ones are passed on to it."""
+MAX_TOPIC_CHARS: Final = 256
+"""The name of a topic that names a publisher. A peer ID has about 50 characters."""
 MAX_PUBSUB_QUEUE: Final = 128
 """Messages that wait to be written to one member, as in IPFS Cluster. Further ones are dropped."""
 PUBSUB_WRITE_S: Final = 10.0

@@ -69,11 +69,12 @@ class DaemonWatch:
     def report_outage(self, error: Exception) -> None:
         """Begin no operation until the daemon answers again."""
         self._statuses.outage = str(error)
+        self._ipfs.recent.forget()
         self._note_stop()
 
     async def _check(self) -> None:
         with short_question():
-            identity = await self._ipfs.identity()
+            identity = await self._ipfs.recent.identity()
         known_id = self._statuses.identity.id
         self._restarts_in_a_row += 1
         if self._ipfs.restarts == self._restarts:

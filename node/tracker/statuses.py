@@ -24,7 +24,7 @@ from node.tracker.comparisons import Comparisons
 from node.tracker.custody import Custody, covers
 from node.tracker.damage import Mark
 from node.tracker.histories import AFTER_ALL_CIDS
-from node.tracker.interface import QUEUED, USUAL, PinInfo, TrackerStatus
+from node.tracker.interface import CLOCK_CID, QUEUED, USUAL, PinInfo, TrackerStatus
 from node.tracker.operations import Operation
 from node.tracker.queues import Operations
 from node.tracker.share import Share
@@ -126,7 +126,8 @@ class Statuses:
         before = self._operations.get(cid)
         since = before and before.since
         depends_on_daemon = before is None or before.is_queued_pin
-        if depends_on_daemon and (pin is None or self._share.contains(pin)) and not outage:
+        may_be_held = cid != CLOCK_CID if pin is None else self._share.contains(pin)
+        if depends_on_daemon and may_be_held and not outage:
             try:
                 with short_question():
                     held = await self._ipfs.held(cid)

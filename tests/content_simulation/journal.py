@@ -9,8 +9,8 @@ from pinstate.cid import cid_text
 from tests.content_simulation.blocks import split
 from tests.server_simulation import journal
 
-IDENTITIES = [Identity(bytes([n]) * 32) for n in range(1, 6)]
-"""The journal calls these members n1 to n5."""
+IDENTITIES = [Identity(bytes([n]) * 32) for n in range(1, 10)]
+"""The journal calls these members n1 to n9."""
 FILES = {split(data)[0]: data for data in (b"shared %dfile %03d" % (n % 3, n) for n in range(40))}
 """The files f0 to f39 by CID. Each shares a block with others."""
 BLOCKS = {cid: split(data)[1] for cid, data in FILES.items()}

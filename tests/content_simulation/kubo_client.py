@@ -47,6 +47,11 @@ class KuboClient:
     def apart(self) -> KuboClient:
         return KuboClient(self._kubo)
 
+    @property
+    def is_connected(self) -> bool:
+        kubo = self._kubo
+        return not self._is_closed and (kubo.is_up or kubo.is_frozen) and kubo.starts in self._idle
+
     def close(self) -> None:
         self._is_closed = self.apart._is_closed = True
 

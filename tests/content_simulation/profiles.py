@@ -95,6 +95,8 @@ class Profile:
     """Whether the tracker parks almost all operations on disk, and works in pages and batches of two."""
     restores: bool = False
     """Whether a member that lost its Raft folder acts as one that joins with a list of founders."""
+    state_sync_interval_s: int = 10
+    pin_recover_interval_s: int = 40
     scrub_interval_s: int = 0
     repair_after_s: int = 0
     has_old_kubo: bool = False

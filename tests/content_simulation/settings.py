@@ -16,8 +16,8 @@ def config_of(profile: Profile, path: Path) -> NodeConfig:
     service = ServiceJSON.default(folder.service_json)
     cluster = {
         "mdns_interval": "0s",
-        "state_sync_interval": "10s",
-        "pin_recover_interval": "40s",
+        "state_sync_interval": f"{profile.state_sync_interval_s}s",
+        "pin_recover_interval": f"{profile.pin_recover_interval_s}s",
         "disable_repinning": not profile.repins,
         "replication_factor_min": 1,
         "replication_factor_max": 2,

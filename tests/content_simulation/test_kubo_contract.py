@@ -660,5 +660,6 @@ async def test_restart_closes_connections_and_forgets_the_cache(
     await near.daemon.put_blocks([(file.leaf, file.blocks[file.leaf])])
 
     assert await near.export(file.root)
+    assert not near.daemon.is_connected
     await near.daemon.identity()
-    assert 1 == near.daemon.restarts
+    assert (1, True) == (near.daemon.restarts, near.daemon.is_connected)

@@ -151,10 +151,10 @@ async def test_long_push_outlasts_gaps_in_the_holders_description(cluster: Clust
         await trio.sleep(100)
         await send(*arguments, **options)
 
-    async def describe_with_gaps(directory):
+    async def describe_with_gaps(directory, identity):
         if directory._consensus.peer_id == go.peer and trio.current_time() % 80 < 16:
             return IPFSDescription(error="no answer in time")
-        return await describe(directory)
+        return await describe(directory, identity)
 
     with (
         patch.object(Delivery, "send", send_slowly),

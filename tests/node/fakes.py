@@ -436,6 +436,10 @@ class FakeIPFS:
     uploads: list[tuple[bytes, str, Mapping[str, str]]] = field(default_factory=list)
     """The body, content type and options of each ``add``."""
 
+    @property
+    def recent(self) -> FakeIPFS:
+        return self
+
     async def identity(self) -> IPFSDescription:
         self._raise_error()
         return IPFSDescription(id=B)

@@ -72,6 +72,7 @@ class MetricsHandlers:
         ]
 
     async def _metrics(self, _: Request) -> Response:
+        await self._overview.content.refresh()
         return metrics_response(self.text())
 
     def text(self) -> bytes:

@@ -10,7 +10,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.errors import IPFSUnavailable
-from node.peers.directory import Directory
+from node.peers.directory import _BRIEFLY, Directory
 from node.rpc.client import CallNotSent
 from node.rpc.peer_description import (
     IPFSDescription,
@@ -18,7 +18,7 @@ from node.rpc.peer_description import (
     decode_description,
     encode_description,
 )
-from node.rpc.wire import ServiceID
+from node.rpc.wire import EMPTY_STRUCT, ServiceID
 from tests.node.fakes import A, B, C, FakeIPFS
 
 ID = "12D3KooWMbbPVGsZYh3ChQjue712NHHGNybRRXwnuSpezYjGbCDS"
@@ -171,3 +171,15 @@ async def test_description_tells_why_the_ipfs_daemon_does_not_answer() -> None:
     own = await directory.describe_self()
 
     assert IPFSDescription(error="connection refused") == own.ipfs
+
+
+async def test_regular_question_of_a_member_is_answered_without_the_list_of_members() -> None:
+    [describe] = _directory({}).methods().values()
+
+    async def members(caller: str, argument: bytes) -> int:
+        reply = await describe(PeerID.parse(caller), argument)
+        return len(decode_description(reply).cluster_peers)
+
+    assert await members(B, _BRIEFLY) == 0
+    assert await members(B, EMPTY_STRUCT) == 3
+    assert await members(ID, _BRIEFLY) == 3

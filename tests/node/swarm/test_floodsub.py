@@ -449,3 +449,75 @@ async def test_removed_member_gets_no_more_messages(autojump_clock, swarm: Memor
     await trio.sleep(1)
 
     assert ([], [b"secret"]) == (removed.received, member.received)
+
+
+async def publish_regularly(peers: Iterable[Peer], rounds: int) -> None:
+    for _ in range(rounds):
+        for peer in peers:
+            peer.floodsub.publish(b"metric")
+        await trio.sleep(15)
+
+
+@pytest.mark.parametrize("size", [3, 6, 9])
+async def test_each_member_receives_one_copy_of_each_message_of_the_others(
+    autojump_clock, swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch, size: int
+) -> None:
+    identities = [Identity(bytes([n + 1]) * 32) for n in range(size)]
+    peers = [Peer(swarm, identity, ids(*identities)) for identity in identities]
+    await trio.sleep(2)
+    await publish_regularly(peers, 1)
+    items, handle = Counter[Floodsub](), Floodsub._handle
+
+    async def counting(floodsub: Floodsub, rpc: RPC, sender: object) -> None:
+        items[floodsub] += len(rpc.publish) + len(rpc.subscriptions)
+        await handle(floodsub, rpc, sender)
+
+    monkeypatch.setattr(Floodsub, "_handle", counting)
+    await publish_regularly(peers, 3)
+
+    assert [3 * (size - 1)] * size == list(items.values())
+
+
+@pytest.mark.parametrize("is_noticed", [False, True], ids=["silent", "reset"])
+async def test_voter_passes_on_what_a_member_missed_when_its_direct_connection_failed(
+    autojump_clock, swarm: MemorySwarm, is_noticed: bool
+) -> None:
+    members = ids(A, B, C)
+    Peer(swarm, A, members)
+    receiver, publisher = Peer(swarm, B, members, is_voter=False), PlayedPeer(swarm, C)
+    to_voter, to_receiver = await publisher.open(A), await publisher.open(B)
+    first, second, third = (signed(C, b"%d" % n, bytes([n]) * 8) for n in range(3))
+    await trio.sleep(2)
+    await to_receiver.send(first)
+    await to_voter.send(first)
+    await trio.sleep(15)
+
+    await to_voter.send(second)
+    await trio.sleep(1)
+    assert [b"0"] == data_of(receiver.received)
+    if is_noticed:
+        await to_receiver._stream.reset()
+    await trio.sleep(1.1 if is_noticed else 5.1)
+    assert [b"0", b"1"] == data_of(receiver.received)
+
+    await to_voter.send(third)
+    await trio.sleep(0.1)
+    assert [b"0", b"1", b"2"] == data_of(receiver.received)
+
+
+async def test_member_that_subscribes_again_gets_the_messages_of_all_publishers(
+    autojump_clock, swarm: MemorySwarm
+) -> None:
+    Peer(swarm, A, ids(A, B, C))
+    receiver, publisher = PlayedPeer(swarm, B), PlayedPeer(swarm, C)
+    from_receiver, from_publisher = await receiver.open(A), await publisher.open(A)
+    direct = RPC.SubOpts(subscribe=True, topicid=f"{TOPIC}/direct/{C.peer_id}")
+    await trio.sleep(2)
+
+    for number, rpc in enumerate([RPC(subscriptions=[direct]), SUBSCRIBE]):
+        await from_receiver.send(rpc)
+        await trio.sleep(1)
+        await from_publisher.send(signed(C, b"%d" % number, bytes([number]) * 8))
+        await trio.sleep(1)
+
+    assert [b"1"] == receiver.received

@@ -102,3 +102,31 @@ async def test_refused_cid_is_an_error_of_that_pin_only(tmp_path, autojump_clock
             "blocked and cannot be provided",
         )
         assert (await peer.status("b"), peer.tracker.outage) == (TrackerStatus.PINNED, "")
+
+
+async def test_proxy_that_closes_connections_after_some_idle_seconds_causes_few_comparisons(
+    tmp_path, autojump_clock
+):
+    async with running(tmp_path) as peer:
+        await peer.until_idle()
+        stops, idle_s = [], 0
+        peer.tracker._watch.on_stop.append(lambda: stops.append(trio.current_time()))
+        for _ in range(170):
+            peer.ipfs.commands.clear()
+            await trio.sleep(1)
+            idle_s = 0 if peer.ipfs.commands else idle_s + 1
+            if idle_s == 3:
+                peer.ipfs.stop()
+                peer.ipfs.start()
+        assert len(stops) == 2
+
+
+async def test_stop_of_an_idle_daemon_is_noticed_at_the_next_check(tmp_path, autojump_clock):
+    async with running(tmp_path) as peer:
+        await peer.until_idle()
+        peer.ipfs.commands.clear()
+        await peer.until(lambda: "id" in peer.ipfs.commands)
+        await trio.sleep(0.2)
+        peer.ipfs.stop()
+        await trio.sleep(2)
+        assert peer.tracker.outage

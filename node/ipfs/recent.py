@@ -1,0 +1,97 @@
+"""Shares one check of the IPFS daemon among all tasks that only watch it.
+
+A daemon that stops closes its connections, and this peer sees that without a request. So the daemon's
+latest description is reused while all of these hold:
+
+1. The connection that brought it is open.
+2. The daemon has told its ID or the size of its repository within ``SIGN_OF_LIFE_S``. A daemon that hangs
+   closes nothing.
+3. The description is younger than ``MAX_IDENTITY_AGE_S``. A proxy can hide that the daemon was replaced.
+4. No proxy seems to close idle connections. That looks like a restart, and frequent requests prevent it.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final, Protocol
+
+import trio
+
+from node import limits
+from node.errors import IPFSError
+from node.ipfs.blocks import RepoStat
+from node.rpc.peer_description import IPFSDescription
+
+SIGN_OF_LIFE_S: Final = 5.0
+MAX_IDENTITY_AGE_S: Final = 15.0
+_FIRST_WARM_S: Final = 60.0
+"""Nothing is reused for this time after a connection was closed without an outage. Each time it doubles."""
+_LONGEST_WARM_S: Final = 86_400.0
+TOO_SLOW: Final = f"the IPFS daemon did not answer within {limits.IPFS_PROBE_S:g} s"
+
+
+class _Daemon(Protocol):
+    """``IPFSDaemon`` describes these."""
+
+    @property
+    def restarts(self) -> int: ...
+    @property
+    def is_connected(self) -> bool: ...
+    async def identity(self) -> IPFSDescription: ...
+    async def repo_stat(self) -> RepoStat: ...
+
+
+class RecentAnswers:
+    """Has two methods of ``IPFSDaemon``, with the same errors."""
+
+    def __init__(self, ipfs: _Daemon) -> None:
+        self._ipfs = ipfs
+        self._identity = IPFSDescription()
+        self._identified_at = self._answered_at = -math.inf
+        self._restarts = 0
+        """``IPFSDaemon.restarts`` when the daemon last described itself."""
+        self._unanswered_since = math.inf
+        self._error = ""
+        self._warm_s, self._warm_until = _FIRST_WARM_S, -math.inf
+
+    @property
+    def error(self) -> str:
+        """Why the latest check has failed or is overdue; empty otherwise."""
+        is_overdue = trio.current_time() - self._unanswered_since > limits.IPFS_PROBE_S
+        return self._error or (TOO_SLOW if is_overdue else "")
+
+    def forget(self) -> None:
+        """Let the next :meth:`identity` ask the daemon."""
+        self._identified_at = -math.inf
+
+    async def identity(self) -> IPFSDescription:
+        """Return the peer ID and the addresses of the daemon. Ask it only if they are in doubt."""
+        now, ipfs = trio.current_time(), self._ipfs
+        if (
+            now - self._identified_at < MAX_IDENTITY_AGE_S
+            and now - self._answered_at < SIGN_OF_LIFE_S
+            and now >= self._warm_until
+            and ipfs.restarts == self._restarts
+            and ipfs.is_connected
+        ):
+            await trio.lowlevel.checkpoint()
+            return self._identity
+        self.forget()
+        self._unanswered_since = min(self._unanswered_since, now)
+        try:
+            self._identity = await ipfs.identity()
+        except IPFSError as error:
+            self._error = str(error)
+            raise
+        if ipfs.restarts != self._restarts and not self._error and now >= self._warm_until:
+            self._warm_until = now + self._warm_s
+            self._warm_s = min(2 * self._warm_s, _LONGEST_WARM_S)
+        self._identified_at = self._answered_at = trio.current_time()
+        self._restarts, self._unanswered_since, self._error = ipfs.restarts, math.inf, ""
+        return self._identity
+
+    async def repo_stat(self) -> RepoStat:
+        """Ask the daemon for the size of its repository. The answer counts as a sign of life."""
+        stat = await self._ipfs.repo_stat()
+        self._answered_at = trio.current_time()
+        return stat
