@@ -6,9 +6,11 @@ import sys
 
 from benchmarks.parts import (
     catch_up,
+    commands,
     failover,
     growth,
     http,
+    idle,
     large_pinset,
     raft,
     read,
@@ -21,7 +23,7 @@ from benchmarks.parts import (
 from benchmarks.runner import run
 
 _MODULES = (
-    *(until_held, large_pinset, verify, scrub, read, relay),
+    *(until_held, idle, commands, large_pinset, verify, scrub, read, relay),
     *(raft, http, failover, catch_up, growth, wide),
 )
 _OPTIONAL = (until_held.STALLS, until_held.TENFOLD, large_pinset.TENFOLD)

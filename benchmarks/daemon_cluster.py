@@ -77,13 +77,15 @@ class DaemonCluster(ABC):
         for daemon in self.daemons:
             self.wait_until(daemon, self.is_ready)
 
-    def wait_until(self, daemon: Daemon, holds: Callable[[Daemon], object]) -> None:
+    def wait_until(
+        self, daemon: Daemon, holds: Callable[[Daemon], object], pause_s: float = _POLL_S
+    ) -> None:
         deadline = time.monotonic() + self.patience_s
         while time.monotonic() < deadline and daemon.process and daemon.process.poll() is None:
             with suppress(httpx.TransportError, InvalidRun):
                 if holds(daemon):
                     return
-            time.sleep(_POLL_S)
+            time.sleep(pause_s)
         raise InvalidRun(f"{self.name}: a daemon ended or is not ready: {daemon.said()[-400:]}")
 
     def leader(self) -> Daemon:

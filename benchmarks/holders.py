@@ -105,7 +105,8 @@ def wait_for_pins(
     waiting = dict.fromkeys(holders, cids)
     while True:
         for holder, rest in waiting.items():
-            for cid in rest[:: -max(1, len(rest) // _SAMPLES)][:_SAMPLES]:
+            places = {n * (len(rest) - 1) // (_SAMPLES - 1) for n in range(_SAMPLES)}
+            for cid in (rest[place] for place in sorted(places, reverse=True)):
                 while holder.has_pin(cid) != pinned:
                     if (took_s := time.perf_counter() - began) > limit_s:
                         count = len(
@@ -115,7 +116,7 @@ def wait_for_pins(
                         raise InvalidRun(f"a Kubo {verb} {count} pins after {limit_s:g} s")
                     time.sleep(max(_MIN_PAUSE_S, _PAUSE_SHARE * took_s))
         took_s = time.perf_counter() - began
-        lists = zip(waiting, on_each(list(waiting), Holder.pins), strict=True)
+        lists = zip(waiting, on_each(list(waiting), lambda each: each.pins()), strict=True)
         waiting = {
             holder: rest
             for holder, pins in lists

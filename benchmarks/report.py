@@ -30,8 +30,18 @@ def text_tables(results: Results, beside: str = "") -> str:
 
 
 def markdown_tables(results: Results, beside: str = "") -> list[str]:
-    """Return the table of the results. With ``beside``, the table of the steps' details follows."""
+    """Return the table of the results. With ``beside``, the details of steps may follow."""
     return [_markdown(table) for table in _tables(results, beside)]
+
+
+def headline_table(results: Results, beside: str, names: Sequence[str]) -> str:
+    """Return the short table of the README, for the metrics with these ``names``."""
+    lines = [["Measurement", "This project", beside, "Ratio"]]
+    for metric, rows in results.summary().items():
+        if metric.name in names and not metric.is_detail:
+            title, theirs, ours, ratio, *_ = _side_by_side(metric, rows, beside, results)
+            lines.append([title, ours, theirs, ratio])
+    return _markdown(_Table("<>>>", lines))
 
 
 def replace_section(document: str, part: str, text: str) -> str:
@@ -66,7 +76,8 @@ def _tables(results: Results, beside: str) -> list[_Table]:
         if not metric.is_detail
     ]
     titles = ("Measurement", beside, OURS, "Ratio", "Goal", "Met")
-    return [_Table("<>>><<", [titles, *lines]), _details(results)]
+    details = [_details(results)] if any(metric.is_detail for metric in results.values) else []
+    return [_Table("<>>><<", [titles, *lines]), *details]
 
 
 def _side_by_side(metric: Metric, rows: list[Row], beside: str, results: Results) -> list[str]:

@@ -17,12 +17,13 @@ from benchmarks.daemon_cluster import GoDaemons
 from benchmarks.history import append_results, earlier_results, history_file
 from benchmarks.machine import describe_commit, describe_machine
 from benchmarks.plan import PROJECT, LeftOut, Part, Plan, scratch_folder
-from benchmarks.report import markdown_tables, replace_section, text_tables
+from benchmarks.report import headline_table, markdown_tables, replace_section, text_tables
 from benchmarks.results import OURS, Results
 
 _WIDTH: Final = 100
 RESULTS_PAGE: Final = Path("docs/performance.md")
 DETAILS_PAGE: Final = Path("benchmarks/README.md")
+FIRST_PAGE: Final = Path("README.md")
 
 
 def run(parts: Sequence[Part], argv: Sequence[str] | None = None, project: Path = PROJECT) -> int:
@@ -120,7 +121,11 @@ def _update_docs(
         f"{about['machine']}.",
         *results.notes,
     ]
-    for page, table in zip((RESULTS_PAGE, DETAILS_PAGE), tables, strict=False):
-        path, text = project / page, "\n".join([table, "", *conditions])
+    pages = zip((RESULTS_PAGE, DETAILS_PAGE), tables, strict=False)
+    texts = {page: "\n".join([table, "", *conditions]) for page, table in pages}
+    if part.headlines:
+        texts[FIRST_PAGE] = headline_table(results, part.beside, part.headlines)
+    for page, text in texts.items():
+        path = project / page
         path.write_text(replace_section(path.read_text(), part.name, text))
         print(f"Updated {os.path.relpath(path)}.")

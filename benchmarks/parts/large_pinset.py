@@ -28,6 +28,8 @@ _GO_SEARCH: Final = "Go's newest 10"
 _TENTH: Final = "A tenth of the pins"
 _SAMPLES: Final = 20
 _SINGLE_WRITES: Final = 200
+_SEARCH_PAUSE_S: Final = 0.1
+"""Between two searches at a peer that builds its indexes. More searches would slow that work."""
 _PINNED: Final = b'"status":"pinned"'
 _READS: Final = ("ls", "local", "errors", "status", "newest", "name", "search")
 
@@ -47,7 +49,8 @@ _at_most: Final = partial(Goal, "<=")
 _FLAT, _LINEAR = _at_most(2, _TENTH), _at_most(10, _TENTH)
 _BESIDE_GO, _TENFOLD = _rows(
     ("start", "first start of two peers", "s", None, None),
-    ("join", "a new peer joins", "s", _at_most(6, _GO), _LINEAR),
+    ("join", "a new peer answers by CID", "s", _at_most(6, _GO), _LINEAR),
+    ("indexes", "a new peer answers a search", "s", None, _LINEAR),
     ("write", "a single write", "p50 ms", None, _FLAT),
     ("ls", "`pin ls`", "s", _at_most(0.7, _GO), _LINEAR),
     ("local", "status of one peer", "s", _at_most(0.7, _GO), _LINEAR),
@@ -65,6 +68,7 @@ _BESIDE_GO, _TENFOLD = _rows(
 )
 _STEPS: Final = ("write", *_READS, "restart", "backup")
 """The steps that ``--steps`` selects from. The peers always start and join."""
+_HEADLINES: Final = ("join", "indexes", "ls", "status", "name", "restart", SLOWEST_WRITE, MEMORY)
 
 
 class _Job:
@@ -82,11 +86,19 @@ class _Job:
             self._cluster.add(daemon)
         for daemon in founders:
             self._wait_for_pins(daemon)
+            self._wait_for_search(daemon)
         self._cluster.wait_for_leader()
 
-    def join(self, daemon: Daemon) -> None:
+    def join(self, daemon: Daemon, record_search_s: Callable[[float], None]) -> float:
+        """Return the seconds until ``daemon`` answers by CID. Return only when it has its indexes."""
+        began = perf_counter()
         self._cluster.join(daemon)
         self._wait_for_pins(daemon)
+        took_s = perf_counter() - began
+        if self._is_ours:
+            self._wait_for_search(daemon)
+            record_search_s(perf_counter() - began)
+        return took_s
 
     def actions(self) -> dict[str, Callable[[], float | None]]:
         """Return the steps after the join by their keys, without those that Go lacks."""
@@ -105,11 +117,20 @@ class _Job:
         return {k: v for k, v in actions.items() if self._is_ours or k not in {"search", "backup"}}
 
     def _wait_for_pins(self, daemon: Daemon) -> None:
-        """Wait until ``daemon`` serves the pins, and finds them by name if it has indexes."""
         for number in self._samples:
             self._cluster.wait_until(daemon, partial(self._get_pin, number))
+
+    def _wait_for_search(self, daemon: Daemon) -> None:
+        """Wait while a Python peer refuses to search. Its first answer must be right."""
+        number, answers = self._samples[0], list[list[str]]()
+
+        def has_answered(_: Daemon) -> bool:
+            answers.append(self._hits(daemon, number))
+            return True
+
         if self._is_ours:
-            self._find(daemon, self._samples[0])
+            self._cluster.wait_until(daemon, has_answered, pause_s=_SEARCH_PAUSE_S)
+            self._check_hit(number, answers[0])
 
     def _get_pin(self, number: int, daemon: Daemon) -> bytes:
         return call(port_of(daemon.url), f"GET /allocations/{self._pinset.cid(number)}")
@@ -164,12 +185,14 @@ class _Job:
 
     def _find(self, daemon: Daemon, number: int) -> float:
         """Search for a pin by its name, and return the seconds that it took."""
-        request = f"GET /raft/search?name={self._pinset.name(number)}&limit=10"
         began = perf_counter()
+        self._check_hit(number, self._hits(daemon, number))
+        return perf_counter() - began
+
+    def _hits(self, daemon: Daemon, number: int) -> list[str]:
+        request = f"GET /raft/search?name={self._pinset.name(number)}&limit=10"
         answer = call(port_of(daemon.url), request, limit_s=self._cluster.patience_s)
-        took_s = perf_counter() - began
-        self._check_hit(number, [hit["pin"]["cid"] for hit in json.loads(answer)["hits"]])
-        return took_s
+        return [hit["pin"]["cid"] for hit in json.loads(answer)["hits"]]
 
     def _check_hit(self, number: int, cids: list[str]) -> None:
         if cids != [self._pinset.cid(number)]:
@@ -181,6 +204,7 @@ class _Job:
         began = perf_counter()
         self._cluster.add(follower)
         self._wait_for_pins(follower)
+        self._wait_for_search(follower)
         return perf_counter() - began
 
     def _back_up(self) -> None:
@@ -205,9 +229,12 @@ def _run_round(name: str, metrics: Mapping[str, Metric], plan: Plan, results: Re
     cluster = CLUSTERS[name]([], patience_s=60 + plan.pins / 4000)
     steps = Steps(cluster, results, name)
     job = _Job(cluster, pinset, steps)
+    for key in ("start", "join"):  # The row of the search is measured first, and must follow these.
+        results.values.setdefault(metrics[key], {})
     with _made_peers(name, pinset) as [*founders, new]:
         steps.run(metrics["start"], partial(job.start, founders), with_writes=False)
-        steps.run(metrics["join"], partial(job.join, new))
+        record_search_s = partial(results.add, metrics["indexes"], name)
+        steps.run(metrics["join"], partial(job.join, new, record_search_s))
         for key, action in job.actions().items():
             if key in (plan.steps or _STEPS):
                 value = steps.run(metrics[key], action, with_writes=key != "write")
@@ -253,6 +280,7 @@ PART: Final = Part(
     partial(_run, list(CLUSTERS), _BESIDE_GO),
     beside=_GO,
     steps=_STEPS,
+    headlines=[_BESIDE_GO[key].name for key in _HEADLINES],
 )
 TENFOLD: Final = Part(
     "tenfold",

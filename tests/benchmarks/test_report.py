@@ -8,7 +8,7 @@ from benchmarks.__main__ import PARTS
 from benchmarks.plan import PROJECT
 from benchmarks.report import number, replace_section, text_tables
 from benchmarks.results import Goal, Metric, Results
-from benchmarks.runner import DETAILS_PAGE, RESULTS_PAGE
+from benchmarks.runner import DETAILS_PAGE, FIRST_PAGE, RESULTS_PAGE
 
 
 def test_table_shows_median_spread_ratio_and_verdict() -> None:
@@ -67,4 +67,10 @@ def test_performance_document_has_markers_for_every_part() -> None:
 def test_page_of_the_benchmarks_has_markers_for_every_part_with_steps() -> None:
     document = (PROJECT / DETAILS_PAGE).read_text()
     for part in (part for part in PARTS if part.beside):
+        assert "new table" in replace_section(document, part.name, "new table")
+
+
+def test_readme_has_markers_for_every_part_with_headlines() -> None:
+    document = (PROJECT / FIRST_PAGE).read_text()
+    for part in (part for part in PARTS if part.headlines):
         assert "new table" in replace_section(document, part.name, "new table")

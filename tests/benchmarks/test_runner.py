@@ -12,7 +12,7 @@ from benchmarks import plan, runner
 from benchmarks.parts import failover
 from benchmarks.plan import LeftOut, Part
 from benchmarks.results import Goal, Metric
-from benchmarks.runner import DETAILS_PAGE, RESULTS_PAGE
+from benchmarks.runner import DETAILS_PAGE, FIRST_PAGE, RESULTS_PAGE
 from benchmarks.validity import InvalidRun
 
 SECTION_B = "<!-- bench:b -->old b<!-- /bench:b -->"
@@ -28,7 +28,7 @@ def folder(tmp_path: Path, monkeypatch) -> Path:
     monkeypatch.setattr(runner, "_draw_chart", lambda *_: True)
     (tmp_path / "docs/images").mkdir(parents=True)
     (tmp_path / "benchmarks").mkdir()
-    for page in (RESULTS_PAGE, DETAILS_PAGE):
+    for page in (RESULTS_PAGE, DETAILS_PAGE, FIRST_PAGE):
         (tmp_path / page).write_text(DOCUMENT)
     for name in "ab":
         (tmp_path / f"bench-{name}.svg").touch()
@@ -143,3 +143,18 @@ def test_benchmark_part_that_is_left_out_keeps_its_table(folder, capsys) -> None
     assert 0 == code
     assert SECTION_B in document
     assert "left out: needs root" in capsys.readouterr().out
+
+
+def test_readme_gets_only_the_headlines_of_a_benchmark_with_our_figure_first(folder) -> None:
+    def measure(_, results) -> None:
+        for metric in (Metric("load", "s"), Metric("other", "s")):
+            results.add(metric, "Python", 3)
+            results.add(metric, "Go", 6)
+
+    parts = [Part("a", "title", measure, beside="Go", headlines=["load"]), part("b")]
+    runner.run(parts, [f"--output={folder}"], project=folder)
+
+    readme = (folder / FIRST_PAGE).read_text()
+    assert "---: |\n| load, s | 3 | 6 | 0.500x |\n\n<!-- /bench:a -->" in readme
+    assert SECTION_B in readme
+    assert DOCUMENT == (folder / DETAILS_PAGE).read_text()

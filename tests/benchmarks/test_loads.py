@@ -1,0 +1,87 @@
+"""How the benchmarks decide that a load has ended, and what they count meanwhile."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from time import perf_counter
+
+import pytest
+
+from benchmarks import holders
+from benchmarks.holders import Holder, wait_for_pins
+from benchmarks.http_calls import call, port_of
+from benchmarks.kubos import running_kubos
+from benchmarks.parts.idle import sent_bytes
+from benchmarks.validity import InvalidRun
+
+CIDS = [f"cid-{number}" for number in range(100)]
+
+
+class SlowHolder(Holder):
+    """Changes one pin with each question about a pin, in the order of ``changes``."""
+
+    def __init__(self, held: list[str], changes: list[str]) -> None:
+        self.held, self.changes, self.lists = set(held), changes, 0
+
+    def has_pin(self, cid: str) -> bool:
+        self.held ^= set(self.changes[:1])
+        self.changes = self.changes[1:]
+        return cid in self.held
+
+    def pins(self) -> set[str]:
+        self.lists += 1
+        return set(self.held)
+
+
+@pytest.mark.parametrize("pinned", [True, False])
+def test_load_ends_with_its_last_pin_and_needs_few_lists(monkeypatch, pinned) -> None:
+    monkeypatch.setattr(holders.time, "sleep", lambda _: None)
+    orders = CIDS, CIDS[::-1], [*CIDS[:3], *CIDS[4:], *["other"] * 20, CIDS[3]]
+    kubos = [SlowHolder([] if pinned else CIDS, order) for order in orders]
+
+    wait_for_pins(kubos, CIDS, pinned=pinned, began=perf_counter(), limit_s=60)
+
+    assert [[], [], []] == [kubo.changes for kubo in kubos]
+    assert max(kubo.lists for kubo in kubos) <= 2
+
+
+def test_load_fails_if_one_pin_never_arrives() -> None:
+    with pytest.raises(InvalidRun, match="lacks 1 pins"):
+        wait_for_pins([SlowHolder(CIDS[1:], [])], CIDS, pinned=True, began=0, limit_s=0)
+
+
+def test_idle_bytes_are_those_of_both_ends_of_connections_between_peers() -> None:
+    sockets = (
+        "0 0 127.0.0.1:9096 127.0.0.1:40000\n\t cubic bytes_sent:7 bytes_acked:8\n"
+        "0 0 127.0.0.1:40001 127.0.0.1:9096\n\t cubic segs_out:1\n"
+        "0 0 127.0.0.1:40002 127.0.0.1:5001\n\t cubic bytes_sent:100\n"
+        "0 0 127.0.0.1:40000 127.0.0.1:9096 \n\t cubic bytes_sent:5\n"
+    )
+
+    assert {(9096, 40000): 7, (40000, 9096): 5} == sent_bytes(sockets, {9096})
+
+
+@pytest.fixture
+def kubo_port(tmp_path: Path) -> Iterator[int]:
+    with running_kubos(tmp_path, 1) as [kubo]:
+        yield port_of(kubo.api_multiaddr)
+
+
+@pytest.mark.go
+def test_real_kubo_counts_only_calls_of_others_and_shows_what_survives(kubo_port) -> None:
+    holder = Holder(kubo_port)
+    before, first_pins = holder.calls_of_others(), holder.pins()
+    files = holder.store([b"kept", b"dropped"])
+    kept, dropped = sorted(files, key=lambda cid: len(files[cid]))
+    call(kubo_port, f"POST /api/v0/pin/add?arg={kept}")
+
+    assert (True, False) == (holder.has_pin(kept), holder.has_pin(dropped))
+    assert first_pins | {kept} == holder.pins()
+    with pytest.raises(InvalidRun, match=f"kept 1 blocks, such as {kept}"):
+        holder.check_gone(files)
+    holder.check_held({kept: b"kept"})
+    for wrong in (files, {kept: b"other"}):
+        with pytest.raises(InvalidRun):
+            holder.check_held(wrong)
+    assert 1 == holder.calls_of_others() - before
