@@ -434,6 +434,8 @@ class Leader:
         peer = call.peer
         peer.heartbeats_inflight -= 1
         if not isinstance(response, AppendEntriesResponse):
+            if self.peers.get(peer.id) is peer:  # A full disk may have cost it the commit index.
+                peer.owe_commit_again()
             return
         if not self._counts(peer, response, call.sent_at, call.newest_read):
             return

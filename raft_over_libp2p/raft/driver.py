@@ -229,6 +229,8 @@ class Driver:
         self._storage_error: StorageError | None = None
         self._is_core_dropped = False
         """Whether :attr:`core` is out of use: the disk was full, or the driver has ended."""
+        self._has_lost_commits = False
+        """Whether a dropped core knew of committed entries that are not applied yet."""
         self._adopting: tuple[StoreSnapshot, Ready] | None = None
         """A leader's snapshot, and the output of the core that waits for its adoption."""
         self._next_disk_probe = math.inf
@@ -602,6 +604,11 @@ class Driver:
             if isinstance(event.request, ReadIndexRequest):
                 self.core.send_commit_promptly(event.peer)
             elif isinstance(event.request, AppendEntriesRequest):
+                if self._has_lost_commits and event.request.is_heartbeat:
+                    # An idle leader sends the commit index again only after a failure.
+                    self._has_lost_commits = False
+                    self._refuse([event.call], _DISK_IS_FULL)
+                    return
                 self._note_append(event.peer, event.request, now)
         elif isinstance(event, (ResponseReceived, CallFailed)) and event.call < 0:
             self._forwarder.handle(event, now)
@@ -888,6 +895,7 @@ class Driver:
         """Ignore everything that this core still asks for, and fail all that wait for it."""
         self._fail_callers(_DISK_IS_FULL)
         self._adopting = None
+        self._has_lost_commits |= bool(self._to_apply)
         self._to_apply.clear()
         self._next_disk_probe = trio.current_time() + _DISK_PROBE_INTERVAL_S
         if self.role is not Role.FOLLOWER:
