@@ -197,6 +197,7 @@ paths:
       description: |
         Python only. Returns a page of the pins that meet all conditions, the newest first. With `name-prefix` or `q`,
         the pins are in the order of their names. An unknown or repeated parameter is an error.
+        A peer that still builds its search indexes answers 503 with `Retry-After`, unless `q` is the CID of a pin.
       parameters:
         - name: name
           in: query
@@ -2140,7 +2141,7 @@ components:
       required: [id, cluster_id, peername, role, standing, has_lost_state, term, leader, transfer_target,
         last_leader_contact_s, commit_index, applied_index, durable_index, first_index, last_index, snapshot_index,
         configuration_index, configuration_committed, quorum, voters_connected, disk_full, members, pins, digest,
-        state_error, ipfs_peers, ipfs_error, queued_pins, failed_pins, pin_error]
+        state_error, ipfs_peers, ipfs_error, queued_pins, failed_pins, pin_error, search_error]
       properties:
         id: {type: string}
         cluster_id: {type: [string, "null"], description: It is null until a Python peer has led the cluster.}
@@ -2179,6 +2180,7 @@ components:
         queued_pins: {type: integer, description: Pins that wait to be stored by this peer.}
         failed_pins: {type: integer, description: Pins that this peer could not store or remove.}
         pin_error: {type: string, description: Why the latest of them failed.}
+        search_error: {type: string, description: Why this peer refuses searches for now. It is empty if it answers them.}
     RaftMember:
       description: >-
         One member in the [RaftStatus](#raftstatus). Only a leader knows `match_index` and the fields about lag, calls

@@ -151,6 +151,8 @@ def _print_status(status: StatusBody, names: Mapping[str, str]) -> None:
     _print_members(status, names)
     if status["disk_full"]:
         warn("the disk is full: this peer stops storing new entries until there is free space")
+    if search_error := status.get("search_error"):  # Earlier releases do not send it.
+        warn(search_error)
     if status["standing"] in {"removed", "not-a-member"}:
         warn(
             "this peer is not a member of the cluster. Stop it, or add it again with `raft-node "

@@ -192,11 +192,12 @@ class Census:
         """Count now, and return the new counts. ``with_lists`` applies only to a small pinset.
 
         Raises:
-            RaftError: this peer is not in sync, or cannot write its table.
+            RaftError: this peer is not in sync, still builds its indexes, or cannot write its table.
 
         """
         consensus = self._consensus
         await consensus.wait_for_sync(timeout_s=_CALL_S)
+        consensus.index.check_complete()  # Another member counts meanwhile.
         started, index = trio.current_time(), consensus.raft.applied_index
         asked = self._versions.now()
         with_lists = with_lists and len(asked.state) <= ALWAYS_FRESH_PINS

@@ -290,6 +290,7 @@ class ClusterPins(ClusterStatus):
 
     async def _unpin_sharded(self, root: Pin, deadline: float) -> None:
         await self._sync(deadline)
+        self._consensus.index.check_complete()  # A wait could outlast the deadline.
         parts = await parts_of(root, self._state(), self._consensus.index, self._ipfs)
         for removed, pin in enumerate([*parts, root]):
             try:

@@ -156,6 +156,7 @@ class Duties:
         own, can_begin = self._consensus.peer_id.multihash, False
         try:
             await self._pins.latest_state()
+            self._consensus.index.check_complete()  # The members could change during a wait.
             members = frozenset(peer.multihash for peer in self._consensus.peers())
             can_begin = own in members and not self._tracker.outage
             if not can_begin or self._pins.is_follower or not self._config.repair_after_s:
@@ -213,6 +214,7 @@ class Duties:
                 # Sync first. A peer that lags may have an old configuration with a single voter,
                 # whose clock would then count as the majority.
                 await self._pins.latest_state()
+                self._consensus.index.check_complete()  # ``live`` could change during a wait.
                 is_done = await duty(live, trio.current_time() - since)
             except (RaftError, ValueError) as error:
                 logger.debug("the pins were not checked: %s", error)

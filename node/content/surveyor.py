@@ -100,6 +100,10 @@ class Surveyor:
         return len(pinset_of(self._consensus)) <= ALWAYS_FRESH_PINS
 
     async def _survey(self, plan: Plan) -> Survey:
+        wanted = plan.wanted or USUAL
+        lists_errors = wanted & TrackerStatus.CLUSTER_ERROR and not wanted & USUAL
+        if not plan.is_local and (plan.assumes_usual or lists_errors):
+            await self._consensus.index.wait_until_complete()  # It finds the orphans.
         async with self._slots, AsyncExitStack() as undo:
             table = StatusTable(self.folder)
             undo.push_async_callback(table.aclose)

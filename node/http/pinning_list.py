@@ -133,6 +133,7 @@ class PinLister:
         if cids:
             found = list(filter(search.admits, await index.get_all(list(cids))))
             return sorted(found, key=lambda hit: -hit.created_ms)
+        index.check_complete()
         found = []
         async with aclosing(index.find(search)) as pages:
             async for hits in pages:

@@ -60,6 +60,7 @@ class StatusBody(TypedDict):
     are the members that can store content; null until that is known. ``ipfs_error`` tells why this peer's
     IPFS daemon cannot be used, and ``queued_pins`` is the number of pins that wait to be stored there.
     ``failed_pins`` could not be stored or removed, the latest because of ``pin_error``.
+    ``search_error`` tells why this peer refuses searches for now.
     """
 
     id: str
@@ -92,6 +93,7 @@ class StatusBody(TypedDict):
     queued_pins: int
     failed_pins: int
     pin_error: str
+    search_error: str
 
 
 def status_body(
@@ -106,6 +108,7 @@ def status_body(
     ipfs_error: str,
     queued_pins: int,
     failed_pins: tuple[int, str],
+    search_error: str,
 ) -> StatusBody:
     """Return the body of the response."""
     core = status.core
@@ -141,6 +144,7 @@ def status_body(
         queued_pins=queued_pins,
         failed_pins=failed_pins[0],
         pin_error=failed_pins[1],
+        search_error=search_error,
     )
 
 

@@ -42,8 +42,11 @@ class Completion:
     def check(self) -> None:
         """Raise ``IndexesUnfinished`` unless the indexes are complete."""
         if not self.is_complete:
-            advice = f"the build has stopped: {self.error}" if self.error else "try again soon"
-            raise IndexesUnfinished(f"this peer is still building its search indexes; {advice}")
+            reason = f"cannot finish its search indexes: {self.error}"
+            raise IndexesUnfinished(
+                f"this peer {reason if self.error else 'is still building its search indexes'}. "
+                "Until they are complete, search at another peer, or ask for a pin by its CID"
+            )
 
     async def wait(self) -> None:
         """Return when the indexes are complete. No other task runs between that and the return.

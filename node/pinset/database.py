@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import errno
 import sqlite3
+import threading
 import weakref
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
@@ -32,6 +33,8 @@ from raft_over_libp2p.errors import DiskFull, StorageError
 
 FORMAT: Final = 1
 """A file of another format is built again, so a change of the tables needs no migration."""
+UNINDEXED_FORMAT: Final = 2
+"""A file whose indexes are unfinished. Release 0.3 does not know this format, so it searches no such file."""
 SCHEMA: Final = """
     CREATE TABLE head (json BLOB, crc INTEGER);
     CREATE TABLE pins (
@@ -43,6 +46,13 @@ SCHEMA: Final = """
     CREATE INDEX replaced_by_age ON replaced (died);
     CREATE TABLE times (created INTEGER PRIMARY KEY, cid BLOB);
     CREATE TABLE terms (term BLOB, created INTEGER, PRIMARY KEY (term, created)) WITHOUT ROWID;
+    CREATE TABLE outdated (created INTEGER PRIMARY KEY);
+"""
+"""The table ``outdated`` exists only until :mod:`node.pinset.backfill` has completed the indexes."""
+WRITER_SETUP: Final = f"""
+    PRAGMA cache_size = -{limits.CACHE_KIB};
+    PRAGMA wal_autocheckpoint = {limits.WAL_PAGES};
+    PRAGMA journal_size_limit = {2 * limits.WAL_PAGES * 4096};
 """
 # The caller skips the rows of other versions. In SQL, that could take any time for one page.
 _PAGE: Final = f"""
@@ -91,6 +101,8 @@ class Database:
         self.path = path
         self.damage = ""
         """Set when damage was found."""
+        self.write_lock = threading.Lock()
+        """Is held during a transaction, and until :attr:`head` shows its result."""
         self._is_closed = False
         self._idle: list[sqlite3.Connection] = []
         self._versions: list[weakref.ref[Version]] = []
@@ -103,10 +115,15 @@ class Database:
             self.close()
             raise
 
+    @property
+    def is_indexed(self) -> bool:
+        """Whether the tables ``times`` and ``terms`` have the entries of all pins."""
+        return self.head.format == FORMAT
+
     def _read_head(self) -> Head:
         match self.read("SELECT json, crc FROM head"):
             case [(bytes() as json, crc)] if crc32(json) == crc:
-                if msgspec.json.decode(json).get("format") != FORMAT:
+                if msgspec.json.decode(json).get("format") not in (FORMAT, UNINDEXED_FORMAT):
                     raise self.damaged("another release made it")
                 return msgspec.json.decode(json, type=Head)
         raise self.damaged("its head has a wrong checksum")

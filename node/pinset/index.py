@@ -53,6 +53,9 @@ class DatabaseIndex:
     def check_complete(self) -> None:
         self.completion.check()
 
+    async def wait_until_complete(self) -> None:
+        await self.completion.wait()
+
     async def _indexed(self) -> tuple[Version, Unwritten]:
         """As ``written``, for a search that reads the tables ``times`` or ``terms``."""
         await self.completion.wait()

@@ -46,6 +46,20 @@ MAX_VERIFIED_BYTES: Final = 8 * MIB
 """A start reads all of a database up to this size. Damage in a larger one is found when it is read."""
 PROGRESS_INTERVAL_S: Final = 10.0
 """Between two lines in the log while a database is built."""
+STEPS_BETWEEN_CHECKS: Final = 1_000_000
+"""Instructions of SQLite after which a build looks whether it is cancelled. They take about 0.1 s."""
+MAX_SMALL_PINS: Final = 10_000
+"""Up to this size, a new database gets its indexes before it is used. That takes under half a second."""
+BACKFILL_READ_PINS: Final = 2048
+"""Pins whose entries the backfill finds in one step, in about 20 ms."""
+BACKFILL_WRITE_ENTRIES: Final = 16 * KIB
+"""Entries in one transaction of the backfill. Changes of pins wait for it, for about 20 ms."""
+BACKFILL_PAUSE_S: Final = 0.001
+"""Between two steps of the backfill. Python's locks are not fair, so the writer needs this to get a turn."""
+BACKFILL_RETRY_S: Final = 10.0
+"""The least pause after the backfill has failed."""
+BACKFILL_RETRY_FACTOR: Final = 3
+"""That pause is at least this many times as long as the attempt, which a full disk may end again."""
 MAX_AHEAD_MS: Final = 24 * 3600 * 1000
 """A later timestamp does not count for ``created``. All pins after it would otherwise have its date."""
 CHECKPOINT_ENTRIES: Final = 128

@@ -1,7 +1,8 @@
 """Builds a database from the pins of a snapshot.
 
 A snapshot has no order, and inserting at random places of a large file is slow. So the pins first go to a
-second file, and SQLite sorts them into each table. The head comes last: a file without it is not used.
+second file, and SQLite sorts them into their table. The head comes last: a file without it is not used.
+Only a small pinset gets its indexes here. For a large one, :mod:`node.pinset.backfill` adds them later.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import logging
 import sqlite3
 import time
 from collections.abc import Callable, Iterable
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from itertools import starmap
 from pathlib import Path
 from secrets import token_hex
@@ -18,10 +19,11 @@ from typing import Final
 from zlib import crc32
 
 from node.pinset import limits
+from node.pinset.backfill import index_steps
 from node.pinset.connections import allow_large_sorts, connect
 from node.pinset.database import (
-    FORMAT,
     SCHEMA,
+    UNINDEXED_FORMAT,
     Database,
     Head,
     Position,
@@ -31,7 +33,6 @@ from node.pinset.database import (
     write_head,
 )
 from node.pinset.digest import digest_of, pin_hash
-from node.pinset.terms import terms_of
 from node.pinset.writer import latest_believed_ms
 from pinstate import pin_pb2
 from raft_over_libp2p.storage.filesystem import sync_fully
@@ -48,7 +49,6 @@ _SETUP: Final = f"""
     BEGIN;
     {SCHEMA}
     CREATE TABLE unsorted.records (n INTEGER PRIMARY KEY, second, cid, crc, value);
-    CREATE TABLE unsorted.record_terms (n, term);
     CREATE TABLE unsorted.ranks (rank INTEGER PRIMARY KEY, n, earliest_ms, cid);
     CREATE TABLE unsorted.record_times (n INTEGER PRIMARY KEY, created);
 """
@@ -69,13 +69,8 @@ _SORTS: Final = (
     """INSERT OR FAIL INTO pins
     SELECT cid, 0, created, crc, value FROM records CROSS JOIN record_times USING (n)
     ORDER BY CAST(cid AS TEXT)""",  # The order is the same, and SQLite sorts text faster.
-    "INSERT INTO times SELECT created, cid FROM pins ORDER BY created",
-    """INSERT INTO terms
-    SELECT term, created FROM record_terms CROSS JOIN record_times USING (n) ORDER BY term, created""",
 )
 _BATCH_PINS: Final = 128
-_STEPS_BETWEEN_CHECKS: Final = 1_000_000
-"""Instructions of SQLite, which take about 0.1 s."""
 
 
 def load(
@@ -100,7 +95,7 @@ def load(
             allow_large_sorts(connection)
             connection.executescript(_SETUP)
             hash_sum = _store_unsorted(connection, pins, progress)
-            connection.set_progress_handler(progress.report, _STEPS_BETWEEN_CHECKS)
+            connection.set_progress_handler(progress.report, limits.STEPS_BETWEEN_CHECKS)
             head = _sort(connection, hash_sum, progress)
             connection.execute("COMMIT")
         with path.open("rb") as file:
@@ -108,8 +103,12 @@ def load(
         with closing(connect(path, isolation_level=None)) as connection:
             connection.execute("PRAGMA journal_mode = WAL")
             write_head(connection, head)
+        with ExitStack() as on_error:
+            database = on_error.enter_context(closing(Database(path)))
+            if head.count <= limits.MAX_SMALL_PINS:
+                list(index_steps(database, check))
+            on_error.pop_all()
         progress.end()
-        return Database(path)
     except BaseException as error:
         with suppress(OSError):
             delete(path)
@@ -120,6 +119,7 @@ def load(
     finally:
         with suppress(OSError):
             unsorted.unlink()
+    return database
 
 
 def read_digest(database: Database, check: Callable[[], None]) -> bytes:
@@ -137,27 +137,21 @@ def _store_unsorted(
 ) -> int:
     """Return the sum of the pins' hashes."""
     records: list[tuple[object, ...]] = []
-    terms: list[tuple[object, ...]] = []
     parse = pin_pb2.Pin.FromString
 
     def store() -> None:
         execute_rows(connection, "INSERT INTO records {}", records)
-        execute_rows(connection, "INSERT INTO record_terms {}", terms)
         progress.pins += len(records)
         progress.report()
         records.clear()
-        terms.clear()
 
     size_bytes = hash_sum = 0
     for n, (cid, value) in enumerate(pins):
-        message = parse(value)
-        second = message.timestamp
+        second = parse(value).timestamp
         if second >> 63:
             second -= 1 << 64
         # sqlite3 looks for an adapter for each bytes object, but not for a bytearray.
         records.append((n, second, bytearray(cid), crc32(cid + value), bytearray(value)))
-        for term in terms_of(message):
-            terms.append((n, bytearray(term)))  # noqa: PERF401 - a comprehension is slower
         hash_sum += pin_hash(cid, value)
         size_bytes += len(value)
         if len(records) == _BATCH_PINS or size_bytes > limits.PAGE_BYTES:
@@ -180,7 +174,9 @@ def _sort(connection: sqlite3.Connection, hash_sum: int, progress: _Progress) ->
     count, crc_sum, last_created_ms = connection.execute(
         "SELECT count(*), ifnull(sum(crc), 0), ifnull(max(created), 0) FROM pins"
     ).fetchone()
-    return Head(FORMAT, 0, count, crc_sum, last_created_ms, Position(), digest_of(hash_sum))
+    return Head(
+        UNINDEXED_FORMAT, 0, count, crc_sum, last_created_ms, Position(), digest_of(hash_sum)
+    )
 
 
 class _Progress:

@@ -28,6 +28,7 @@ import trio
 from msgspec import structs
 
 from node.pinset import limits
+from node.pinset.backfill import Backfill
 from node.pinset.database import (
     Database,
     DatabaseDamaged,
@@ -78,6 +79,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
         self._reader = Reader(is_inline=is_inline)
         self._lookahead = Lookahead()
         self.index = DatabaseIndex(self._for_search, self._reader)
+        self._backfill = Backfill(self.index.completion, is_inline=is_inline)
         self.applied_index = Index(0)
         self._folder = folder
         self._is_inline = is_inline
@@ -133,6 +135,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
             ):
                 nursery.start_soon(self._keep_writing)
                 nursery.start_soon(self._lookahead.run)
+                nursery.start_soon(self._backfill.run)
                 yield oplog
                 nursery.cancel_scope.cancel()
         finally:
@@ -210,7 +213,8 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
         for writer in list(self._writers):
             if writer is not self._writer:
                 writer.take_written()
-                if writer.database.oldest_in_use() is None:
+                database = writer.database
+                if database.oldest_in_use() is None and database is not self._backfill.busy:
                     await self._in_thread(partial(_discard, writer))
                     self._writers.remove(writer)
 
@@ -318,6 +322,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
         database = _stored(image).version.database
         self._writer = next(w for w in self._writers if w.database is database)
         self.index.generation = database.path.stem
+        self._backfill.turn_to(database)
         self._write_error = None
         self._is_due.set()
         super().adopt(image)

@@ -118,6 +118,10 @@ class PinIndex(Protocol):
         """Raise ``IndexesUnfinished`` if a search would wait for the build of the indexes."""
         ...
 
+    async def wait_until_complete(self) -> None:
+        """Wait as a search would. Call this before collecting facts that must not age during that wait."""
+        ...
+
     def find(self, search: PinSearch, after: Place | None = None) -> AsyncGenerator[list[Hit]]:
         """Yield the hits in pages that are not empty, newest first.
 

@@ -11,7 +11,6 @@ Invariants:
 from __future__ import annotations
 
 import sqlite3
-import threading
 import time
 from collections import deque
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -22,7 +21,15 @@ from zlib import crc32
 from msgspec import structs
 
 from node.pinset import limits
-from node.pinset.database import Database, Head, Position, Version, execute_rows, write_head
+from node.pinset.database import (
+    WRITER_SETUP,
+    Database,
+    Head,
+    Position,
+    Version,
+    execute_rows,
+    write_head,
+)
 from node.pinset.digest import Checkpoint, digest_of, latest_checkpoints, pin_hash
 from node.pinset.search import Hit
 from node.pinset.terms import terms_of
@@ -30,11 +37,6 @@ from pinstate import pin_pb2
 from pinstate.pin_protobuf import decode_pin
 from raft_over_libp2p.errors import StorageError
 
-_SETUP: Final = f"""
-    PRAGMA cache_size = -{limits.CACHE_KIB};
-    PRAGMA wal_autocheckpoint = {limits.WAL_PAGES};
-    PRAGMA journal_size_limit = {2 * limits.WAL_PAGES * 4096};
-"""
 _PURGE: Final = """
     DELETE FROM replaced WHERE (cid, born) IN (SELECT cid, born FROM replaced WHERE died <= ? LIMIT ?)
 """
@@ -89,7 +91,7 @@ class Writer:
         self._steps: deque[_Step] = deque()
         self._written: deque[tuple[Version, list[Change]]] = deque()
         self._is_closed = False
-        self._is_writing = threading.Lock()
+        self._is_writing = database.write_lock
         self._connection: sqlite3.Connection | None = None
 
     @property
@@ -170,7 +172,7 @@ class Writer:
             raise StorageError(f"{database.path} cannot be written, because its peer has stopped")
         if self._connection is None:
             self._connection = database.connect()
-            self._connection.executescript(_SETUP)
+            self._connection.executescript(WRITER_SETUP)
         connection = self._connection
         connection.executescript(f"PRAGMA synchronous = {synchronous}; BEGIN IMMEDIATE")
         try:
@@ -212,14 +214,21 @@ class Writer:
         ]
         old_times, old_terms = _index_rows(old)
         new_times, new_terms = _index_rows(new)
+        outdated: list[tuple[int]] = []
+        if self.database.is_indexed:
+            old_times, new_times = old_times - new_times, new_times - old_times
+            old_terms, new_terms = old_terms - new_terms, new_terms - old_terms
+        else:  # The entries of an old row may not exist yet. See :mod:`node.pinset.backfill`.
+            outdated = [(created_ms,) for _, born, created_ms, _, _ in found if born == 0]
         for statement, rows in (
+            ("INSERT INTO outdated {}", outdated),
             ("INSERT INTO replaced {}", replaced),
             ("DELETE FROM pins WHERE cid IN ({})", [(cid,) for cid in old]),
             ("INSERT INTO pins {}", pins),
-            (_DELETE_TIMES, list(old_times - new_times)),
-            ("INSERT INTO times {}", sorted(new_times - old_times)),
-            (_DELETE_TERMS, list(old_terms - new_terms)),
-            ("INSERT INTO terms {}", sorted(new_terms - old_terms)),
+            (_DELETE_TIMES, list(old_times)),
+            ("INSERT INTO times {}", sorted(new_times)),
+            (_DELETE_TERMS, list(old_terms)),
+            ("INSERT INTO terms {}", sorted(new_terms)),
         ):
             execute_rows(connection, statement, rows)
         head = structs.replace(

@@ -16,6 +16,7 @@ from node.consensus.interface import pinset_of
 from node.http.backend import Backend
 from node.http.rest.pins import freshness_headers
 from node.monitoring.status_body import status_body
+from node.pinset.completion import IndexesUnfinished
 from node.pinset.stored_state import reading
 from raft_over_libp2p.errors import InconsistentState
 
@@ -40,7 +41,7 @@ class RaftHandlers:
         return JSONResponse(await self._overview.gather())
 
     async def _status(self, request: Request) -> Response:
-        pins, digest, problem = None, None, ""
+        pins, digest, problem, search_error = None, None, "", ""
         own = await self._directory.describe_self()
         try:
             state = pinset_of(self._consensus)
@@ -51,6 +52,10 @@ class RaftHandlers:
                 digest = state.digest()
         except InconsistentState as error:
             problem = str(error)
+        try:
+            self._consensus.index.check_complete()
+        except IndexesUnfinished as error:
+            search_error = str(error)
         body = status_body(
             replace(self._consensus.status(), is_disk_full=self._overview.disk().is_full),
             peername=own.peername,
@@ -62,5 +67,6 @@ class RaftHandlers:
             ipfs_error=own.ipfs.error,
             queued_pins=self._tracker.queue_length,
             failed_pins=self._tracker.failures,
+            search_error=search_error,
         )
         return JSONResponse(body, headers=freshness_headers(self._consensus.status().core))

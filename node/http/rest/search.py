@@ -53,6 +53,7 @@ class SearchHandlers:
         after = place_of(query["cursor"], *origin) if "cursor" in query else None
         hits = await self._of_cid(query["q"], search) if "q" in query and not after else []
         if not hits:
+            self._consensus.index.check_complete()
             async with aclosing(self._consensus.index.find(search, after)) as pages:
                 async for page in pages:
                     hits += page

@@ -154,8 +154,37 @@ async def test_a_database_without_space_stops_the_writes_until_it_has_some(
         assert PinState(hit.pin for hit in await hits_of(peer)) == PinState(PINS)
 
 
+@pytest.mark.slow
+async def test_a_follower_whose_database_had_no_space_catches_up_without_a_further_write(
+    tmp_path, autojump_clock, monkeypatch
+) -> None:
+    write = Writer.write
+
+    def fail_at_follower(writer, *arguments, **options) -> None:
+        if writer.database.path != follower.database.path:
+            write(writer, *arguments, **options)
+        elif trio.current_time() > fails_at:  # By then the leader has nothing more to send.
+            raise DiskFull("no space")
+
+    monkeypatch.setattr(limits, "MAX_UNWRITTEN_BYTES", 2000)
+    async with a_world() as world, AsyncExitStack() as stack:
+        for peer in PEERS:
+            await stack.enter_async_context(world.peer(peer, database=tmp_path / str(peer)))
+        await world.peers[PEERS[0]].ready()
+        await trio.sleep(1)
+        follower, fails_at = world.followers[0], trio.current_time() + 2
+        with monkeypatch.context() as full:
+            full.setattr(Writer, "write", fail_at_follower)
+            for pin in PINS[:10]:
+                await world.leader.log_pin(pin)
+            await trio.sleep(5)
+            assert follower.raft.is_disk_full
+        await trio.sleep(5)
+        assert follower.state() == PinState(PINS[:10])
+
+
 def test_a_load_that_is_stopped_leaves_no_file(tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr(loading, "_STEPS_BETWEEN_CHECKS", 10)
+    monkeypatch.setattr(limits, "STEPS_BETWEEN_CHECKS", 10)
     pins = list(PinState(PINS)._items())
     calls = []
 

@@ -3,6 +3,7 @@
 The model is a ``PinState`` in memory that applies the committed entries. Each peer's pinset must equal the
 model at the peer's index, and so must every state that the peer handed out earlier. Each of its
 checkpoints must have the digest of the model, and the peers must compare their digests without an alarm.
+Most runs build the indexes of a snapshot slowly, so that writes, faults and newer snapshots meet that build.
 """
 
 from __future__ import annotations
@@ -19,7 +20,8 @@ import trio
 from node.consensus.interface import pinset_of
 from node.monitoring import digest_check
 from node.monitoring.events import Events
-from node.pinset import limits, loading, machine, writer
+from node.pinset import backfill, limits, loading, machine, writer
+from node.pinset.completion import IndexesUnfinished
 from node.pinset.search import PinSearch
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.state import PinState
@@ -27,6 +29,7 @@ from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.errors import DiskFull, RaftError
 from tests.node.monitoring.digest_rig import serve_digests
 from tests.node.pinset.digests import digest_of_state, rewrite_head
+from tests.node.pinset.entries import check_entries
 from tests.node.pinset.random_pins import CIDS, random_op
 from tests.node.world import PEERS, a_world
 
@@ -73,6 +76,17 @@ class Run:
                     connection.execute("PRAGMA max_page_count = 1000000")
             write_head(connection, head)
 
+        def check_space(database, needed_bytes=0):
+            if database.path.parent in self.full:
+                raise DiskFull("no space for the indexes")
+
+        monkeypatch.setattr(backfill, "_check_space", check_space)
+        monkeypatch.setattr(limits, "MAX_SMALL_PINS", self.rng.choice([0, 0, 0, 100]))
+        monkeypatch.setattr(limits, "BACKFILL_READ_PINS", 7)
+        monkeypatch.setattr(limits, "BACKFILL_WRITE_ENTRIES", 20)
+        monkeypatch.setattr(limits, "BACKFILL_PAUSE_S", self.rng.choice([0.03, 0.3]))
+        monkeypatch.setattr(limits, "BACKFILL_RETRY_S", 1)
+        monkeypatch.setattr(limits, "BACKFILL_RETRY_FACTOR", 0)
         monkeypatch.setattr(machine.DatabaseFSM, "apply", apply)
         monkeypatch.setattr(machine, "load", load_unless_full)
         monkeypatch.setattr(writer, "write_head", write_head_unless_full)
@@ -125,7 +139,8 @@ class Run:
         elif choice < 0.7:
             self.full ^= {folder}
         elif choice < 0.85:
-            await self._check_index(peer)
+            with trio.move_on_after(self.rng.choice([0.1, 5])), suppress(IndexesUnfinished):
+                await self._check_index(peer)
         else:
             await self._crash(peer)
 
@@ -176,6 +191,8 @@ class Run:
                 assert state.get(cid) == model.get(cid)
         if len(held) > 2:
             del held[self.rng.choice([0, 1, 1, 1])]
+        if consensus.database.index.completion.is_complete:
+            check_entries(consensus._database._writer.database)
         for index, _, digest in consensus.database.checkpoints:
             if index not in self.digests:
                 self.digests[index] = digest_of_state(self._model(index))
@@ -185,6 +202,7 @@ class Run:
     async def _check_index(self, peer) -> None:
         """Check the index against the pinset, and that a pin that did not change has kept ``created``."""
         consensus = self.world.peers[peer]
+        await consensus.index.wait_until_complete()
         index = consensus.raft.applied_index
         hits = [hit async for page in consensus.index.find(PinSearch()) for hit in page]
         if consensus.raft.applied_index != index:
@@ -204,6 +222,8 @@ class Run:
             if peer not in self.running:
                 await self.nursery.start(self._serve, peer)
         await trio.sleep(10)
+        for peer in PEERS:
+            await self.world.peers[peer].index.wait_until_complete()
         await self.world.peers[PEERS[0]].log_unpin(random_op(self.rng).subject)
         await trio.sleep(3)
         for peer in PEERS:
@@ -214,6 +234,7 @@ class Run:
         self.held.clear()
         await trio.sleep(3)
         assert [len(list(f.glob("*.sqlite"))) for f in self.folders.values()] == [1, 1, 1]
+        assert not [path for folder in self.folders.values() for path in folder.glob("*.entries")]
 
 
 @pytest.mark.slow

@@ -9,6 +9,8 @@ import httpx
 import pytest
 
 from keys.peer_id import PeerID
+from node.pinset.completion import Completion
+from node.pinset.scanning import ScanningIndex
 from node.rpc.peer_description import PeerDescription
 from pinstate import PinState, pin_to_json
 from raft_over_libp2p.errors import NoLeader
@@ -27,6 +29,23 @@ async def _page(client: httpx.AsyncClient, query: dict) -> tuple[list[int], str 
     """Return the days of the hits, and the cursor."""
     page = (await client.get("/raft/search", params=query)).raise_for_status().json()
     return [int(hit["created"][8:10]) for hit in page["hits"]], page["cursor"]
+
+
+async def test_a_peer_with_unfinished_indexes_refuses_searches_and_says_so(
+    client: httpx.AsyncClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    completion = Completion()
+    completion.begin()
+    monkeypatch.setattr(ScanningIndex, "check_complete", lambda _: completion.check())
+
+    refusal = await client.get("/raft/search", params={"name": "photos/b"})
+
+    assert (503, "1") == (refusal.status_code, refusal.headers["Retry-After"])
+    assert "still building its search indexes" in refusal.json()["message"]
+    assert refusal.json()["message"] == (await client.get("/raft/status")).json()["search_error"]
+    assert await _page(client, {"q": PINS[3].cid_text}) == ([4], None)
+    completion.end()
+    assert not (await client.get("/raft/status")).json()["search_error"]
 
 
 async def test_each_condition_finds_its_pins_on_pages_of_any_size(
