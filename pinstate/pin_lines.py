@@ -6,16 +6,18 @@ field takes that way, which is several times slower.
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Collection, Container, Sequence
 from datetime import UTC, datetime
+from itertools import compress
 from typing import Final
 
 import msgspec
 
-from pinstate import pin_pb2
 from pinstate.cid import cid_texts
 from pinstate.pin import LAST_TIME_UNIX_S, PinType
+from pinstate.pin_columns import EmptyItem, metadata, read_columns, singles, spans
 from pinstate.pin_json import TYPE_NAMES, peer_text, pin_to_json, time_text
+from pinstate.pin_pb2 import PinColumns
 from pinstate.pin_protobuf import decode_pin
 
 _NO_TIME: Final = time_text(None)
@@ -35,7 +37,7 @@ class _Line(msgspec.Struct, gc=False):
     origins: tuple[()]
     cid: str
     type: str
-    allocations: list[str]
+    allocations: Sequence[str]
     max_depth: int
     reference: None
     timestamp: datetime | str
@@ -49,41 +51,72 @@ def json_lines(page: Sequence[tuple[bytes, bytes]], types: Container[int]) -> by
 
     """
     type_names = {kind.bit_length() - 1: TYPE_NAMES[kind] for kind in PinType if kind in types}
-    parse, moment = pin_pb2.Pin.FromString, datetime.fromtimestamp
-    found = [(row, pin) for row in page if (pin := parse(row[1])).type in type_names]
-    texts = cid_texts([row[0] for row, _ in found])
-    lines: list[object] = []
-    for ((cid, value), pin), text in zip(found, texts, strict=True):
-        options, added_s, depth = pin.options, pin.timestamp, pin.max_depth
-        expiry_s, pairs = options.expire_at, options.sorted_metadata
-        if (
-            pin.reference
-            or options.pin_update
-            or options.origins
-            or added_s > LAST_TIME_UNIX_S
-            or expiry_s > LAST_TIME_UNIX_S
-        ):
-            lines.append(pin_to_json(decode_pin(value, cid)))
-            continue
-        lines.append(
-            _Line(
-                options.replication_factor_min,
-                options.replication_factor_max,
-                options.name,
-                "recursive" if depth else "direct",
-                options.shard_size,
-                None,
-                moment(expiry_s, UTC) if expiry_s else _NO_TIME,
-                # The state holds the keys in order, and never in the map of old versions.
-                {pair.key: pair.value for pair in pairs[:]} if pairs else None,
-                None,
-                (),
-                text,
-                type_names[pin.type],
-                [*map(peer_text, pin.allocations[:])],
-                depth,
-                None,
-                moment(added_s, UTC) if added_s else _NO_TIME,
-            )
-        )
+    pins = read_columns([value for _, value in page])
+    kinds = singles(pins.type, len(page))
+    if not type_names.keys() >= set(kinds):
+        wanted = [row for row, kind in zip(page, kinds, strict=True) if kind in type_names]
+        return json_lines(wanted, types)
+    try:
+        lines = _usual_lines(page, pins, [type_names[kind] for kind in kinds])
+        rare = _rare_places(pins, len(page))
+    except EmptyItem:
+        lines, rare = [*page], range(len(page))
+    for place in rare:
+        cid, value = page[place]
+        lines[place] = pin_to_json(decode_pin(value, cid))
     return _ENCODER.encode_lines(lines)
+
+
+def _usual_lines(
+    page: Sequence[tuple[bytes, bytes]], pins: PinColumns, type_names: Sequence[str]
+) -> list[object]:
+    """Return a line for each pin, which lacks its rare fields. Raises ``EmptyItem``."""
+    count, options = len(page), pins.options
+    depths, nothing = singles(pins.max_depth, count), [None] * count
+    columns: list[Sequence[object]] = [
+        singles(options.replication_factor_min, count),
+        singles(options.replication_factor_max, count),
+        singles(options.name, count),
+        ["recursive" if depth else "direct" for depth in depths],
+        singles(options.shard_size, count),
+        nothing,
+        _times(singles(options.expire_at, count)),
+        metadata(options.sorted_metadata, count),  # The state holds the keys in order.
+        nothing,
+        [()] * count,
+        cid_texts([cid for cid, _ in page]),
+        type_names,
+        _allocations(pins.allocations, count),
+        depths,
+        nothing,
+        _times(singles(pins.timestamp, count)),
+    ]
+    return list(map(_Line, *columns))
+
+
+def _times(seconds: Sequence[int]) -> list[datetime | str]:
+    moment = datetime.fromtimestamp
+    return [moment(each, UTC) if 0 < each <= LAST_TIME_UNIX_S else _NO_TIME for each in seconds]
+
+
+def _allocations(column: Sequence[bytes], count: int) -> Sequence[Sequence[str]]:
+    if len(column) == count:
+        return [()] * count
+    peers = column[:]
+    texts = list(map(peer_text, peers))
+    return [texts[span] for span in spans(peers, count)]
+
+
+def _rare_places(pins: PinColumns, count: int) -> Collection[int]:
+    """Return the places of the pins with a rare field or time. Raises ``EmptyItem``."""
+    options, places = pins.options, set[int]()
+    for cids in (pins.reference, options.pin_update):
+        if len(cids) > count:
+            places.update(compress(range(count), singles(cids, count)))
+    if len(options.origins) > count:
+        origins = enumerate(spans(options.origins[:], count))
+        places.update(place for place, span in origins if span.start < span.stop)
+    for column in (pins.timestamp, options.expire_at):
+        if max(seconds := singles(column, count), default=0) > LAST_TIME_UNIX_S:
+            places.update(place for place, each in enumerate(seconds) if each > LAST_TIME_UNIX_S)
+    return places

@@ -74,3 +74,47 @@ class Metadata(_message.Message):
     key: str
     value: str
     def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+
+class PinColumns(_message.Message):
+    __slots__ = ("type", "allocations", "max_depth", "reference", "options", "timestamp")
+    TYPE_FIELD_NUMBER: _ClassVar[int]
+    ALLOCATIONS_FIELD_NUMBER: _ClassVar[int]
+    MAX_DEPTH_FIELD_NUMBER: _ClassVar[int]
+    REFERENCE_FIELD_NUMBER: _ClassVar[int]
+    OPTIONS_FIELD_NUMBER: _ClassVar[int]
+    TIMESTAMP_FIELD_NUMBER: _ClassVar[int]
+    type: _containers.RepeatedScalarFieldContainer[int]
+    allocations: _containers.RepeatedScalarFieldContainer[bytes]
+    max_depth: _containers.RepeatedScalarFieldContainer[int]
+    reference: _containers.RepeatedScalarFieldContainer[bytes]
+    options: OptionColumns
+    timestamp: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, type: _Optional[_Iterable[int]] = ..., allocations: _Optional[_Iterable[bytes]] = ..., max_depth: _Optional[_Iterable[int]] = ..., reference: _Optional[_Iterable[bytes]] = ..., options: _Optional[_Union[OptionColumns, _Mapping]] = ..., timestamp: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class OptionColumns(_message.Message):
+    __slots__ = ("replication_factor_min", "replication_factor_max", "name", "shard_size", "pin_update", "expire_at", "origins", "sorted_metadata")
+    REPLICATION_FACTOR_MIN_FIELD_NUMBER: _ClassVar[int]
+    REPLICATION_FACTOR_MAX_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SHARD_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PIN_UPDATE_FIELD_NUMBER: _ClassVar[int]
+    EXPIRE_AT_FIELD_NUMBER: _ClassVar[int]
+    ORIGINS_FIELD_NUMBER: _ClassVar[int]
+    SORTED_METADATA_FIELD_NUMBER: _ClassVar[int]
+    replication_factor_min: _containers.RepeatedScalarFieldContainer[int]
+    replication_factor_max: _containers.RepeatedScalarFieldContainer[int]
+    name: _containers.RepeatedScalarFieldContainer[str]
+    shard_size: _containers.RepeatedScalarFieldContainer[int]
+    pin_update: _containers.RepeatedScalarFieldContainer[bytes]
+    expire_at: _containers.RepeatedScalarFieldContainer[int]
+    origins: _containers.RepeatedScalarFieldContainer[bytes]
+    sorted_metadata: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, replication_factor_min: _Optional[_Iterable[int]] = ..., replication_factor_max: _Optional[_Iterable[int]] = ..., name: _Optional[_Iterable[str]] = ..., shard_size: _Optional[_Iterable[int]] = ..., pin_update: _Optional[_Iterable[bytes]] = ..., expire_at: _Optional[_Iterable[int]] = ..., origins: _Optional[_Iterable[bytes]] = ..., sorted_metadata: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class MetadataColumns(_message.Message):
+    __slots__ = ("key", "value")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    key: _containers.RepeatedScalarFieldContainer[str]
+    value: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, key: _Optional[_Iterable[str]] = ..., value: _Optional[_Iterable[str]] = ...) -> None: ...

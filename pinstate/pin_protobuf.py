@@ -10,6 +10,7 @@ Source: ``ProtoMarshal`` and ``ProtoUnmarshal`` in IPFS Cluster's ``api/types.go
 from __future__ import annotations
 
 from collections.abc import Sequence
+from operator import lt
 from typing import Final
 
 from google.protobuf.message import DecodeError
@@ -95,7 +96,7 @@ def canonical(value: bytes, cid: bytes) -> bytes:
         and not message.reference
         and not options.pin_update
         and not options.metadata
-        and len(options.sorted_metadata) <= 1
+        and (len(items := options.sorted_metadata) <= 1 or _is_in_order(items[:]))
         and message.type <= _MAX_TYPE_BIT
     ):
         # Only the field order and unknown fields can differ. This path is ten times as fast as
@@ -103,6 +104,11 @@ def canonical(value: bytes, cid: bytes) -> bytes:
         message.DiscardUnknownFields()
         return message.SerializeToString()
     return encode_pin(_pin_of(message, cid))
+
+
+def _is_in_order(items: Sequence[pin_pb2.Metadata]) -> bool:
+    keys = [item.key for item in items]
+    return all(map(lt, keys, keys[1:]))
 
 
 def _parse(value: bytes) -> pin_pb2.Pin:

@@ -60,6 +60,7 @@ _PAGE: Final = f"""
     SELECT cid, born, died, crc, value FROM replaced WHERE (cid, born) > (?1, ?2)
     ORDER BY cid, born LIMIT {PAGE_PINS}
 """  # noqa: S608 - a constant
+_WRONG_CHECKSUM: Final = "a pin has a wrong checksum"
 _READERS: Final = 3
 """Connections that are opened at once: for the event loop, a snapshot and a digest."""
 _MAX_STATEMENT_ROWS: Final = 128
@@ -176,7 +177,7 @@ class Database:
         """Return the ``value`` of a row. Raises ``DatabaseDamaged``."""
         if type(cid) is bytes and type(value) is bytes and crc32(cid + value) == crc:
             return value
-        raise self.damaged("a pin has a wrong checksum")
+        raise self.damaged(_WRONG_CHECKSUM)
 
     def damaged(self, reason: str) -> DatabaseDamaged:
         """Record damage, and return the error to raise."""
@@ -241,16 +242,17 @@ class Version:
     ) -> tuple[list[tuple[bytes, bytes]], int, tuple[bytes, int]]:
         """Return some pins after the row ``start``, the sum of their CRCs, and the last row that was read."""
         database, version = self.database, self.head.version
-        checked = database.checked
-        page, size_bytes, crc_sum = [], 0, 0
+        page, size_bytes, crc_sum, most_bytes = [], 0, 0, limits.PAGE_BYTES
         cid, born = start
         with database.rows(_PAGE, *start) as rows:
             for cid, born, died, crc, value in rows:
-                size_bytes += len(checked(cid, crc, value))
+                # As ``checked``, whose call would take a tenth of the time of a scan.
+                if not (type(cid) is type(value) is bytes and crc32(cid + value) == crc):
+                    raise database.damaged(_WRONG_CHECKSUM)
                 if type(born) is int and born <= version and (died is None or died > version):
                     page.append((cid, value))
                     crc_sum += crc
-                if size_bytes > limits.PAGE_BYTES:
+                if (size_bytes := size_bytes + len(value)) > most_bytes:
                     break
         if type(born) is not int or (cid, born) < start:
             raise database.damaged("it lacks pins")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from itertools import product
 
 import pytest
 from hypothesis import given, settings
@@ -33,8 +34,9 @@ _usual_pins = st.builds(
     metadata=st.dictionaries(st.text(), st.text(), max_size=3),
 )
 _rare_fields = st.sampled_from(
-    [{}, {}, {}, {"reference": raw_sha256_cid(b"")}, {"pin_update": raw_sha256_cid(b"")},
-     {"origins": (b"\x04\x0a\0\0\x01",)}]
+    [*[{}] * 12, {"reference": raw_sha256_cid(b"")}, {"pin_update": raw_sha256_cid(b"")},
+     {"origins": (b"\x04\x0a\0\0\x01",)}, {"allocations": (b"", b"a")}, {"metadata": {"": ""}},
+     {"metadata": {"": "v", "k": ""}}, {"name": "", "shard_size": 0, "replication_factor_min": 0}]
 )  # fmt: skip
 _pins = st.builds(lambda pin, fields: pin.replace(**fields), _usual_pins, _rare_fields)
 
@@ -49,10 +51,28 @@ def _check(state: PinState, types: set[PinType]) -> None:
 
 
 @pytest.mark.slow
-@settings(max_examples=60)
-@given(st.lists(_pins, max_size=5), st.just(set(PinType)) | st.sets(st.sampled_from(PinType)))
+@settings(max_examples=100)
+@given(st.lists(_pins, max_size=8), st.just(set(PinType)) | st.sets(st.sampled_from(PinType)))
 def test_lines_have_the_bytes_of_each_pin_in_json(pins: list[Pin], types: set[PinType]) -> None:
     _check(PinState(pins), types)
+
+
+def test_a_field_that_only_some_pins_have_stays_with_its_pin() -> None:
+    fields = [
+        {"name": "n"}, {"shard_size": 1}, {"max_depth": 2}, {"timestamp": 10**18},
+        {"replication_factor_min": 1}, {"replication_factor_max": 1}, {"expire_at": 10**18},
+        {"timestamp": -(10**10)}, {"expire_at": -(10**10)}, {"type": PinType.BAD},
+        {"allocations": (b"a", b"b")}, {"allocations": (b"",)}, {"metadata": {"": "v", "k": ""}},
+        {"metadata": {"": ""}}, {"reference": raw_sha256_cid(b"")},
+        {"pin_update": raw_sha256_cid(b"")}, {"origins": (b"\x04\x0a\0\0\x01",) * 2},
+    ]  # fmt: skip
+    blank = [Pin(cid=raw_sha256_cid(bytes([n])), type=PinType.DATA) for n in range(3)]
+    for field, chosen in product(fields, product([False, True], repeat=3)):
+        pins = [
+            pin.replace(**field) if has else pin for pin, has in zip(blank, chosen, strict=True)
+        ]
+        _check(PinState(pins), set(PinType))
+        _check(PinState(pins), {PinType.BAD})
 
 
 def test_lines_of_the_pins_of_go_have_those_bytes_too() -> None:
