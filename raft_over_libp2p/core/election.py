@@ -35,7 +35,7 @@ def may_campaign(state: State) -> bool:
     It must be a voter in the latest or in the committed configuration: a leader that crashed
     after appending its own removal may hold the only log that can win (rule 10). It must not
     campaign while its disk does not answer (rule 23) or is full (rule 9), nor with a state that
-    was never committed (rule 11).
+    was never committed (rule 11). While it decodes a snapshot, it could apply no write as leader.
     """
     return (
         state.membership.is_voter(state.id)
@@ -43,6 +43,7 @@ def may_campaign(state: State) -> bool:
         and not _has_outdated_configuration(state)
         and not state.is_disk_full
         and not state.is_disputed
+        and not state.is_restoring
         and not state.is_write_overdue
     )
 

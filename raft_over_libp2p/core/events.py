@@ -96,12 +96,19 @@ class SnapshotNotTaken:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotStored:
-    """The snapshot that was received with ``call`` is durable, verified and decoded.
+    """The snapshot that was received with ``call`` is durable and verified.
 
     A restart ignores it until the core adopts it.
     """
 
     call: CallID
+    is_decoded: bool = True
+    """If not, and the core adopts the snapshot, :class:`SnapshotRestored` follows."""
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotRestored:
+    """The state machine now has the state of the snapshot that was adopted before it was decoded."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,5 +130,6 @@ Event: TypeAlias = (
     | SnapshotTaken
     | SnapshotNotTaken
     | SnapshotStored
+    | SnapshotRestored
     | SnapshotNotStored
 )

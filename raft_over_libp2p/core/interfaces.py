@@ -84,6 +84,7 @@ class InitialState:
     oldest first. ``first_call`` and ``first_write`` continue the numbering of an earlier core in
     this process, so that a late response never matches a new call. With ``is_disk_full``, the core
     does not campaign and accepts no entries until ``SpaceFreed`` (mixed-cluster rule 9).
+    With ``is_restoring``, it does not campaign and hands out no entries until ``SnapshotRestored``.
     ``snapshot_bytes`` is the size of the snapshot, and ``log_bytes`` about that of the entries after it.
     """
 
@@ -94,5 +95,6 @@ class InitialState:
     first_call: CallID = CallID(1)
     first_write: WriteID = WriteID(1)
     is_disk_full: bool = False
+    is_restoring: bool = False
     snapshot_bytes: int = 0
     log_bytes: int = 0

@@ -46,6 +46,7 @@ from raft_over_libp2p.core.events import (
     ResponseReceived,
     SnapshotNotStored,
     SnapshotNotTaken,
+    SnapshotRestored,
     SnapshotStored,
     SnapshotTaken,
     SpaceFreed,
@@ -142,6 +143,7 @@ class Machine:
             SnapshotTaken: self._on_snapshot_taken,
             SnapshotNotTaken: self._snapshots.on_not_taken,
             SnapshotStored: self._snapshots.on_stored,
+            SnapshotRestored: self._snapshots.on_restored,
             SnapshotNotStored: self._snapshots.on_not_stored,
         }
         self._answer: Mapping[type, Callable[[CallID, ServerID, Any], None]] = {
@@ -632,7 +634,8 @@ class Machine:
         ready.write = state.writes.take(state.hard_state, state.log, state.now)
         if snapshots.is_due and state.applied_index == state.handed_index:
             snapshots.take(ready)
-        if not snapshots.is_due:  # a snapshot that is due comes before further entries
+        # A snapshot that is due comes before further entries.
+        if not snapshots.is_due and not state.is_restoring:
             self._hand_out_committed(ready)
         ready.read_states.extend(self._reads.take_refused())
         reported = self._reported_leader

@@ -3,6 +3,17 @@
 A snapshot costs time in proportion to the state. So after a large snapshot, the next periodic one
 waits until the log has grown by a share of that size (thesis 5.1.2). Then the cost for each entry
 does not depend on the size of the state.
+
+Decoding a large snapshot takes minutes, so a server may adopt one that is only stored. It then *restores*
+the state, and takes the leader's entries meanwhile. So neither a new leader nor a leader that compacts
+its log has to send another snapshot.
+
+Invariants:
+
+1. A snapshot is acknowledged only when it is durable under its final name. A restart decodes it again.
+2. The term and the commit index are checked at the adoption, whether the snapshot is decoded or not.
+3. A restoring server hands out no entries, takes no snapshot and does not campaign. It votes as usual,
+   because its snapshot and its log are on the disk.
 """
 
 from __future__ import annotations
@@ -14,6 +25,7 @@ from raft_over_libp2p import limits
 from raft_over_libp2p.core.events import (
     SnapshotNotStored,
     SnapshotNotTaken,
+    SnapshotRestored,
     SnapshotStored,
     SnapshotTaken,
 )
@@ -49,6 +61,7 @@ class SnapshotPolicy:
     def __init__(self, state: State, initial: InitialState) -> None:
         self._state = state
         self.newest = initial.snapshot
+        state.is_restoring = initial.is_restoring
         self._newest_bytes = initial.snapshot_bytes
         self._covered_bytes = -initial.log_bytes
         """The value of ``Log.appended_bytes`` when the newest snapshot was begun."""
@@ -250,6 +263,7 @@ class SnapshotPolicy:
             state.reply_acknowledging(call, response, meta.index)
             return
         state.ready.adopt_snapshot = StoreSnapshot(call, meta)
+        state.is_restoring = not event.is_decoded
         self._newest_bytes, self._covered_bytes = installing.size_bytes, state.log.appended_bytes
         agrees = state.log.term(meta.index) == meta.term and state.log.durable_index >= meta.index
         if agrees and not state.is_disputed:
@@ -265,6 +279,10 @@ class SnapshotPolicy:
             state.is_disputed = False
             self._adopt(meta, keeps_later=False)
             state.reply_after_next_write(call, response)
+
+    def on_restored(self, _event: SnapshotRestored) -> None:
+        """Go on with the entries after the adopted snapshot."""
+        self._state.is_restoring = False
 
     def _adopt(self, meta: SnapshotMeta, *, keeps_later: bool) -> None:
         state = self._state

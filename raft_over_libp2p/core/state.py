@@ -78,6 +78,8 @@ class State:
 
     leader_commit_index = NO_INDEX
     """The highest commit index in the requests of this term's leader."""
+    is_restoring = False
+    """Whether the state machine still decodes the snapshot at ``applied_index``."""
 
     def __init__(
         self,

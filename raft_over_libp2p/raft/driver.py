@@ -56,6 +56,7 @@ from raft_over_libp2p.core.ready import (
     Reply,
     Role,
     RoleChanged,
+    SnapshotMeta,
     StoreSnapshot,
     TransferEnded,
 )
@@ -254,6 +255,7 @@ class Driver:
             fsm,
             deliver=self.deliver,
             fail=self._on_storage_error,
+            restored=self._on_restored,
             is_worth_receiving=self._is_worth_receiving,
             is_inline=sync_inline,
         )
@@ -379,7 +381,7 @@ class Driver:
     def core_status(self) -> CoreStatus:
         """Return a picture of the core. A dropped core appears as a follower without a leader."""
         status = self.core.status(trio.current_time())
-        if self._adopting is not None or self._is_core_dropped:
+        if self._adopting is not None or self._is_core_dropped or self.snapshots.is_restoring:
             status = replace(status, applied_index=self.applied_index)
         return replace(status, role=Role.FOLLOWER, leader=None) if self._is_core_dropped else status
 
@@ -714,16 +716,14 @@ class Driver:
             except StorageError as error:
                 self._on_storage_error(error)
             else:
-                self._on_adopted(stored)
+                self._adopting = None
+                self._to_apply.clear()  # These entries are older than the snapshot.
                 self._step(partial(self._process, rest))
 
-    def _on_adopted(self, stored: StoreSnapshot) -> None:
-        self._adopting = None
-        # Entries that are committed and not applied yet are older than the snapshot.
-        self._to_apply.clear()
-        self._reach(stored.meta.index, stored.meta.term)
+    def _on_restored(self, snapshot: SnapshotMeta) -> None:
+        self._reach(snapshot.index, snapshot.term)
         self._forwarder.fail_all("this server lagged, and got a snapshot instead of the entries")
-        self._proposals.on_snapshot_adopted(stored.meta)
+        self._proposals.on_snapshot_adopted(snapshot)
         for changes in self.subscriptions:
             changes.add(None)
         self.metrics.totals.snapshots_adopted += 1
@@ -914,6 +914,7 @@ class Driver:
             first_call=self.core.next_call,
             first_write=self.core.next_write,
             is_disk_full=True,
+            is_restoring=self.snapshots.is_restoring,
         )
         self._start_core(restart, trio.current_time())
         self._is_core_dropped = False

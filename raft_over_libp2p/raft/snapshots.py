@@ -7,14 +7,19 @@ or replaces its state.
 That work ends at the next chunk when the server stops, or when it drops the snapshot. The chunks that
 a state machine decodes then raise ``trio.Cancelled``, and the generator of its own snapshot is closed.
 
+If the decoding takes long, the core is told before its end, and adopts the snapshot at once
+(``core.snapshot_policy``). From then on the decoding must succeed: it is repeated after a full disk, and
+any other error stops the server.
+
 The core installs one received snapshot at a time, and refuses another one meanwhile. So a snapshot
 that arrives during an installation is not read from the network until that has ended. Otherwise the
-leader would send it again and again. A snapshot of a later term ends the installation instead, because
-the core would not adopt the result.
+leader would send it again and again. A snapshot of a later term ends an installation that the core
+was not told about, because the core would not adopt the result.
 """
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import replace
@@ -28,6 +33,7 @@ from raft_over_libp2p.core.events import (
     Event,
     SnapshotNotStored,
     SnapshotNotTaken,
+    SnapshotRestored,
     SnapshotStored,
     SnapshotTaken,
 )
@@ -35,10 +41,12 @@ from raft_over_libp2p.core.messages import InstallSnapshotRequest
 from raft_over_libp2p.core.ready import Call, Output, SnapshotMeta, StoreSnapshot
 from raft_over_libp2p.errors import (
     CorruptSnapshot,
+    DiskFull,
     DurabilityLost,
     OutcomeUnknown,
     ProposalRefused,
     StorageError,
+    TooManyOpenFiles,
 )
 from raft_over_libp2p.raft.pending import Waiter
 from raft_over_libp2p.raft.spool import SnapshotProgress, SnapshotSpool
@@ -54,6 +62,8 @@ from raft_over_libp2p.storage.progress import Progress, snapshot_chunks
 from raft_over_libp2p.storage.snapshot_store import check_snapshot_space
 from raft_over_libp2p.transport.interface import Spool
 from raft_over_libp2p.types import CallID, Index, ServerID, Term
+
+logger = logging.getLogger(__name__)
 
 Image = TypeVar("Image")
 
@@ -107,7 +117,7 @@ class SnapshotManager:
     """Takes, installs and opens snapshots. Implements the transport's ``SnapshotExchange``.
 
     Call it from the trio thread. It passes events for the core to ``deliver``, and errors after
-    which the server must stop to ``fail``.
+    which the server must stop to ``fail``. It calls ``restored`` when ``fsm`` has a leader's snapshot.
     """
 
     def __init__(
@@ -117,6 +127,7 @@ class SnapshotManager:
         *,
         deliver: Callable[[Event], None],
         fail: Callable[[StorageError], None],
+        restored: Callable[[SnapshotMeta], None],
         is_worth_receiving: Callable[[ServerID, InstallSnapshotRequest], bool],
         is_inline: bool,
     ) -> None:
@@ -124,12 +135,17 @@ class SnapshotManager:
         self._fsm = fsm
         self._deliver = deliver
         self._fail = fail
+        self._restored = restored
+        self._is_inline = is_inline
         self._is_worth_receiving = is_worth_receiving
         self._worker = Worker(is_inline=is_inline)
         self._spool_writer = Worker(is_inline=is_inline)
         """A second thread, so that received data does not wait for a snapshot of this server."""
         self._nursery: trio.Nursery | None = None
         self._spools: dict[CallID, SnapshotSpool] = {}
+        self._is_wanted: dict[CallID, Callable[[], bool]] = {}
+        self._restoring: SnapshotSpool | None = None
+        """The snapshot that was adopted, while it is still being decoded."""
         self._adoption: trio.Event | None = None
         """Set when the latest call of :meth:`adopt` has ended."""
         self._waiters: dict[Waiter[Index], Index] = {}
@@ -141,9 +157,15 @@ class SnapshotManager:
         return bool(self._spools)
 
     @property
+    def is_restoring(self) -> bool:
+        """Whether the state machine lacks the state of the snapshot that was adopted last."""
+        return self._restoring is not None
+
+    @property
     def incoming(self) -> SnapshotProgress | None:
         """How far the installation of a leader's snapshot is; None if there is none."""
-        return next((spool.progress for spool in self._spools.values()), None)
+        spool = self._restoring or next(iter(self._spools.values()), None)
+        return spool.progress if spool else None
 
     def run_in(self, nursery: trio.Nursery) -> None:
         """Start background tasks in ``nursery`` from now on."""
@@ -157,8 +179,7 @@ class SnapshotManager:
 
         """
         if meta is not None:
-            info = self._info(meta.index, meta.term)
-            self._fsm.adopt(decode_snapshot(self._fsm, self._store.open(info)))
+            self._fsm.adopt(self._decode_stored(meta))
 
     async def taken(self, index: Index) -> Index:
         """Wait for a snapshot that covers ``index``, and return the index of that snapshot.
@@ -224,9 +245,10 @@ class SnapshotManager:
             return None
         spool = SnapshotSpool(request.term, request.size_bytes, self._spool_writer)
         for earlier in self._spools.values():
-            if earlier.accepted.is_set() and earlier.term < spool.term:
+            if earlier.accepted.is_set() and not earlier.is_announced and earlier.term < spool.term:
                 earlier.preparation.cancel()
         self._spools[call] = spool
+        self._is_wanted[call] = partial(self._is_worth_receiving, peer, request)
         self._start(self._receive, call, SnapshotMeta.of_request(request), spool)
         return spool
 
@@ -234,8 +256,12 @@ class SnapshotManager:
         """Store a leader's snapshot, and keep it until it is adopted or dropped."""
         try:
             with spool.scope:
-                self._deliver(await self._prepare(call, meta, spool))
-                await trio.sleep_forever()
+                outcome = await self._prepare(call, meta, spool)
+                if spool.is_announced:
+                    await self._restore(meta, spool, is_decoded=isinstance(outcome, SnapshotStored))
+                else:
+                    self._deliver(outcome)
+                    await trio.sleep_forever()
         except DurabilityLost as error:
             self._fail(error)
         finally:
@@ -243,17 +269,15 @@ class SnapshotManager:
             await spool.remove()
 
     async def _prepare(self, call: CallID, meta: SnapshotMeta, spool: SnapshotSpool) -> Event:
-        for earlier in list(self._spools.values()):
-            if earlier is not spool and earlier.accepted.is_set():
+        for earlier in [self._restoring, *self._spools.values()]:
+            if earlier and earlier is not spool and earlier.accepted.is_set():
                 await earlier.removed.wait()
         create = partial(self._create, meta, spool.size_bytes)
         reason = "the leader of a later term sends another snapshot"
         try:
             with spool.preparation:
                 await spool.copy_to(create)
-                spool.state = await self._worker.run(
-                    lambda: decode_snapshot(self._fsm, spool.seal())
-                )
+                await self._decode(call, spool)
                 return SnapshotStored(call)
         except DurabilityLost:
             raise
@@ -262,6 +286,55 @@ class SnapshotManager:
         spool.discard()
         await spool.accepted.wait()
         return SnapshotNotStored(call, reason)
+
+    async def _decode(self, call: CallID, spool: SnapshotSpool) -> None:
+        """Seal and decode a snapshot. If that takes long, tell the core meanwhile that it is stored."""
+
+        def decode() -> object:
+            reader = spool.seal()
+            if not self._is_inline:
+                token.run_sync_soon(spool.sealed.set)
+            return decode_snapshot(self._fsm, reader)
+
+        async def announce() -> None:
+            with patience:
+                await spool.sealed.wait()
+                await trio.sleep(limits.DECODE_BEFORE_ADOPTION_S)
+                if not (spool.preparation.cancel_called or spool.scope.cancel_called):
+                    spool.is_announced = True
+                    self._deliver(SnapshotStored(call, is_decoded=False))
+
+        token, patience = trio.lowlevel.current_trio_token(), trio.CancelScope()
+        if not self._is_inline:
+            self._start(announce)
+        try:
+            spool.state = await self._worker.run(decode)
+        finally:
+            patience.cancel()
+
+    async def _restore(self, meta: SnapshotMeta, spool: SnapshotSpool, *, is_decoded: bool) -> None:
+        """Give the state machine an announced snapshot, once that is adopted and decoded."""
+        await spool.adopted.wait()
+        while not is_decoded:
+            try:
+                spool.state = await self._worker.run(partial(self._decode_stored, meta))
+                is_decoded = True
+            except (DiskFull, TooManyOpenFiles) as error:
+                logger.warning("the leader's snapshot was not decoded: %s; trying again", error)
+                await trio.sleep(limits.RESTORE_RETRY_S)
+            except StorageError as error:
+                self._fail(error)
+                await trio.sleep_forever()
+        self._restoring = None
+        self._use(meta, spool.state)
+        self._deliver(SnapshotRestored())
+
+    def _decode_stored(self, meta: SnapshotMeta) -> object:
+        return decode_snapshot(self._fsm, self._store.open(self._info(meta.index, meta.term)))
+
+    def _use(self, meta: SnapshotMeta, state: object) -> None:
+        self._fsm.adopt(state)
+        self._restored(meta)
 
     def _create(self, meta: SnapshotMeta, size_bytes: int) -> SnapshotSink:
         check_snapshot_space(self._store, size_bytes, is_decoded=True)
@@ -275,7 +348,7 @@ class SnapshotManager:
             spool.accept()
 
     async def adopt(self, stored: StoreSnapshot) -> None:
-        """Give a stored snapshot its final name, and replace the state with that of the snapshot.
+        """Give a stored snapshot its final name, and replace the state as soon as it is decoded.
 
         The snapshot gets its final name only after the core accepted it, because a restart replaces
         the log with it. The core's next write must wait until this returns.
@@ -289,15 +362,24 @@ class SnapshotManager:
         self._adoption = trio.Event()
         try:
             await spool.finish()
+            if spool.is_announced:
+                self._restoring = self._spools.pop(stored.call)
         finally:
             self._adoption.set()
             self.drop(stored.call)
-        self._fsm.adopt(spool.state)
+        if not spool.is_announced:
+            self._use(stored.meta, spool.state)
+        for call, other in list(self._spools.items()):
+            if other.is_arriving and not self._is_wanted[call]():
+                self.drop(
+                    call
+                )  # A leader repeats its offer. The core answers it without the contents.
         for waiter in self._waiters:
             waiter.set_value(stored.meta.index)
 
     def drop(self, call: CallID) -> None:
         """Remove the snapshot that was received with ``call``, if any, in the background."""
+        self._is_wanted.pop(call, None)
         if (spool := self._spools.pop(call, None)) is not None:
             spool.cancel()
 

@@ -25,7 +25,7 @@ class SnapshotProgress:
 
 
 class SnapshotSpool:
-    """A leader's snapshot, from its first byte until it is adopted or dropped; a ``Spool``.
+    """A leader's snapshot, from its first byte until its state is in use or it is dropped; a ``Spool``.
 
     Data waits in memory while the disk is slower than the network. Above ``MAX_SPOOLED_BYTES``,
     :meth:`drain` makes the transport wait.
@@ -47,6 +47,12 @@ class SnapshotSpool:
         """Set when all work on this snapshot has ended."""
         self.accepted = trio.Event()
         """Set when the snapshot is complete, and the core wants it stored."""
+        self.sealed = trio.Event()
+        """Set when the snapshot is durable, and its decoding begins."""
+        self.is_announced = False
+        """Whether the core was told about the snapshot before it was decoded."""
+        self.adopted = trio.Event()
+        """Set when the snapshot has its final name."""
         self._received_bytes = 0
         self._written_bytes = 0
         self._has_room = trio.Event()
@@ -136,6 +142,7 @@ class SnapshotSpool:
             self._sink.finish()
 
         await self._writer.run(finish)
+        self.adopted.set()
 
     async def remove(self) -> None:
         """Remove the files of an unfinished snapshot, even if the caller is cancelled."""

@@ -23,6 +23,7 @@ from raft_over_libp2p.core.events import (
     ResponseReceived,
     SnapshotNotStored,
     SnapshotNotTaken,
+    SnapshotRestored,
     SnapshotStored,
     SnapshotTaken,
     SpaceFreed,
@@ -124,6 +125,7 @@ _INPUT_NAMES: Final[dict[type, str]] = {
     SnapshotTaken: "SnapshotTaken",
     SnapshotNotTaken: "SnapshotNotTaken",
     SnapshotStored: "SnapshotStored",
+    SnapshotRestored: "SnapshotRestored",
     SnapshotNotStored: "SnapshotNotStored",
 }
 

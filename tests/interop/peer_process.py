@@ -71,6 +71,8 @@ class PeerOptions:
     """Drop this peer's responses to InstallSnapshot until the command ``lose_no_more`` (mode ``raft``)."""
     trace: str | None = None
     """File for the trace of a Python peer (mode ``raft``)."""
+    decodes_after: str | None = None
+    """A Python peer does not end the decoding of a snapshot until this file exists (mode ``raft``)."""
     log: str = "warn"
 
     def flags(self) -> list[str]:

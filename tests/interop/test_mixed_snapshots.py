@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 import pytest
+import trio
 
 from raft_over_libp2p.types import Index
 from tests.interop.cluster import (
@@ -184,3 +186,30 @@ async def test_a_go_follower_with_a_stale_tail_above_its_snapshot_is_healed(
     (last,) = await leader.apply(b"after a restart")
     await go.wait(applied=last)
     assert await leader.applied() == await go.applied()
+
+
+async def test_a_long_installation_ends_under_a_go_leader_that_compacts_its_log(
+    launch: Launch, tmp_path: Path
+) -> None:
+    """The leader's call times out after a second, and each later snapshot removes all entries."""
+    options = replace(_OPTIONS, network_timeout="1s")
+    leader, *others = await _cluster_led_by(launch, ("go", "python", "go"), "go", options)
+    member, other = _unlike(leader, others)
+    await member.wipe()
+    member.options = replace(member.options, decodes_after=str(tmp_path / "decoded"))
+    *_, covered = await leader.apply(*_SMALL)
+    await leader.ask("snapshot")
+
+    await member.start()
+    while (await member.status()).last_index < covered:  # noqa: ASYNC110 - no event tells
+        await trio.sleep(0.05)
+    await other.kill()  # so that each commit needs the peer that still decodes
+    for _ in range(3):
+        *_, last = await leader.apply(*_SMALL)
+        await leader.ask("snapshot")
+    assert await member.restored() == []
+    (tmp_path / "decoded").touch()
+
+    await member.wait(applied=last)
+    assert [covered] == await member.restored()
+    assert await leader.applied() == await member.applied()

@@ -76,6 +76,7 @@ class Rig:
             self.fsm,
             deliver=send.send_nowait,
             fail=lambda error: pytest.fail(str(error)),
+            restored=lambda _meta: None,
             is_worth_receiving=lambda _peer, _request: True,
             is_inline=False,
         )

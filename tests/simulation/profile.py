@@ -96,6 +96,8 @@ class Profile:
     """Number of snapshots that a server keeps."""
     slow_snapshot: float = 0.0
     """Probability of a delay when a snapshot is written, when it is sent, and when it arrives."""
+    restore_s: float = 0.0
+    """If set, half of the leaders' snapshots are adopted up to so long before they are decoded."""
     snapshot_broken: float = 0.0
     """The stream of a snapshot is reset before its end."""
     snapshot_damaged: float = 0.0

@@ -197,6 +197,7 @@ class Server:
                 first_call=first_call,
                 first_write=first_write,
                 is_disk_full=is_disk_full,
+                is_restoring=self.keeping.is_restoring,
             ),
             rng=self.world.dice,
             codec=GoConfigurationCodec(),
@@ -483,6 +484,7 @@ class Server:
             if isinstance(observation, RoleChanged):
                 self.role = observation.role
                 if observation.role is Role.LEADER:
+                    self.keeping.check_has_state("leads")
                     self.leading_term = observation.term
                     deposed = False
                     self.world.marks["election"] += 1
@@ -546,6 +548,7 @@ class Server:
 
     def _apply(self, entries: list[LogEntry], now: float) -> bool:
         world = self.world
+        self.keeping.check_has_state("applies entries")
         world.commitment.apply(self, entries)
         self.applied = int(entries[-1].index)
         if world.story is not None:

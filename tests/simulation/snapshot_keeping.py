@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from raft_over_libp2p.core.events import (
     SnapshotNotStored,
     SnapshotNotTaken,
+    SnapshotRestored,
     SnapshotStored,
     SnapshotTaken,
 )
@@ -47,6 +48,9 @@ class SnapshotKeeping:
         self._prepared: dict[CallID, Snapshot] = {}
         self._sent_in: dict[CallID, Term] = {}
         self._judged_in: dict[CallID, Term] = {}
+        self._undecoded: set[CallID] = set()
+        self.is_restoring = False
+        """Whether the state machine still decodes the snapshot that was adopted last."""
 
     def crash(self) -> None:
         """Drop unfinished snapshots. The server's own may already be durable."""
@@ -77,6 +81,7 @@ class SnapshotKeeping:
         """Take a snapshot of the current state."""
         server = self._server
         world = server.world
+        self.check_has_state("takes a snapshot")
         world.snapshots.taken(server, meta)
 
         def done() -> None:
@@ -118,7 +123,9 @@ class SnapshotKeeping:
         def done() -> None:
             world.marks["snapshot stored"] += 1
             self._prepared[stored.call] = snapshot
-            server.deliver(SnapshotStored(stored.call))
+            if world.profile.restore_s and world.dice.random() < 0.5:
+                self._undecoded.add(stored.call)
+            server.deliver(SnapshotStored(stored.call, stored.call not in self._undecoded))
 
         def failed(reason: str) -> None:
             world.marks["snapshot not stored"] += 1
@@ -154,6 +161,22 @@ class SnapshotKeeping:
         sent_in, judged_in = self._sent_in[stored.call], self._judged_in[stored.call]
         server.world.snapshots.adopted(server, snapshot, sent_in, judged_in)
         server.restore(snapshot)
+        if stored.call in self._undecoded:
+            self.is_restoring, world = True, server.world
+            world.marks["snapshot adopted before it is decoded"] += 1
+            world.push(
+                world.now + world.dice.random() * world.profile.restore_s, self._restored, None
+            )
+
+    def _restored(self, _: object) -> None:
+        if self._server.process == self._process:
+            self.is_restoring = False
+            self._server.deliver(SnapshotRestored())
+
+    def check_has_state(self, does: str) -> None:
+        """Check that the server does not do what needs the state of its snapshot."""
+        if self.is_restoring:
+            violated("a restoring server waits", f"{self._server.id} {does}, and lacks its state")
 
     def drop(self, call: CallID) -> None:
         """Discard the snapshot of ``call``."""
@@ -182,7 +205,7 @@ class SnapshotKeeping:
         world = server.world
         if server.process != self._process or server.machine is None:
             return
-        if server.id in world.stuck_disks:
+        if server.id in world.stuck_disks or self.is_restoring:
             world.push(world.now + 0.01, self._end, None)
             return
         job = self._jobs.popleft()

@@ -30,6 +30,7 @@ class Options:
     lose_snapshot_answers: bool
     trace: Path | None
     """File for the trace of the core, in mode ``raft`` (``tests/model/trace_file.py``)."""
+    decodes_after: Path | None
     log: str
     raft: RaftConfig
     network_timeout_s: float
@@ -54,6 +55,7 @@ def parse_options(arguments: Sequence[str]) -> Options:
     parser.add_argument("--bootstrap", type=_parse_bool, default=False)
     parser.add_argument("--lose-snapshot-answers", type=_parse_bool, default=False)
     parser.add_argument("--trace", type=Path)
+    parser.add_argument("--decodes-after", type=Path)
     parser.add_argument("--log", default="error")
     parser.add_argument("--security", help="for Go; here the host offers Noise and TLS")
     defaults = RaftConfig()
@@ -81,6 +83,7 @@ def parse_options(arguments: Sequence[str]) -> Options:
         bootstrap=values.bootstrap,
         lose_snapshot_answers=values.lose_snapshot_answers,
         trace=values.trace,
+        decodes_after=values.decodes_after,
         log=values.log,
         raft=RaftConfig(
             pre_vote_disabled=values.pre_vote_disabled,

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import struct
+import time
 from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
 from typing import Final
 
 from raft_over_libp2p.types import Index, LogEntry, Term
@@ -16,12 +18,13 @@ _CHUNK_BYTES: Final = 256 * 1024
 class Recorder:
     """Keeps the applied commands, or only counts them (for benchmarks)."""
 
-    def __init__(self, *, keep: bool) -> None:
+    def __init__(self, *, keep: bool, decodes_after: Path | None = None) -> None:
         self.count = 0
         self.entries: list[LogEntry] = []
         self.restored: list[Index] = []
         """The index of the last command in each restored snapshot, oldest first."""
         self._keep = keep
+        self._decodes_after = decodes_after
 
     def apply(self, entries: Sequence[LogEntry]) -> Sequence[object]:
         self.count += len(entries)
@@ -34,6 +37,8 @@ class Recorder:
 
     def decode_snapshot(self, chunks: Iterable[bytes]) -> list[LogEntry]:
         data = b"".join(chunks)
+        while self._decodes_after and not self._decodes_after.exists():
+            time.sleep(0.02)
         entries = []
         offset = 0
         while offset < len(data):

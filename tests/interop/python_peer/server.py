@@ -94,7 +94,7 @@ async def _open_raft(options: Options, swarm: PeerSwarm, gate: Gate) -> AsyncIte
     timing = TransportTiming.of(options.raft, network_timeout_s=options.network_timeout_s)
     transport = Libp2pTransport(swarm.host, timing, dial=gate.dial)
     tap = Tap(transport, is_losing=options.lose_snapshot_answers)
-    recorder = Recorder(keep=options.record)
+    recorder = Recorder(keep=options.record, decodes_after=options.decodes_after)
     with ExitStack() as stack:
         if options.trace is not None:
             stack.enter_context(traced_servers(stack.enter_context(trace_to(options.trace))))
