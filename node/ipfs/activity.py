@@ -50,9 +50,9 @@ class Activity:
         self.pin_adds += count
         self.pins[PinMode.RECURSIVE] += count
 
-    def unpinned(self) -> None:
-        """Count a removed pin. Only the sum over the modes is shown, so its mode does not matter."""
-        self.pins[PinMode.RECURSIVE] -= 1
+    def unpinned(self, count: int = 1) -> None:
+        """Count removed pins. Only the sum over the modes is shown, so their modes do not matter."""
+        self.pins[PinMode.RECURSIVE] -= count
 
     @contextmanager
     def putting(self) -> Iterator[None]:

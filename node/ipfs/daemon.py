@@ -14,6 +14,7 @@ from collections.abc import (
 )
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 import trio
@@ -27,6 +28,7 @@ from node.config.settings import IPFSConfig
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import RemovedBlock, RepoStat
 from node.ipfs.commands import checked, http_client, ignore, short_question
+from node.ipfs.dag_pb import DAG_PB, Kind, Link, Node, UnixFS, encode_node
 from node.ipfs.http_client import HTTPClient, Query
 from node.ipfs.integrity import IntegrityCommands
 from node.ipfs.recent import RecentAnswers
@@ -64,6 +66,12 @@ _LIST_PAUSE_S: Final = 0.002
 """Before more of a list is read that arrives slowly. The daemon sends each pin in a packet of its own."""
 _LISTED_PER_QUESTION: Final = 20
 """The daemon lists about this many pins in the time in which it answers a question about one."""
+_SMALL_DAG_BLOCKS: Final = 16
+"""A larger DAG gains little from a shared call, and the DAGs after it would wait."""
+_FETCH_PAUSE_S: Final = 0.3
+"""For a batch of blocks to come from a nearby daemon. The DAGs after a missing block wait this long."""
+_ANY_DAG_PB: Final = bytes([1, DAG_PB, 0x12, 32]) + bytes(32)
+"""A CID of version 1 with sha2-256."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -230,6 +238,33 @@ class IPFSDaemon(IntegrityCommands):
         self._pin_counts[PinMode.RECURSIVE] += len(named)
         return [cid for text, cid in texts.items() if text in named]
 
+    async def fetch_small(self, roots: Sequence[bytes], whole: Callable[[bytes], None]) -> None:
+        """Fetch the DAGs of ``roots`` without a pin, and call ``whole`` for each that has arrived, in order.
+
+        This returns early at a DAG with more than ``_SMALL_DAG_BLOCKS``, and when no block is reported for
+        ``_FETCH_PAUSE_S``. Only the links of one block are fetched together, so this first stores a block
+        that links to all ``roots``. That block is never pinned.
+        """
+        block = encode_node(Node([Link(b"", root, 0) for root in roots], {UnixFS.KIND: Kind.FILE}))
+        [parent] = await self.put_like(_ANY_DAG_PB, block)
+        query = {"arg": cid_text(parent), "recursive": "true", "edges": "true"}
+        to_root = f"{cid_text(parent)} -> "
+        coming, current, blocks = iter(roots), None, 0
+        with trio.move_on_after(_FETCH_PAUSE_S) as waiting:
+            async with self._http.post("refs", query, timeout_s=self._request_timeout_s) as edges:
+                async for edge in edges:  # The daemon walks depth first.
+                    if edge.get("Err"):
+                        raise IPFSError(str(edge["Err"]))
+                    if str(edge.get("Ref")).startswith(to_root):
+                        if current:
+                            whole(current)
+                        current, blocks = next(coming, None), 0
+                    if (blocks := blocks + 1) > _SMALL_DAG_BLOCKS:
+                        return
+                    waiting.relative_deadline = _FETCH_PAUSE_S
+            if current:
+                whole(current)
+
     async def why_stalled(self) -> str:
         """Explain a pin that made no progress for ``pin_timeout_s``."""
         reason = f"no block arrived for {self.pin_timeout_s:g} s; "
@@ -255,30 +290,56 @@ class IPFSDaemon(IntegrityCommands):
             "block/get", {"arg": cid_text(cid)}, timeout_s=timeout_s, keep_bytes=1024
         )
 
-    async def unpin(self, cid: bytes) -> None:
-        """Remove the pin of ``cid``, if there is one."""
+    async def unpin(self, *cids: bytes) -> None:
+        """Remove the pins of ``cids`` in one call. A single CID need not be pinned.
+
+        The daemon removes them in order, and fails at the first one that is not pinned. Its error does not
+        tell how far it got.
+        """
+        query = {"arg": cid_texts(cids)}
         try:
-            await self._ask(
-                "pin/rm", {"arg": cid_text(cid)}, ignore, timeout_s=self._config.unpin_timeout_s
-            )
+            await self._ask("pin/rm", query, ignore, timeout_s=self._config.unpin_timeout_s)
         except IPFSError as error:
-            if not _says_not_pinned(error):
+            if len(cids) > 1 or not _says_not_pinned(error):
                 raise
         else:
-            self.activity.unpinned()
+            self.activity.unpinned(len(cids))
 
     async def held(self, cid: bytes) -> HeldPin | None:
         """Return the pin of ``cid``; None if it is not pinned, or only as a part of other content."""
         for mode in PinMode:
-            query = {"arg": cid_text(cid), "type": mode.name.lower(), "names": "true"}
-            try:
-                name = await self._ask("pin/ls", query, _read_name)
-            except IPFSError as error:
-                if not _says_not_pinned(error):
-                    raise
-            else:
-                return HeldPin(mode, name if self.tells_names else None)
+            if held := await self._held_as(mode, [cid]):
+                return held[cid]
         return None
+
+    async def held_among(self, cids: Sequence[bytes]) -> dict[bytes, HeldPin]:
+        """Return :meth:`held` for those of ``cids`` that are pinned. If all are recursive, one call tells."""
+        if len(cids) <= 1:
+            return {cid: pin for cid in cids if (pin := await self.held(cid))}
+        if held := await self._held_as(PinMode.RECURSIVE, cids):
+            return held
+        modes = await self.pinned_among(cids)
+        for mode in PinMode:
+            if some := [cid for cid in modes if modes[cid] is mode]:
+                held |= await self._held_as(mode, some)
+        if len(held) < len(modes):
+            raise IPFSError("a pin has changed while the IPFS daemon was asked for its name")
+        return held
+
+    async def _held_as(self, mode: PinMode, cids: Sequence[bytes]) -> dict[bytes, HeldPin]:
+        """Return the pins of ``cids``, or nothing unless all are pinned with ``mode``."""
+        texts = cid_texts(cids)
+        query = {"arg": texts, "type": mode.name.lower(), "names": "true"}
+        try:
+            names = await self._ask("pin/ls", query, partial(_read_names, texts))
+        except IPFSError as error:
+            if not _says_not_pinned(error):
+                raise
+            return {}
+        return {
+            cid: HeldPin(mode, name if self.tells_names else None)
+            for cid, name in zip(cids, names, strict=True)
+        }
 
     async def pin_mode(self, cid: bytes) -> PinMode | None:
         """Return only the mode of :meth:`held`."""
@@ -383,9 +444,11 @@ def _parse_cids(texts: Sequence[str]) -> list[bytes]:
     return [decoded.get(text) or parse_cid(text) for text in texts]
 
 
-def _read_name(answer: dict[str, Any]) -> str | None:
-    names = [pin["Name"] for pin in (answer.get("Keys") or {}).values() if "Name" in pin]
-    return str(names[0]) if names else None
+def _read_names(texts: Sequence[str], answer: dict[str, Any]) -> list[str | None]:
+    pins = answer.get("Keys") or {}
+    # The answer about one CID needs no key, so it does not matter how the daemon spells the CID.
+    found = [next(iter(pins.values()), {})] if len(texts) == 1 else [pins[text] for text in texts]
+    return [str(pin["Name"]) if "Name" in pin else None for pin in found]
 
 
 def _read_identity(answer: dict[str, Any]) -> IPFSDescription:

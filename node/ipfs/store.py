@@ -130,7 +130,8 @@ class StoreConnector(IPFSDaemon):
                 return await self._change(cid, is_pin=True, tick=lambda: progress(0))
             raise NoProviderError(await self.why_stalled())
 
-    async def unpin(self, cid: bytes) -> None:
+    async def unpin(self, *cids: bytes) -> None:
+        [cid] = cids  # A store gets no batches.
         with trio.move_on_after(self._config.unpin_timeout_s):
             await self._change(cid, is_pin=False, tick=lambda: None)
             return self.activity.unpinned()

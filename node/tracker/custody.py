@@ -17,7 +17,7 @@ Invariants:
 from __future__ import annotations
 
 from collections import Counter, OrderedDict
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -205,15 +205,8 @@ class Custody:
     async def pin_present(self, pins: Sequence[Pin], stored: Callable[[bytes], None]) -> None:
         """Pin content that is on the daemon already. Call ``stored`` for each pin that it confirms."""
         with ExitStack() as locks:
-            free = {}
-            for pin in pins:
-                if (
-                    not (lock := self._lock(pin.cid)).locked()
-                    and pin.cid not in self._holds.running
-                ):
-                    lock.acquire_nowait()
-                    locks.callback(lock.release)
-                    free[pin.cid] = pin
+            wanted = {pin.cid: pin for pin in pins if pin.cid not in self._holds.running}
+            free = {cid: wanted[cid] for cid in self._lock_free(wanted, locks)}
             held = await self._ipfs.pinned_among(list(free))
             recursive = [cid for cid, mode in held.items() if mode is PinMode.RECURSIVE]
             await self.histories.join(*(free[cid] for cid in recursive))
@@ -245,39 +238,58 @@ class Custody:
             await self._record.add([cid], mode, is_named=is_named, is_upload=is_upload)
         return self.histories.pin_name if is_named else ""
 
-    async def unpin(self, cid: bytes, is_allowed: Callable[[Pin | None], bool]) -> bool:
-        """Remove the cluster's pin of ``cid``, if it belongs to this history.
+    async def unpin(
+        self, cids: Sequence[bytes], is_allowed: Callable[[bytes, Pin | None], bool]
+    ) -> set[bytes]:
+        """Remove the cluster's pins of ``cids``, if they belong to this history. Return the finished CIDs.
 
-        Return False if it must wait: for an upload, for an earlier call of a store, or because
-        ``is_allowed`` refuses the latest pin.
+        The others must wait: for an upload, for an earlier call of a store, or because ``is_allowed``
+        refuses the latest pin. A CID that another task works on is left out, unless it is the only one.
+        After an error, any of the pins may be gone, but all are still recorded.
         """
-        async with self._lock(cid):
-            entry = self._record.get(cid)
-            if entry is None or not entry.is_current:
-                return True
-            if self._ipfs.is_changing(cid):
-                return False
-            held = await self._ipfs.held(cid)
-            pin = self._pinset().get(cid)
-            if self.is_kept(cid) or self._record.get(cid) != entry or not is_allowed(pin):
-                return False
-            self._holds.in_doubt_until.pop(cid, None)
-            if held and pin and held.mode is PinMode.RECURSIVE and not pin.max_depth:
-                return True  # The direct pins of the holders are no copies of this one.
-            must_stay = self._ipfs.is_unpin_disabled or (pin is None and entry.joined_expired)
-            if not (held and must_stay):
-                await self._remove(entry, held)
-            elif pin is None:  # One start without the setting must not empty an archive.
-                await self._record.leave(cid)
-            return True
+        with ExitStack() as locks:
+            if len(cids) == 1:
+                await (lock := self._lock(cids[0])).acquire()
+                locks.callback(lock.release)
+            else:
+                cids = self._lock_free(cids, locks)
+            entries = {c: e for c, e in self._record.entries(cids).items() if e.is_current}
+            asked = [cid for cid in cids if cid in entries and not self._ipfs.is_changing(cid)]
+            held = await self._ipfs.held_among(asked)
+            # No other task runs between these checks and the call that removes the pins.
+            pinset, latest = self._pinset(), self._record.entries(asked)
+            done = {cid for cid in cids if cid not in entries}
+            removed, leftovers = [], []
+            for cid in asked:
+                entry, pin, copy = entries[cid], pinset.get(cid), held.get(cid)
+                if (
+                    latest.get(cid) != entry
+                    or self._is_kept(cid, entry)
+                    or not is_allowed(cid, pin)
+                ):
+                    continue
+                done.add(cid)
+                self._holds.in_doubt_until.pop(cid, None)
+                if copy and pin and copy.mode is PinMode.RECURSIVE and not pin.max_depth:
+                    continue  # The direct pins of the holders are no copies of this one.
+                must_stay = self._ipfs.is_unpin_disabled or (pin is None and entry.joined_expired)
+                if not (copy and must_stay):
+                    removed.append((entry, copy))
+                elif pin is None:  # One start without the setting must not empty an archive.
+                    leftovers.append(cid)
+            await self._remove(removed)
+            await self._record.leave(*leftovers)
+            return done
 
-    async def _remove(self, entry: Entry, held: HeldPin | None) -> None:
-        if held is not None and _is_ours(entry, held):
-            await self._ipfs.unpin(entry.cid)
-        self.made.pop(entry.cid, None)
-        self.on_change(entry.cid)
-        await self.damage.give_up(entry.cid)
-        await self._record.remove(entry.cid)
+    async def _remove(self, pins: Sequence[tuple[Entry, HeldPin | None]]) -> None:
+        if ours := [entry.cid for entry, held in pins if held and _is_ours(entry, held)]:
+            await self._ipfs.unpin(*ours)
+        cids = [entry.cid for entry, _ in pins]
+        for cid in cids:
+            self.made.pop(cid, None)
+            self.on_change(cid)
+            await self.damage.give_up(cid)
+        await self._record.remove(*cids)
 
     def why_it_stays(self, cid: bytes, held: HeldPin) -> str:
         """Explain a pin that is not in the pinset. Return nothing if it may still be removed."""
@@ -292,6 +304,16 @@ class Custody:
 
     def _lock(self, cid: bytes) -> trio.Lock:
         return self._locks.setdefault(cid, trio.Lock())
+
+    def _lock_free(self, cids: Iterable[bytes], locks: ExitStack) -> list[bytes]:
+        """Lock those of ``cids`` that no task works on, until ``locks`` is closed. Return them."""
+        free = []
+        for cid in cids:
+            if not (lock := self._lock(cid)).locked():
+                lock.acquire_nowait()
+                locks.callback(lock.release)
+                free.append(cid)
+        return free
 
     async def _wait_until_entered(self) -> None:
         with trio.move_on_after(limits.TRACKER_SYNC_S):
@@ -392,7 +414,9 @@ class Custody:
 
     def is_kept(self, cid: bytes) -> bool:
         """Tell whether an upload needs the pin of ``cid``."""
-        entry = self._record.get(cid)
+        return self._is_kept(cid, self._record.get(cid))
+
+    def _is_kept(self, cid: bytes, entry: Entry | None) -> bool:
         until = self._holds.in_doubt_until.get(cid, self._holds.earlier_until)
         return cid in self._holds.running or bool(
             entry and entry.is_upload and trio.current_time() < until
@@ -439,7 +463,7 @@ class Custody:
                 if entry and self._is_leftover(entry) and (held is None or _is_ours(entry, held)):
                     with trio.CancelScope(shield=True):  # A late unpin could follow the next pin.
                         with trio.move_on_after(limits.IPFS_ANSWER_S):
-                            await self._remove(entry, held)
+                            await self._remove([(entry, held)])
                             return
                         raise OutcomeUnknown("the IPFS daemon did not answer in time")
         raise IPFSError(f"{cid_text(cid)} is no leftover of this peer")

@@ -104,6 +104,10 @@ class Operations:
         latest = max(failed + parked, key=lambda operation: operation.since, default=None)
         return len(failed) + self._parked_errors, latest.error if latest else ""
 
+    def running(self) -> list[Operation]:
+        """Return the operations that a worker or a batch has taken."""
+        return [operation for operation in self._in_memory.values() if operation.is_running]
+
     def parked_in(self, lane: str) -> int:
         """Return the number of operations in ``lane``."""
         return self._parked.get(lane, 0)
@@ -271,6 +275,15 @@ class OperationQueue:
         if not self:
             self.on_empty()
         return operation
+
+    async def take_some(self, most: int) -> list[Operation]:
+        """Wait for an operation, and remove up to ``most`` in the order of :meth:`take`."""
+        taken = [await self.take()]
+        while len(taken) < most and (operation := self._next()):
+            taken.append(operation)
+        if not self:
+            self.on_empty()
+        return taken
 
     def _next(self) -> Operation | None:
         if self:

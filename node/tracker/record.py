@@ -342,17 +342,17 @@ class PinRecord:
             cids,
         )
 
-    async def leave(self, cid: bytes) -> None:
-        """Take a pin out of the current history, so that only the operator can remove it."""
-        await self.write("UPDATE pins SET history = 0 WHERE cid = ?", (cid,))
+    async def leave(self, *cids: bytes) -> None:
+        """Take pins out of the current history, so that only the operator can remove them."""
+        await self.write_each("UPDATE pins SET history = 0 WHERE cid IN ({cids})", (), cids)
 
     async def set_upload(self, cid: bytes, *, is_upload: bool) -> None:
         """Change ``Entry.is_upload``."""
         await self.write("UPDATE pins SET is_upload = ? WHERE cid = ?", (is_upload, cid))
 
-    async def remove(self, cid: bytes) -> None:
-        """Forget ``cid``, after it was unpinned."""
-        await self.write("DELETE FROM pins WHERE cid = ?", (cid,))
+    async def remove(self, *cids: bytes) -> None:
+        """Forget ``cids``, after they were unpinned."""
+        await self.write_each("DELETE FROM pins WHERE cid IN ({cids})", (), cids)
 
     async def remove_earlier(self, cids: Sequence[bytes]) -> None:
         """Forget those of ``cids`` that are not of the current history."""

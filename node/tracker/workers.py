@@ -23,6 +23,7 @@ from node.tracker.operations import Operation
 from node.tracker.pulls import Pulls
 from node.tracker.queues import OperationQueue, Operations
 from node.tracker.releases import Releases
+from node.tracker.removals import Removals
 from node.tracker.share import Share
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from raft_over_libp2p.errors import RaftError
@@ -36,8 +37,8 @@ class Workers:
 
     A CID has at most one operation, which one worker runs. The worker looks up in the pinset what to
     do. If the pinset requires something else meanwhile, the operation is cancelled and queued again.
-    So the result does not depend on the order of events. An unpin first waits in ``Releases``, and a
-    new pin in ``Batches``. ``Pulls`` gets the blocks of a pin that stalls.
+    So the result does not depend on the order of events. An unpin first passes ``Releases`` and
+    ``Removals``, and a new pin passes ``Batches``. ``Pulls`` gets the blocks of a pin that stalls.
     """
 
     def __init__(
@@ -73,10 +74,27 @@ class Workers:
         self._stalled = Backlog()
         """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
         self.pulls = Pulls(ipfs, share, scratch, self._start_again)
-        self.releases = Releases(custody, operations, self._unpin_queue.put)
-        self.batches = Batches(
-            custody, share, operations, self._queue, end=self._end, report_outage=report_outage
+        self._removals = Removals(
+            custody,
+            ipfs,
+            share,
+            operations,
+            self._unpin_queue,
+            end=self._end,
+            report_outage=report_outage,
         )
+        self.releases = Releases(custody, operations, self._removals.put)
+        self.batches = Batches(
+            custody,
+            ipfs,
+            share,
+            operations,
+            self._queue,
+            end=self._end,
+            report_outage=report_outage,
+        )
+        self._pin_queues = (*self.batches.queues, self._queue, self._slow_queue)
+        self._unpin_queues = (self._removals.queue, self._unpin_queue)
 
     @property
     def queue_length(self) -> int:
@@ -87,6 +105,7 @@ class Workers:
         """Run operations from the first :meth:`resume` until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.releases.run)
+            nursery.start_soon(self._removals.run)
             nursery.start_soon(self.batches.run)
             nursery.start_soon(self.pulls.transfers.run)
             nursery.start_soon(self._stalled.run, self._time_out, limits.RECORD_PAGE_PINS)
@@ -99,15 +118,13 @@ class Workers:
 
     def pause(self) -> None:
         """Begin no operation until :meth:`resume`."""
-        for queue in (self.batches.queue, self._queue, self._slow_queue, self._unpin_queue):
+        for queue in self._pin_queues + self._unpin_queues:
             queue.pause()
 
     def resume(self, *, with_unpins: bool) -> None:
         """Let the waiting operations run."""
-        for queue in (self.batches.queue, self._queue, self._slow_queue):
+        for queue in self._pin_queues + (self._unpin_queues if with_unpins else ()):
             queue.resume()
-        if with_unpins:
-            self._unpin_queue.resume()
 
     # -- planning
 
@@ -163,7 +180,7 @@ class Workers:
 
         A comparison cannot do that: it ignores a CID whose operation ends while it runs.
         """
-        for operation in list(self.running):
+        for operation in self._operations.running():
             self.plan(operation.cid, self._share.wanted(operation.cid))
 
     def plan_missing(self, pins: Sequence[tuple[bytes, int]]) -> None:
@@ -183,11 +200,9 @@ class Workers:
 
     def _forget(self, operation: Operation) -> None:
         self._operations.remove(operation)
-        if operation.is_pin:
-            for queue in (self.batches.queue, self._queue, self._slow_queue):
-                queue.discard(operation)
-        else:
-            self._unpin_queue.discard(operation)
+        for queue in self._pin_queues if operation.is_pin else self._unpin_queues:
+            queue.discard(operation)
+        if not operation.is_pin:
             self.releases.discard(operation)
 
     def _enqueue(self, operation: Operation, pin: Pin) -> None:
@@ -249,7 +264,7 @@ class Workers:
                     await trio.lowlevel.checkpoint()
                 elif pin is not None:
                     await self._pin(operation, pin)
-                elif not await self._custody.unpin(cid, partial(self._has_evidence, operation)):
+                elif not await self._removals.unpin([operation]):
                     operation.interrupt()
             except IPFSUnavailable as error:
                 self._report_outage(error)
@@ -271,16 +286,6 @@ class Workers:
             self.pulls.discard(operation.cid)
             self._touch(operation.cid)
             self.on_success(operation.cid)
-
-    def _has_evidence(self, operation: Operation, pin: Pin | None) -> bool:
-        """Tell whether the evidence that ``Releases`` found holds for the latest ``pin``."""
-        if pin and trio.current_time() - operation.confirmed_time > limits.MAX_EVIDENCE_AGE_S:
-            return False
-        return (
-            pin == operation.moved
-            and not operation.must_repeat
-            and self._custody.histories.is_in_sync()
-        )
 
     async def _pin(self, operation: Operation, pin: Pin) -> None:
         if operation.progress_time is None or not operation.is_slow:

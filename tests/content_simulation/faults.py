@@ -76,7 +76,7 @@ FAULTS = (
     _fault(
         "a removed pin stays on Kubo",
         "tracker.custody:Custody._remove",
-        "await self._ipfs.unpin(entry.cid)",
+        "await self._ipfs.unpin(*ours)",
         "pass",
         "no pin stays behind",
         world=_world("upload", "remove", faults_s=10, recovery_s=60),
@@ -145,9 +145,9 @@ FAULTS = (
     ),
     _fault(
         "a failed batch counts as pinned",
-        "tracker.batches:Batches._run",
-        "operation.cid in stored or",
-        "True or",
+        "tracker.batches:Batches._pin",
+        "pin.cid not in stored",
+        "False",
         "progress",
         world=_world("pin_many", faults_s=10, recovery_s=60, files=40, kubo_s=0.002),
     ),

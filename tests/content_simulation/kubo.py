@@ -147,12 +147,17 @@ class KuboModel(Blockstore):
                 raise
         else:
             return True
+        if self._receive(cid):
+            return True
+        await trio.sleep(_PROGRESS_S)
+        return False
+
+    def _receive(self, cid: bytes) -> bool:
         for peer in self.peers:
             # The receiver computes the CID of a block, so altered bytes are not what it waits for.
             if peer.is_up and peer.has_intact(cid) and cid not in peer.unreadable:
                 self._store(cid, peer.blocks[cid])
                 return True
-        await trio.sleep(_PROGRESS_S)
         return False
 
     async def _read(self, cid: bytes, request: Request) -> bytes:
@@ -212,6 +217,11 @@ class KuboModel(Blockstore):
             yield answer
 
     async def _do_refs(self, request: Request) -> Answers:
+        if request.flag("edges"):
+            async with aclosing(self._edges(request.cids[0], request)) as edges:
+                async for edge in edges:
+                    yield edge
+            return
         [root], error = request.cids, ""
         try:
             for cid in links_of(root, await self._read(root, request)):
@@ -221,6 +231,25 @@ class KuboModel(Blockstore):
                 yield {"Ref": cid_text(cid), "Err": ""}
         except IPFSError as cause:
             yield {"Ref": "", "Err": error or str(cause)}
+
+    async def _edges(self, root: bytes, request: Request) -> Answers:
+        """Walk depth first. The links of a block are requested together, and reported in order."""
+        assert request.flag("recursive"), "the model reports edges only of a whole DAG"
+        try:
+            links = links_of(root, await self._read(root, request))
+            await trio.sleep(self.delay_s())
+            for cid in links:
+                self._receive(cid)
+            for cid in links:
+                if self._key(cid) not in self.blocks:
+                    await self._read(cid, request)
+                yield {"Ref": f"{cid_text(root)} -> {cid_text(cid)}", "Err": ""}
+                if not is_raw(cid):
+                    async with aclosing(self._edges(cid, request)) as edges:
+                        async for edge in edges:
+                            yield edge
+        except IPFSError as error:
+            yield {"Ref": "", "Err": str(error)}
 
     async def _do_dag_export(self, request: Request) -> Answers:
         """Yield the pieces of a CAR. The hash of the root is not checked."""
@@ -342,7 +371,9 @@ class KuboModel(Blockstore):
         yield {"Pins": [cid_text(old), cid_text(new)]}
 
     async def _do_pin_rm(self, request: Request) -> Answers:
-        for cid in request.cids:
+        for place, cid in enumerate(request.cids):
+            if place:  # A restart may end a batch midway.
+                await trio.sleep(self.delay_s() / len(request.cids))
             if cid not in self.pins:
                 raise IPFSError("not pinned or pinned indirectly")
             self.set_pin(cid, None)

@@ -16,7 +16,7 @@ import trio
 
 from node.errors import IPFSError
 from node.ipfs.car import Block
-from node.ipfs.daemon import IPFSDaemon, http_client
+from node.ipfs.daemon import HeldPin, IPFSDaemon, http_client
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from pinstate.pin import PinMode
 from tests.chaos.namespaces import missing_for_namespaces
@@ -356,6 +356,47 @@ async def test_batch_ends_at_a_missing_root_and_keeps_earlier_pins(kubo: API, da
     assert [("recursive", "x")] == await kubo.pins_of(cid_text(first))
     assert [] == await kubo.pins_of(cid_text(second))
     assert [second, last] == await kubo.daemon.pin_present([second, last], name="x")
+
+
+async def test_batch_of_unpins_ends_at_a_cid_that_is_not_pinned(kubo: API, data: bytes) -> None:
+    first, free, direct, last = [await kubo.add(data + bytes([n])) for n in range(4)]
+    await kubo.ask("pin/add", first, last, name="x")
+    await kubo.ask("pin/add", direct, recursive="false", name="y")
+    cids = [parse_cid(text) for text in (first, free, direct, last)]
+    x, y = HeldPin(PinMode.RECURSIVE, "x"), HeldPin(PinMode.DIRECT, "y")
+    assert {cids[0]: x, cids[3]: x} == await kubo.daemon.held_among([cids[0], cids[3]])
+
+    with pytest.raises(IPFSError, match="not pinned"):
+        await kubo.daemon.unpin(*cids)
+
+    assert {cids[2]: y, cids[3]: x} == await kubo.daemon.held_among(cids)
+    await kubo.daemon.unpin(*cids[2:])
+    assert {} == await kubo.daemon.held_among(cids)
+
+
+@pytest.mark.parametrize("obstacle", ["missing", "large"])
+async def test_small_dags_are_fetched_in_order_and_without_a_pin(
+    pair: tuple[API, API], data: bytes, obstacle: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    near, far = pair
+    texts = [await far.add(data[16 * n : 16 * n + 16]) for n in range(3)]
+    other = await far.add(data) if obstacle == "large" else cid_text(raw_sha256_cid(data))
+    roots, whole = [parse_cid(text) for text in (*texts[:2], other, texts[2])], []
+    monkeypatch.setattr("node.ipfs.daemon._SMALL_DAG_BLOCKS", 4)
+    with monkeypatch.context() as patient:
+        patient.setattr("node.ipfs.daemon._FETCH_PAUSE_S", 20)
+        await near.daemon.fetch_small(roots[:2], whole.append)
+        assert roots[:2] == whole
+        assert all([await near.is_complete(text) for text in texts[:2]])
+        if obstacle == "large":
+            await near.daemon.fetch_small(roots, whole.append)
+            assert roots[:2] * 2 == whole
+    whole.clear()
+
+    await near.daemon.fetch_small(roots, whole.append)
+
+    assert set(whole) <= set(roots[:2])
+    assert {} == await near.daemon.pinned_among(roots)
 
 
 @pytest.mark.parametrize("pin_count", [0, math.inf], ids=["whole list", "questions"])

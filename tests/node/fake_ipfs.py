@@ -174,6 +174,9 @@ class FakeIPFS:
             self.data[raw_sha256_cid(data)] = data
             yield {"Key": cid_text(raw_sha256_cid(data)), "Size": len(data)}
 
+    async def _refs(self, _query: Query, _body: bytes) -> AsyncGenerator[Answer]:
+        yield {"Ref": "", "Err": "the fake daemon does not know the links of this block"}
+
     async def _add(self, _query: Query, body: bytes) -> AsyncGenerator[Answer]:
         for name, data in _files_in(body):
             self.data[raw_sha256_cid(data)] = data
@@ -202,9 +205,10 @@ class FakeIPFS:
     async def _pin_rm(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:
         with trio.CancelScope(shield=True):
             await trio.sleep(self.unpin_s)
-        self.names.pop(parse_cid(query["arg"][0]), None)
-        if self.pinned.pop(parse_cid(query["arg"][0]), None) is None:
-            raise Refused("not pinned or pinned indirectly")
+        for cid in map(parse_cid, query["arg"]):
+            self.names.pop(cid, None)
+            if self.pinned.pop(cid, None) is None:
+                raise Refused("not pinned or pinned indirectly")
         yield {"Pins": query["arg"]}
 
     async def _pin_update(self, query: Query, _body: bytes) -> AsyncGenerator[Answer]:

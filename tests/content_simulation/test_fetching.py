@@ -1,0 +1,104 @@
+"""Holders fetch small content in batches from the Kubos that they are connected to."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from unittest.mock import patch
+
+import pytest
+import trio
+
+from pinstate.cid import cid_text
+from tests.content_simulation.blocks import links_of, split
+from tests.content_simulation.cluster import Cluster
+from tests.content_simulation.journal import BLOCKS
+from tests.content_simulation.kubo import KuboPin
+from tests.content_simulation.machine import Machine
+from tests.content_simulation.stage import File, pin, scenario
+
+_OWN = KuboPin("recursive", "mine")
+
+
+def provide(cluster: Cluster, count: int) -> list[bytes]:
+    """Put files on the first Kubo, connect the Kubos, and return the roots."""
+    cluster.connect_kubos(cluster.machines)
+    files = [File(str(number)) for number in range(count)]
+    for file in files:
+        cluster.machines[0].kubo.add_blocks(file.blocks)
+    return [file.cid for file in files]
+
+
+async def pin_at_once(holder: Machine, cids: Sequence[bytes]) -> None:
+    async with trio.open_nursery() as nursery:
+        for cid in cids:
+            nursery.start_soon(pin, holder, cid, holder)
+
+
+@contextmanager
+def counted(machine: Machine) -> Iterator[Counter[str]]:
+    calls, run = Counter(), machine.kubo.run
+
+    def count(command, request):
+        calls[command] += 1
+        return run(command, request)
+
+    with patch.object(machine.kubo, "run", count):
+        yield calls
+
+
+@scenario(kubo_s=0.0002)
+async def test_small_files_share_their_calls_and_leave_no_other_pin(cluster: Cluster) -> None:
+    cids, holder = provide(cluster, 60), cluster.machines[1]
+
+    with counted(holder) as calls:
+        await pin_at_once(holder, cids)
+        await trio.sleep(2)
+
+    assert set(cids) == holder.kubo.pins.keys()
+    assert 1 <= calls["refs"] <= calls["pin/add"] <= 8
+    assert calls.total() < len(cids)
+
+
+@pytest.mark.parametrize("obstacle", ["missing root", "missing leaf", "large"])
+@scenario(kubo_s=0.0002)
+async def test_content_that_does_not_arrive_holds_up_no_other_pin(
+    cluster: Cluster, obstacle: str
+) -> None:
+    cids, (source, holder) = provide(cluster, 60), cluster.machines
+    root, BLOCKS[root] = split(bytes(range(120)))
+    *leaves, _ = BLOCKS[root]
+    lacking = {"missing root": root, "missing leaf": leaves[0], "large": leaves[-1]}[obstacle]
+    source.kubo.add_blocks({cid: block for cid, block in BLOCKS[root].items() if cid != lacking})
+    limit = 4 if obstacle == "large" else 16
+
+    with counted(holder) as calls, patch("node.ipfs.daemon._SMALL_DAG_BLOCKS", limit):
+        await pin_at_once(holder, [*cids[:30], root, *cids[30:]])
+        await trio.sleep(0.25 if obstacle == "large" else 0.55)
+
+    assert calls["refs"]
+    assert set(cids) == holder.kubo.pins.keys()
+    status = f"GET /pins/{cid_text(root)}?local=true"
+    assert "pinning" in repr(await holder.request(status))
+    await trio.sleep(130)
+    assert "no block arrived" in repr(await holder.request(status))
+
+
+@scenario(kubo_s=0.0002)
+async def test_pin_that_the_operator_makes_during_a_shared_fetch_stays(cluster: Cluster) -> None:
+    cids, holder = provide(cluster, 20), cluster.machines[1]
+    refs, own = holder.kubo._do_refs, {}
+
+    def pin_meanwhile(request):
+        [parent] = request.cids
+        own.update(dict.fromkeys(links_of(parent, holder.kubo.blocks[parent])[:1], _OWN))
+        holder.kubo.pins.update(own)
+        return refs(request)
+
+    with patch.object(holder.kubo, "_do_refs", pin_meanwhile):
+        await pin_at_once(holder, cids)
+        await trio.sleep(2)
+
+    assert own
+    assert own.items() <= holder.kubo.pins.items()
