@@ -29,6 +29,7 @@ from node.content.reading import HeldBlocks
 from node.content.services import ContentServices
 from node.content.settling import settled_method
 from node.content.shortages import Shortages
+from node.content.status_service import statuses_method
 from node.content.unusual import unusual_stream
 from node.content.verify_service import verify_method
 from node.http.backend import Backend
@@ -301,6 +302,7 @@ class Member:
             | content.methods()
             | block_methods(backend.ipfs)
             | settled_method(backend.consensus, backend.tracker)
+            | statuses_method(backend.consensus, backend.tracker)
             | verify_method(backend.tracker)
             | self._intake.methods()
             | self._overview.methods()

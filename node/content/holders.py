@@ -11,8 +11,8 @@ A member that is about to give up a copy needs :meth:`Holders.verified`, which k
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -31,7 +31,7 @@ from node.content.copies import (
 )
 from node.content.member_trackers import MemberTrackers, has_no_tracker
 from node.content.pin_survey import CALL_FAILED
-from node.tracker.interface import PinInfo
+from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError
 
@@ -128,28 +128,34 @@ class Holders:
     ) -> dict[bytes, frozenset[bytes]]:
         found: dict[bytes, set[bytes]] = {pin.cid: set() for pin in pins}
 
-        async def ask(peer: PeerID, waiting: Iterator[Pin]) -> None:
-            member = peer.multihash
+        async def ask(peer: PeerID, allocated: Mapping[bytes, Pin]) -> None:
+            member, index = peer.multihash, self._consensus.raft.applied_index
+            asking = self._trackers.status_pages(
+                peer, list(allocated), index=index, timeout_s=limits.CONFIRM_S
+            )
             try:
-                while member not in inquiry.failed and (pin := next(waiting, None)):
-                    with trio.fail_after(limits.CONFIRM_S):
-                        info = await self._trackers.status(peer, pin.cid)
-                    inquiry.note(member, info)
-                    if is_copy(info, pin, self._current(pin)):
-                        found[pin.cid].add(member)
+                async with aclosing(asking) as pages:
+                    while member not in inquiry.failed and (page := await anext(pages, None)):
+                        for info in page:
+                            inquiry.note(member, info)
+                            if self._is_copy(info, allocated[info.cid]):
+                                found[info.cid].add(member)
             except CALL_FAILED as error:
                 (inquiry.without_ipfs if has_no_tracker(error) else inquiry.failed).add(member)
 
-        members = self._consensus.peers()
         async with trio.open_nursery() as nursery:
-            for peer in members:
+            for peer in self._consensus.peers():
                 allocated = [pin for pin in pins if is_holder(peer, pin)]
                 if among is not None:
                     allocated = [pin for pin in allocated if peer.multihash in among[pin.cid]]
-                waiting = iter(allocated)
-                for _ in allocated[: limits.MAX_CONCURRENT_STATUSES]:
-                    nursery.start_soon(ask, peer, waiting)
+                if allocated:
+                    nursery.start_soon(ask, peer, {pin.cid: pin for pin in allocated})
         return {cid: frozenset(peers) for cid, peers in found.items()}
+
+    def _is_copy(self, info: PinInfo, pin: Pin) -> bool:
+        """Tell whether ``info`` shows a copy. The pinset is read only for another version than ``pin``."""
+        is_pinned = info.status is TrackerStatus.PINNED
+        return is_pinned and (is_copy(info, pin) or is_copy(info, self._current(pin)))
 
     def _current(self, pin: Pin) -> Pin:
         with suppress(RaftError):

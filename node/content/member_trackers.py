@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Mapping
+import math
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Final, TypeVar
@@ -11,7 +12,9 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.content.pin_survey import CALL_FAILED
 from node.content.settling import Settled, decode_settled, settled
+from node.content.status_service import decode_infos, statuses_at_once
 from node.content.verify_service import verify
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.iteration import closing
@@ -20,9 +23,11 @@ from node.rpc.methods import (
     PIN_TRACKER_SETTLED,
     PIN_TRACKER_STATUS,
     PIN_TRACKER_STATUS_ALL,
+    PIN_TRACKER_STATUSES,
     PIN_TRACKER_VERIFY,
     RECOVER_ALL_LOCAL,
 )
+from node.rpc.statuses import MAX_STATUS_PINS, StatusesRequest, encode_statuses
 from node.rpc.verify import (
     MAX_AGE_S,
     MAX_VERIFY_PINS,
@@ -45,6 +50,8 @@ VERIFY_WAIT_S: Final = 1.0
 """For a member to verify a batch. Longer verifications go on, and are asked about again."""
 SILENCE_PER_PIN_S: Final = 0.0005
 """A member sends nothing while it checks pins that a filter leaves out. It may take this long for each."""
+_WITHOUT_METHOD_S: Final = 60.0
+"""How long a member without ``PinTracker.Statuses`` gets only single calls. Go logs each unknown method."""
 _FINDINGS: Final = {finding.value: finding for finding in Finding}
 _CANNOT_VERIFY: Final = Verification(
     Finding.UNSUPPORTED, "a Go peer, or one of release 0.3 or earlier, cannot verify"
@@ -83,6 +90,7 @@ class MemberTrackers:
         self._own = own
         self.own_tracker = tracker
         self._client = client
+        self._single_until: dict[PeerID, float] = {}
 
     async def status(
         self, peer: PeerID, cid: bytes, *, timeout_s: float = limits.STATUS_S
@@ -91,6 +99,63 @@ class MemberTrackers:
         if peer == self._own:
             return await self.own_tracker.status(cid)
         return await self._call(peer, PIN_TRACKER_STATUS, cid, timeout_s)
+
+    async def status_pages(
+        self, peer: PeerID, cids: Sequence[bytes], *, index: int, timeout_s: float
+    ) -> AsyncGenerator[list[PinInfo]]:
+        """Yield the status of ``cids`` on ``peer`` in their order. Each page may take ``timeout_s``.
+
+        ``index`` is the log index that this peer has applied. A status may have only the timestamp and
+        the allocations of its pin.
+        """
+        for start in range(0, len(cids), MAX_STATUS_PINS):
+            page = cids[start : start + MAX_STATUS_PINS]
+            if infos := await self._at_once(peer, page, index, timeout_s):
+                yield infos
+                continue
+            for first in range(0, len(page), limits.MAX_CONCURRENT_STATUSES):
+                few = page[first : first + limits.MAX_CONCURRENT_STATUSES]
+                yield await self._one_by_one(peer, few, timeout_s)
+
+    async def _at_once(
+        self, peer: PeerID, cids: Sequence[bytes], index: int, timeout_s: float
+    ) -> list[PinInfo]:
+        """Return the status of ``cids``, or nothing if ``peer`` must be asked about each."""
+        if peer == self._own:
+            return await statuses_at_once(self.own_tracker, cids)
+        if trio.current_time() < self._single_until.get(peer, -math.inf):
+            return []
+        argument = encode_statuses(StatusesRequest(cids=list(cids), index=index))
+        try:
+            reply = await self._client.call(
+                peer, PIN_TRACKER_STATUSES, argument, timeout_s=timeout_s
+            )
+        except RemoteError as error:
+            if not lacks_method(error):
+                raise
+            self._single_until[peer] = trio.current_time() + _WITHOUT_METHOD_S
+            return []
+        return decode_infos(reply, peer, cids)
+
+    async def _one_by_one(
+        self, peer: PeerID, cids: Sequence[bytes], timeout_s: float
+    ) -> list[PinInfo]:
+        found: dict[bytes, PinInfo] = {}
+        errors: list[Exception] = []
+
+        async def ask(cid: bytes) -> None:
+            try:
+                with trio.fail_after(timeout_s):
+                    found[cid] = replace(await self.status(peer, cid), cid=cid)
+            except CALL_FAILED as error:
+                errors.append(error)
+
+        async with trio.open_nursery() as nursery:
+            for cid in cids:
+                nursery.start_soon(ask, cid)
+        if errors:
+            raise errors[0]
+        return [found[cid] for cid in cids]
 
     async def recover(self, peer: PeerID, cid: bytes) -> PinInfo:
         """Have ``peer`` retry a failed operation on ``cid``, and return the new status."""

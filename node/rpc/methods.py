@@ -54,6 +54,8 @@ SET_DRAINING: Final = ServiceID("Cluster", "SetDraining")
 """Stop or resume the allocation of new pins to the called peer."""
 PIN_TRACKER_UNUSUAL: Final = ServiceID("PinTracker", "Unusual")
 """Stream the statuses that do not follow from the pinset (``node.rpc.unusual``)."""
+PIN_TRACKER_STATUSES: Final = ServiceID("PinTracker", "Statuses")
+"""Return the status of many CIDs (``node.rpc.statuses``)."""
 PIN_TRACKER_SETTLED: Final = ServiceID("PinTracker", "Settled")
 """Return the status of a new pin after a short wait for its end (``node.content.settling``)."""
 PIN_TRACKER_VERIFY: Final = ServiceID("PinTracker", "Verify")

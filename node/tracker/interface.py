@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Protocol
+from typing import Final, Protocol, runtime_checkable
 
 from keys.peer_id import PeerID
 from node.rpc.pin_status import TrackerStatus as TrackerStatus  # noqa: PLC0414 - re-exported
@@ -94,4 +94,13 @@ class PinTracker(Protocol):
     @property
     def queue_length(self) -> int:
         """The number of pins that wait to be stored."""
+        ...
+
+
+@runtime_checkable
+class TellsStatuses(Protocol):
+    """A tracker that finds the status of many CIDs at once."""
+
+    async def statuses_at_once(self, cids: Sequence[bytes]) -> list[PinInfo]:
+        """Return the status of each of ``cids``, or nothing if they must be asked for one by one."""
         ...

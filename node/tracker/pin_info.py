@@ -25,7 +25,7 @@ from raft_over_libp2p.errors import MalformedMessage
 _KEYS: Final = tuple(b"c m p o g t md pn i ia st ts e a y".split())
 _KEYS_OF_PIN: Final = {b"m": b"n", b"o": b"a", b"g": b"g", b"t": b"i", b"md": b"m"}
 """Fields of the pin, and their names in ``api.Pin``."""
-_KNOWN_STATUSES: Final = sum(TrackerStatus)
+KNOWN_STATUSES: Final = sum(TrackerStatus)
 
 
 def encode_pin_info(info: PinInfo) -> bytes:
@@ -68,7 +68,7 @@ def decode_pin_info(data: bytes) -> PinInfo:
         "".join((pin.name, *chain(*(pin.metadata or {}).items()))).encode()
         return PinInfo(
             cid=cid,
-            status=TrackerStatus(go_msgpack.read_uint(fields.get(b"st")) & _KNOWN_STATUSES),
+            status=TrackerStatus(go_msgpack.read_uint(fields.get(b"st")) & KNOWN_STATUSES),
             since=go_msgpack.read_time(fields.get(b"ts")) or 0,
             peer=_read_peer(go_msgpack.read_bytes(fields.get(b"p"))),
             peername=read_text(fields.get(b"pn")),

@@ -7,11 +7,11 @@ repeats a CID whose operation moves between memory and disk meanwhile.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from operator import itemgetter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
@@ -28,7 +28,7 @@ from node.tracker.interface import CLOCK_CID, QUEUED, USUAL, PinInfo, TrackerSta
 from node.tracker.operations import Operation
 from node.tracker.queues import Operations
 from node.tracker.share import Share
-from pinstate.pin import Pin, PinType
+from pinstate.pin import Pin, PinMode, PinType
 from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import StorageError
@@ -41,6 +41,18 @@ _KNOWN_BY_DAEMON: Final = TrackerStatus.PINNED | _OF_MISSING_PINS
 _LISTED: Final = ~TrackerStatus.UNPINNED
 _SCAN_PINS: Final = 64
 """Statuses that are created at once, in a millisecond or two."""
+_AT_ONCE_S: Final = 2.0
+"""For the daemon to answer about many CIDs. A caller on another member waits for 5 s or more."""
+
+
+class _Asked(NamedTuple):
+    """What the tracker knew about a CID before it asked the daemon."""
+
+    cid: bytes
+    pin: Pin | None
+    operation: Operation | None
+    since: int | None
+    """That of ``operation``, which changes it when it goes on."""
 
 
 class _Scan:
@@ -95,7 +107,10 @@ class Statuses:
 
     async def status(self, cid: bytes) -> PinInfo:
         """Return the status of ``cid``. If it depends on the daemon, ask the daemon."""
-        info = await self._status(cid)
+        return self._checked(await self._status(cid))
+
+    def _checked(self, info: PinInfo) -> PinInfo:
+        """Return ``info``, unless the copy is or may be damaged."""
         if info.status == TrackerStatus.PINNED and not self._custody.damage.is_open:
             error = "the record of pins is not open"
             return replace(info, status=TrackerStatus.CLUSTER_ERROR, error=error)
@@ -124,10 +139,8 @@ class Statuses:
         pin = self._share.catch_up().get(cid)
         held, outage = None, self.outage
         before = self._operations.get(cid)
-        since = before and before.since
-        depends_on_daemon = before is None or before.is_queued_pin
-        may_be_held = cid != CLOCK_CID if pin is None else self._share.contains(pin)
-        if depends_on_daemon and may_be_held and not outage:
+        asked = _Asked(cid, pin, before, before and before.since)
+        if self._depends_on_daemon(asked) and not outage:
             try:
                 with short_question():
                     held = await self._ipfs.held(cid)
@@ -136,14 +149,27 @@ class Statuses:
                     info = self.info(cid, pin, None)
                     return replace(info, status=TrackerStatus.PIN_ERROR, error=str(error))
                 outage = str(error)
-        after = self._operations.get(cid)
+        info = self._concluded(
+            asked, self._operations.get(cid), held.mode if held else None, outage
+        )
+        return self._unpinned(info, held, outage) if info.status == TrackerStatus.UNPINNED else info
+
+    def _depends_on_daemon(self, asked: _Asked) -> bool:
+        is_idle = asked.operation is None or asked.operation.is_queued_pin
+        may_be_held = self._share.contains(asked.pin) if asked.pin else asked.cid != CLOCK_CID
+        return is_idle and may_be_held
+
+    def _concluded(
+        self, asked: _Asked, after: Operation | None, mode: PinMode | None, outage: str
+    ) -> PinInfo:
+        """Return the status for the ``mode`` of the daemon's pin, and the operation ``after`` its answer."""
+        cid, pin, before, since = asked
         if operation := after or before:
             pin = self._share.state.get(cid)
         # If an operation began or ended meanwhile, the daemon's answer may be out of date.
         is_current = (after and after.since) == since
-        is_held = bool(is_current and held and pin and covers(held.mode, pin))
-        info = self.info(cid, pin, operation, is_held=is_held, outage=outage)
-        return self._unpinned(info, held, outage) if info.status == TrackerStatus.UNPINNED else info
+        is_held = bool(is_current and pin and covers(mode, pin))
+        return self.info(cid, pin, operation, is_held=is_held, outage=outage)
 
     async def _concerns_one_cid(self, error: IPFSError) -> bool:
         """Tell whether the daemon works despite ``error``, as it does if a denylist names the CID."""
@@ -168,6 +194,38 @@ class Statuses:
         return info
 
     # -- many CIDs
+
+    async def at_once(self, cids: Sequence[bytes]) -> list[PinInfo]:
+        """Return :meth:`status` for each of a page of ``cids``, after few questions to the daemon.
+
+        Return nothing if the daemon fails or is slow, and for a store. ``status`` then finds the reason.
+        """
+        if not self._ipfs.is_store:
+            with suppress(IPFSError), trio.move_on_after(_AT_ONCE_S):
+                return await self._at_once(cids)
+        return []
+
+    async def _at_once(self, cids: Sequence[bytes]) -> list[PinInfo]:
+        state, outage = self._share.catch_up(), self.outage
+        before = self._operations.among(cids)
+        page = [_Asked(c, state.get(c), (o := before.get(c)), o and o.since) for c in cids]
+        modes = {} if outage else await self._modes(list(filter(self._depends_on_daemon, page)))
+        after = self._operations.among(cids)
+        infos = [self._concluded(a, after.get(a.cid), modes.get(a.cid), outage) for a in page]
+        infos = [self._checked(info) for info in infos]
+        for place, info in enumerate(infos):
+            if info.status == TrackerStatus.UNPINNED and info.cid in modes:
+                infos[place] = await self.status(info.cid)  # It depends on the name of that pin.
+            elif info.status == TrackerStatus.UNPINNED:
+                infos[place] = self._unpinned(info, None, outage)
+        return infos
+
+    async def _modes(self, page: Sequence[_Asked]) -> dict[bytes, PinMode]:
+        """Return the daemon's pins among ``page``. Those that it should have cost one call together."""
+        usual = [a.cid for a in page if a.pin and a.pin.max_depth and a.operation is None]
+        are_pinned = usual and await self._ipfs.are_pinned(usual)
+        modes = dict.fromkeys(usual if are_pinned else (), PinMode.RECURSIVE)
+        return modes | await self._ipfs.pinned_among([a.cid for a in page if a.cid not in modes])
 
     async def pages(
         self, wanted: TrackerStatus | None, *, is_fresh: bool

@@ -239,6 +239,10 @@ class IPFSTracker:
             self._workers.batches.hurry()
         return info
 
+    async def statuses_at_once(self, cids: Sequence[bytes]) -> list[PinInfo]:
+        """See ``TellsStatuses.statuses_at_once``."""
+        return await self._statuses.at_once(cids)
+
     async def status_all(self, wanted: TrackerStatus | None = None) -> AsyncIterator[PinInfo]:
         async with aclosing(self._statuses.pages(wanted, is_fresh=True)) as pages:
             async for page in pages:

@@ -85,7 +85,7 @@ FAULTS = (
     _fault(
         "allocated counts as stored",
         "content.holders:Holders._reporting",
-        "is_copy(info, pin, self._current(pin))",
+        "self._is_copy(info, allocated[info.cid])",
         "True",
         *_LOST,
         world=_world("upload", "move", faults=("partition_kubos",)),

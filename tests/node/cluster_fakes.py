@@ -13,12 +13,14 @@ import trio
 from keys.peer_id import PeerID
 from node.content.cluster_pins import ClusterPins
 from node.content.metric_store import Metric
+from node.content.status_service import encode_infos
 from node.content.verify_service import verify
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
 from node.rpc.client import CallNotSent, RemoteError
-from node.rpc.methods import PIN_TRACKER_UNUSUAL, PIN_TRACKER_VERIFY
+from node.rpc.methods import PIN_TRACKER_STATUSES, PIN_TRACKER_UNUSUAL, PIN_TRACKER_VERIFY
 from node.rpc.peer_description import IPFSDescription, PeerDescription
+from node.rpc.statuses import decode_statuses_request
 from node.rpc.verify import decode_verify_request, encode_verify
 from node.rpc.wire import ErrorType, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -261,8 +263,9 @@ class Client:
         timeout_s: float,
         max_reply_bytes: int = 0,
     ) -> bytes:
-        if service_id == PIN_TRACKER_VERIFY and (peer, str(service_id)) not in self.replies:
-            raise RemoteError("rpc: can't find method Verify", ErrorType.SERVER)
+        is_python_only = service_id in {PIN_TRACKER_VERIFY, PIN_TRACKER_STATUSES}
+        if is_python_only and (peer, str(service_id)) not in self.replies:
+            raise RemoteError(f"rpc: can't find method {service_id.method}", ErrorType.SERVER)
         self.calls.append((peer, str(service_id), argument))
         with trio.move_on_after(timeout_s):
             return await self._given(self.replies.get((peer, str(service_id))))
@@ -346,6 +349,9 @@ class Member:
             if method == PIN_TRACKER_VERIFY:
                 tracker = SimpleNamespace(verify=partial(self._verify, peer), has_made=bool)
                 return encode_verify(await verify(tracker, decode_verify_request(argument)))
+            if method == PIN_TRACKER_STATUSES:
+                cids = decode_statuses_request(argument).cids
+                return encode_infos([await status(peer, cid) for cid in cids])
             return encode_pin_info(await status(peer, decode_bytes(argument)))
 
         self.client.call, self.tracker.status = call, partial(status, self.consensus.peer_id)

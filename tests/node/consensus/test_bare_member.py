@@ -161,7 +161,8 @@ async def test_bare_member_serves_every_method_and_only_open_ones_to_strangers(p
         methods.WAIT_FOR_SYNC,
     }
     only_with_founders = {methods.FOUNDER_REPORT, methods.TAKE_PLACE, methods.REACHES}
-    unserved = only_with_founders | {methods.PIN_TRACKER_VERIFY}  # It has no copy to verify.
+    about_copies = {methods.PIN_TRACKER_VERIFY, methods.PIN_TRACKER_STATUSES}  # It has none.
+    unserved = only_with_founders | about_copies
     expected = dict.fromkeys(names - open_ones, ErrorType.AUTHORISATION)
     refusals = {}
     async with pair.open(is_trusted=False, first=[]):

@@ -1,0 +1,76 @@
+"""The messages of ``PinTracker.Statuses``, by which a Python member tells the status of many CIDs.
+
+Each message is msgpack inside one byte string of the RPC. Readers ignore unknown fields.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, TypeAlias
+
+import msgspec
+from msgspec import Meta, Struct
+
+from node.rpc.wire import decode_bytes, encode_bytes
+from pinstate.cid import check_cid_bytes
+from raft_over_libp2p.errors import MalformedMessage
+
+MAX_STATUS_PINS: Final = 128
+"""In one call. So many of the longest CIDs fit into ``MAX_RPC_MESSAGE_BYTES``."""
+
+_Time: TypeAlias = Annotated[int, Meta(ge=0, le=2**63 - 1)]
+
+
+class StatusesRequest(Struct, frozen=True, kw_only=True):
+    """The CIDs whose status is wanted."""
+
+    cids: Annotated[list[bytes], Meta(min_length=1, max_length=MAX_STATUS_PINS)]
+    index: int = 0
+    """The log index that the caller has applied. A member that lags tries to get in sync first."""
+
+
+class StatusRow(Struct, frozen=True, array_like=True):
+    """The fields of ``PinInfo`` that differ between CIDs. Of the pin, only its version is sent."""
+
+    status: Annotated[int, Meta(ge=0)]
+    since: _Time
+    error: str
+    attempts: int
+    is_priority: bool
+    timestamp: _Time | None
+    allocations: tuple[bytes, ...] | None
+
+
+class StatusesReply(Struct, frozen=True, kw_only=True):
+    """A row for each CID, in the order of the request. Without rows, ask about each CID by itself."""
+
+    member: bytes = b""
+    """A reply of ``PinTracker.Status``, which describes the member and its IPFS daemon."""
+    rows: Annotated[list[StatusRow], Meta(max_length=MAX_STATUS_PINS)] = []
+
+
+_REQUESTS: Final = msgspec.msgpack.Decoder(StatusesRequest)
+_REPLIES: Final = msgspec.msgpack.Decoder(StatusesReply)
+
+
+def encode_statuses(message: StatusesRequest | StatusesReply) -> bytes:
+    """Return ``message`` as an argument or a reply."""
+    return encode_bytes(msgspec.msgpack.encode(message))
+
+
+def decode_statuses_request(data: bytes) -> StatusesRequest:
+    """Return the request in an argument, or raise ``MalformedMessage``."""
+    try:
+        request = _REQUESTS.decode(decode_bytes(data))
+        for cid in request.cids:
+            check_cid_bytes(cid)
+    except (ValueError, msgspec.DecodeError, RecursionError) as error:
+        raise MalformedMessage(f"malformed request for statuses: {error}") from error
+    return request
+
+
+def decode_statuses_reply(data: bytes) -> StatusesReply:
+    """Return the rows in a reply, or raise ``MalformedMessage``."""
+    try:
+        return _REPLIES.decode(decode_bytes(data))
+    except (ValueError, msgspec.DecodeError, RecursionError) as error:
+        raise MalformedMessage(f"malformed statuses: {error}") from error
