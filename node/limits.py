@@ -160,11 +160,10 @@ LIVE_MEMBERS_CHECK_S: Final = 5.0
 """How often the members that respond are compared with the earlier ones. A ping expires after 30 s."""
 DUTIES_RETRY_S: Final = 30.0
 """Pause before a retry for pins that could not be removed or moved, for example without a leader."""
-DUTIES_BATCH_PINS: Final = 32
-"""Pins that a background task removes or moves at the same time. Each may need a call to the leader, so
-this is half of ``MAX_CONCURRENT_CALLS_OUT``; the other half stays free for the requests of clients."""
+DUTIES_BATCH_PINS: Final = 128
+"""Pins that a background task removes or moves together. One call asks a holder about all of them."""
 DUTIES_PAUSE_S: Final = 0.1
-"""Pause between two of these batches. A starting Go daemon waits for a moment without writes."""
+"""The longest pause between two of these batches, and the pause after one that achieved nothing."""
 DUTY_OPERATION_S: Final = 30.0
 """Timeout to remove or move one pin."""
 FIRST_SWARM_CONNECT_PAUSE_S: Final = 1.0

@@ -161,7 +161,12 @@ class Member:
             on_measured=self._space.note,
         )
         self._intake = Intake(
-            consensus.peer_id, self.client, config.folder.draining, withdraw=self._informer.withdraw
+            consensus.peer_id,
+            self.client,
+            config.folder.draining,
+            withdraw=self._informer.withdraw,
+            able=lambda: self._pins.moves.candidates().able,
+            lifetime_s=config.metrics.disk_metric_ttl_s,
         )
         self._pins = ClusterPins(
             consensus,

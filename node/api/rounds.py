@@ -24,7 +24,9 @@ PIN_S: Final = 0.002
 VERIFIED_CIDS: Final = 256
 """One request of a verification names at most this many CIDs."""
 FIRST_PAUSE_S: Final = 0.25
-"""The pause between the first two rounds. Each further pause is twice as long."""
+"""The shortest pause between two rounds."""
+PAUSE_SHARE: Final = 0.1
+"""After a round that has advanced, the pause is this share of the time so far. Otherwise it doubles."""
 MAX_PAUSE_S: Final = 5.0
 """A round asks the holders about every pin, so rounds must not follow each other closely."""
 
@@ -65,7 +67,7 @@ class Rounds:
     async def run(self, stall_s: float) -> AsyncGenerator[Step, None]:
         """Run rounds until no pin is waiting, or none has finished for ``stall_s``."""
         fewest, since, pause_s, changed = math.inf, self.now(), FIRST_PAUSE_S, 0
-        query: dict[str, str] = {}
+        started, query = since, dict[str, str]()
         while True:
             async with aclosing(self._round(query)) as lines:
                 async for line in lines:
@@ -81,8 +83,9 @@ class Rounds:
             yield Step(total, has_advanced, stalled_s, is_last)
             if is_last:
                 return
+            pause_s = PAUSE_SHARE * (since - started) if has_advanced else 2 * pause_s
+            pause_s = min(max(pause_s, FIRST_PAUSE_S), MAX_PAUSE_S)
             await self.sleep(pause_s)
-            pause_s = min(2 * pause_s, MAX_PAUSE_S)
 
     async def _round(self, query: Mapping[str, str]) -> AsyncGenerator[Line, None]:
         """Start the round again after a change of the leader, which is harmless."""

@@ -72,6 +72,7 @@ class BareMember:
             methods.PIN_TRACKER_RECOVER: self._status,
             methods.RECOVER_LOCAL: self._status,
             methods.SET_DRAINING: _set_draining,
+            methods.ALLOCATES: _allocates,
             methods.SWARM_PEERS: _call_without_ipfs,
             methods.REPO_STAT: _call_without_ipfs,
             methods.REPO_GC_LOCAL: _call_without_ipfs,
@@ -170,6 +171,10 @@ def _status_of(pin: Pin) -> TrackerStatus:
 
 async def _set_draining(_caller: PeerID, _argument: bytes) -> bytes:
     return EMPTY_STRUCT  # This peer gets no pins in any case.
+
+
+async def _allocates(_caller: PeerID, _argument: bytes) -> bytes:
+    return go_msgpack.pack_int(0)  # This peer chooses no holders.
 
 
 async def _call_without_ipfs(_caller: PeerID, _argument: bytes) -> bytes:

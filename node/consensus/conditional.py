@@ -36,7 +36,7 @@ from node.consensus.arguments import checked_pin
 from node.consensus.forwarding import Forwarder, call_to_commit
 from node.pinset.stored_state import look_up
 from node.rpc.client import RemoteCall
-from node.rpc.limits import MAX_RPC_MESSAGE_BYTES
+from node.rpc.limits import MAX_CONCURRENT_CALLS_OUT, MAX_RPC_MESSAGE_BYTES
 from node.rpc.methods import LOG_IF_UNCHANGED
 from pinstate.log_op import LogOp, LogOpType, OpCodec
 from pinstate.pin import Pin
@@ -54,7 +54,9 @@ from raft_over_libp2p.errors import (
 from raft_over_libp2p.oplog import OpLog
 
 MAX_REQUEST_CHANGES: Final = 64
-"""Changes in one request. A Go leader gets one call for each, and takes so many at the same time."""
+"""Changes in one request."""
+MAX_GO_CHANGES: Final = MAX_CONCURRENT_CALLS_OUT // 2
+"""The same for a Go leader, which gets one call for each. The other slots stay free for other requests."""
 MAX_REQUEST_BYTES: Final = MAX_RPC_MESSAGE_BYTES - 8 * 1024
 """Log entries in one request. The rest of the message is for its header and the digests."""
 OWN_STATE_S: Final = 2.0
@@ -88,7 +90,8 @@ async def log_if_unchanged(
     raft = oplog.raft
     deadline = trio.current_time() + timeout_s
     done: list[bool] = []
-    for writes in _split(changes):
+    is_go = forwarder.is_missing(LOG_IF_UNCHANGED, raft.current_term)
+    for writes in _split(changes, MAX_GO_CHANGES if is_go else MAX_REQUEST_CHANGES):
         try:
             done += await _request(oplog, forwarder, writes, deadline - trio.current_time())
         except (NoLeader, ProposalRefused) as error:
@@ -131,14 +134,14 @@ def write_of(expected: Pin | None, new: Pin | None) -> Write:
     return Write(_digest(stored), op, OpCodec().encode(op))
 
 
-def _split(writes: Iterable[Write]) -> Iterator[list[Write]]:
-    """Divide ``writes`` into requests that are within the limits, and name no CID twice."""
+def _split(writes: Iterable[Write], most: int) -> Iterator[list[Write]]:
+    """Divide ``writes`` into requests of up to ``most``, which fit into a message and name no CID twice."""
     part: dict[bytes, Write] = {}
     size_bytes = 0
     for write in writes:
         cid = write.op.subject.cid
         size_bytes += len(write.entry)
-        is_full = len(part) == MAX_REQUEST_CHANGES or size_bytes > MAX_REQUEST_BYTES
+        is_full = len(part) == most or size_bytes > MAX_REQUEST_BYTES
         if part and (is_full or cid in part):
             yield list(part.values())
             part, size_bytes = {}, len(write.entry)

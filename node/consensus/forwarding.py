@@ -89,6 +89,10 @@ class Forwarder:
     def client(self, client: RpcClient) -> None:
         self._client = client
 
+    def is_missing(self, method: ServiceID, term: Term) -> bool:
+        """Tell whether the leader of ``term`` is known to lack ``method``."""
+        return self._missing_in.get(method) == term
+
     async def run_at_leader(
         self,
         raft: Raft[bytes, PinState],
@@ -172,7 +176,7 @@ class Forwarder:
             left_s = deadline - trio.current_time()
         if at_go_leader is None:
             return await self._call_while_it_leads(raft, leader, remote, left_s)
-        if self._missing_in.get(remote.service_id) != (term := raft.current_term):
+        if not self.is_missing(remote.service_id, term := raft.current_term):
             with suppress(_NoSuchMethod):
                 return await self._call_while_it_leads(raft, leader, remote, left_s)
             self._missing_in[remote.service_id] = term

@@ -5,6 +5,10 @@ round. Only a round on the same member continues the verifications of the last o
 
 A member also keeps copies that are not allocated to it, such as an upload whose holders still fetch it, and
 its status does not show them. So it is drained only when other members have verified *every* pin.
+
+The moves begin at once, while other members may still allocate new pins to the drained one. So a round
+succeeds only with a pinset that it has read after all members have stopped that. A Python member says when
+it has stopped. Any other member, and one that does not answer, has stopped when the metrics have expired.
 """
 
 from __future__ import annotations
@@ -12,7 +16,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
@@ -24,6 +28,7 @@ from node.content.known_copies import KnownCopies
 from node.content.pin_survey import CALL_FAILED, reason_of
 from node.content.planner import Goal, Plan
 from node.content.progress import (
+    BATCH_PINS,
     NO_COPY,
     NOT_STORED,
     NOT_VERIFIED,
@@ -45,17 +50,28 @@ if TYPE_CHECKING:
     from node.content.intake import Intake
 
 INTAKE_S: Final = 60.0
-"""How long a drain waits until the drained member's metrics are withdrawn or expired (30 s by default).
-
-Members allocate new pins to every peer whose metrics are valid.
-"""
+"""The longest wait until no member counts the drained member's metrics. They last 30 s by default."""
+COMMIT_S: Final = 1.0
+"""For a member to commit a pin that it has allocated just before it stopped counting these metrics."""
 SETTLE_S: Final = 0.5
-"""For the holders to store the newest pins before they are asked. A busy cluster always has new ones."""
+"""For the holders to store the newest pins of a pass. A busy cluster always has new ones."""
+_POLL_S: Final = 0.1
 MAX_PASSES: Final = 3
 """Of one round: the first checks all pins, and each other one those that were written meanwhile."""
 
 BLOCKED: Final = "another holder is down or full, and no member can replace it; start or remove it"
+_ADVICE: Final = "Add no pins between the end of the drain and `peers rm`"
 NOT_HELD: Final = "the holders lack copies, and the drained member may keep one for them"
+
+
+class _Round(NamedTuple):
+    """What the passes of one round share."""
+
+    peer: PeerID
+    progress: Progress
+    known: KnownCopies
+    checks: DrainChecks
+    retries: bool
 
 
 class Drain:
@@ -68,6 +84,8 @@ class Drain:
         self._reconciler = Reconciler(pins.moves, pins.holders, pins.trackers)
         self._rounds: defaultdict[PeerID, Rounds] = defaultdict(Rounds)
         self._checks: dict[PeerID, DrainChecks] = {}
+        self._stopped_at: dict[PeerID, float] = {}
+        """When each drained member was last found to take new pins, and was told to stop."""
 
     async def run_round(
         self, peer: PeerID, *, retries: bool = False, timeout_s: float
@@ -79,32 +97,29 @@ class Drain:
         self._pins.check_may_write()
         size = len(await self._pins.latest_state(timeout_s=timeout_s))
         self._check_member(peer)
+        was_open = peer.multihash in self._pins.moves.candidates().able
         progress = Progress(total=0, warning=await self._stop_intake(peer))
         checked, rounds = PinState(), self._rounds[peer]
         began, checks = rounds.begin(is_first=retries), self._checks.get(peer)
         if checks is None or checks.began != began:
-            checks = self._checks[peer] = DrainChecks(self._pins, began)
+            checks, was_open = DrainChecks(self._pins, began), True
+            self._checks[peer] = checks
+        if was_open or progress.warning:
+            self._stopped_at[peer] = trio.current_time()
+        stopped_at = self._stopped_at[peer]
         async with aclosing(KnownCopies(self._consensus, self._pins.holders)) as known:
             await known.survey(self._pins.surveyor, size)
-            for _ in range(MAX_PASSES):
+            round_ = _Round(peer, progress, known, checks, retries)
+            for number in range(MAX_PASSES):
+                if number == 1 and not (progress.unfinished or progress.warning):
+                    progress.warning = await self._wait_until_closed(peer, stopped_at)
                 state = await self._pins.latest_state(timeout_s=timeout_s)
                 if state is checked or progress.unfinished:
                     break
-                await trio.sleep(SETTLE_S)
-                progress.total, progress.checked = len(state), 0
-                async for batch in reading(state, progress.batches(state.unordered())):
-                    written = [pin for pin in batch if pin != checked.get(pin.cid)]
-                    stored = checks.unverified(
-                        await self._move(written, peer, progress, known, began, retries=retries)
-                    )
-                    async with aclosing(checks.wait(stored)) as seconds:
-                        async for _ in seconds:
-                            rounds.note(progress)
-                            yield progress
-                    for pin in await checks.collect(stored):
-                        progress.add(pin, NOT_VERIFIED)
-                    rounds.note(progress)
-                    yield progress
+                async with aclosing(self._run_pass(round_, state, checked)) as steps:
+                    async for _ in steps:
+                        rounds.note(progress)
+                        yield progress
                 checked = state
         await progress.complete(self._pins)
         rounds.note(progress)
@@ -135,6 +150,7 @@ class Drain:
         self._check_member(peer)
         self._rounds.pop(peer, None)
         self._checks.pop(peer, None)
+        self._stopped_at.pop(peer, None)
         try:
             await self._intake.set_draining(peer, is_draining=False)
         except CallOutcomeUnknown as error:
@@ -147,59 +163,129 @@ class Drain:
             raise NotAMember(f"{peer} is not a member of this cluster")
 
     async def _stop_intake(self, peer: PeerID) -> str:
-        """Wait until ``peer`` gets no new pins. Return a warning if it cannot be stopped."""
-        advice = "Add no pins between the end of the drain and `peers rm`"
+        """Tell ``peer`` to take no new pins. Return a warning if it cannot be told."""
         try:
             if not await self._intake.set_draining(peer, is_draining=True):
-                return f"a Go peer, or one of an earlier release, still takes new pins. {advice}"
+                return f"a Go peer, or one of an earlier release, still takes new pins. {_ADVICE}"
         except CALL_FAILED as error:
-            return f"the member could not be told to take no new pins: {reason_of(error)}. {advice}"
-        with trio.move_on_after(INTAKE_S):
-            while peer.multihash in self._pins.moves.candidates().able:  # noqa: ASYNC110 - metrics expire silently
-                await trio.sleep(SETTLE_S / 5)
-            return ""
-        raise ProposalRefused(
-            f"{peer} gets new pins until its last metrics expire; try again later"
-        )
+            return (
+                f"the member could not be told to take no new pins: {reason_of(error)}. {_ADVICE}"
+            )
+        return ""
 
-    async def _move(
-        self,
-        pins: Sequence[Pin],
-        peer: PeerID,
-        progress: Progress,
-        known: KnownCopies,
-        began: float,
-        *,
-        retries: bool,
-    ) -> list[Stored]:
-        """Move ``pins`` from the drained ``peer`` to other members, and add unfinished moves to ``progress``.
+    async def _wait_until_closed(self, peer: PeerID, stopped_at: float) -> str:
+        """Wait until no member allocates pins to ``peer``. Return a warning if that is not certain."""
+        ends = [stopped_at]
 
-        Returns the pins that other members store already. Their copies still need a verification.
+        async def ask(member: PeerID) -> None:
+            while allocates := await self._intake.allocates(member, peer):
+                await trio.sleep(_POLL_S)
+                ends.append(trio.current_time())
+            if allocates is None:
+                ends.append(stopped_at + self._intake.lifetime_s)
+
+        with trio.move_on_after(INTAKE_S) as waiting:
+            async with trio.open_nursery() as nursery:
+                for member in self._consensus.peers():
+                    nursery.start_soon(ask, member)
+        if waiting.cancelled_caught:
+            raise ProposalRefused(
+                f"{peer} gets new pins until its last metrics expire; try again later"
+            )
+        if max(ends) > trio.current_time() + INTAKE_S:
+            return (
+                f"a member did not confirm that it stopped allocating pins to this one. {_ADVICE}"
+            )
+        await trio.sleep_until(max(ends) + COMMIT_S)
+        return ""
+
+    async def _run_pass(
+        self, round_: _Round, state: PinState, checked: PinState
+    ) -> AsyncGenerator[None]:
+        """Advance the pins of ``state`` that differ from those of ``checked``, and yield now and then."""
+        progress, checks = round_.progress, round_.checks
+        progress.total, progress.checked = len(state), 0
+        settled_at, slow = trio.current_time() + SETTLE_S, list[Stored]()
+        async for batch in reading(state, progress.batches(state.unordered())):
+            written = [pin for pin in batch if pin != checked.get(pin.cid)]
+            slow += await checks.collect(
+                checks.unverified(await self._move(round_, written, settled_at))
+            )
+            yield
+            if len(slow) >= BATCH_PINS:
+                async with aclosing(_wait_for(slow, round_)) as seconds:
+                    async for _ in seconds:
+                        yield
+                slow = []
+        async with aclosing(_wait_for(slow, round_)) as seconds:
+            async for _ in seconds:
+                yield
+
+    async def _move(self, round_: _Round, pins: Sequence[Pin], settled_at: float) -> list[Stored]:
+        """Move ``pins`` from the drained member to others, and add unfinished moves to the progress.
+
+        Returns the pins that other members store already. Their copies still need a verification. The
+        holders of such pins get until ``settled_at`` to store them.
         """
+        peer, progress, known, checks, retries = round_
         leaving = frozenset([peer.multihash])
-        pins = [found for pin in pins if (found := self._pins.find(pin.cid))]
-        plans = await self._reconciler.plan(pins, Goal(excluded=leaving), known)
-        able = self._pins.moves.candidates().able - leaving
-        moving, stored = [], []
-        for plan in plans:
-            pin = plan.old
-            progress.without_copy += not plan.copies
-            # Two drained members must not rely on each other.
-            copies = plan.copies & able if pin.is_everywhere else plan.copies
-            needed = needed_to_be_safe(pin, len(able))
-            is_stored = len(known.inquiry.distinct(copies)) >= needed
-            if is_stored and peer.multihash not in (pin.allocations or ()):
-                stored.append(Stored(pin, copies, needed))
-            else:
-                moving.append(plan)
+        while True:
+            pins = [found for pin in pins if (found := self._pins.find(pin.cid))]
+            plans = await self._reconciler.plan(pins, Goal(excluded=leaving), known)
+            able = self._pins.moves.candidates().able - leaving
+            stored, moving = _sort(plans, peer, able, known.inquiry)
+            is_settled = all(peer.multihash in (plan.old.allocations or ()) for plan in moving)
+            if is_settled or trio.current_time() >= settled_at:
+                break
+            await trio.sleep(_POLL_S)
+        retried = LACKING if retries else None
         applied = await self._reconciler.apply(
-            moving, known, retried=LACKING if retries else None, leaving=leaving, began=began
+            moving, known, retried=retried, leaving=leaving, began=checks.began
         )
         progress.changed += len(applied.planned)
+        overtaken = []
         for plan in moving:
-            if plan.old.cid not in applied.finished:
+            if plan.old.cid in applied.finished:
+                continue
+            if _has_left(peer, plan.old, self._pins.find(plan.old.cid)):
+                overtaken.append(plan.old)  # Another member has just finished this move.
+            else:
+                progress.without_copy += not plan.copies
                 _count_unfinished(plan, peer, known.inquiry, progress)
+        if overtaken:
+            stored += await self._move(round_, overtaken, trio.current_time() + SETTLE_S)
         return stored
+
+
+async def _wait_for(slow: Sequence[Stored], round_: _Round) -> AsyncGenerator[None]:
+    """Wait for long verifications while they advance, and count the pins that stay unverified."""
+    async with aclosing(round_.checks.wait(slow)) as seconds:
+        async for _ in seconds:
+            yield
+    for each in await round_.checks.collect(slow):
+        round_.progress.add(each.pin, NOT_VERIFIED)
+
+
+def _has_left(peer: PeerID, old: Pin, new: Pin | None) -> bool:
+    return is_holder(peer, old) and new is not None and not is_holder(peer, new)
+
+
+def _sort(
+    plans: Sequence[Plan], peer: PeerID, able: frozenset[bytes], inquiry: Inquiry
+) -> tuple[list[Stored], list[Plan]]:
+    """Return the pins that have enough copies and are not allocated to ``peer``, and the other plans."""
+    stored, moving = [], []
+    for plan in plans:
+        pin = plan.old
+        # Two drained members must not rely on each other.
+        copies = plan.copies & able if pin.is_everywhere else plan.copies
+        needed = needed_to_be_safe(pin, len(able))
+        is_stored = len(inquiry.distinct(copies)) >= needed
+        if is_stored and peer.multihash not in (pin.allocations or ()):
+            stored.append(Stored(pin, copies, needed))
+        else:
+            moving.append(plan)
+    return stored, moving
 
 
 def _count_unfinished(plan: Plan, peer: PeerID, inquiry: Inquiry, progress: Progress) -> None:

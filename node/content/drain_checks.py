@@ -3,8 +3,8 @@
 A holder remembers only its latest results, and a round ends well only if it finds all pins verified. So
 these invariants let a drain end, however large the pinset is:
 
-1. A round waits for the verifications of a batch while they advance. So it collects the results before
-   the holder forgets them.
+1. A round sets long verifications aside, so that they delay no other pin. When they fill a batch, and at
+   the end of a pass, it waits while they advance. So it collects the results before the holder forgets them.
 2. The verified copies are kept in a scratch table for the later rounds. Such a copy counts only while
    its holder reports it, and only for the same version of the pin. A lost table costs only time.
 """
@@ -93,7 +93,7 @@ class DrainChecks:
                 nursery.start_soon(ask, member)
         return pending
 
-    async def collect(self, batch: Sequence[Stored]) -> list[Pin]:
+    async def collect(self, batch: Sequence[Stored]) -> list[Stored]:
         """Note the verified copies of ``batch``, and return the pins that have too few of them."""
         staying = {each.pin.cid: each.copies for each in batch}
         found = await self._cluster.holders.verified(
@@ -105,4 +105,4 @@ class DrainChecks:
             self._table.write("DELETE FROM verified WHERE cid = ?", [(pin.cid,) for pin in done])
             rows = [(p.cid, member, p.timestamp or 0) for p in done for member in found[p.cid]]
             self._table.write("INSERT INTO verified VALUES (?, ?, ?)", rows)
-        return [each.pin for each in batch if len(found[each.pin.cid]) < each.needed]
+        return [each for each in batch if len(found[each.pin.cid]) < each.needed]

@@ -36,6 +36,7 @@ from node.content.copies import FAILED
 from node.content.handovers import Handovers
 from node.content.ipfs_connections import keep_connected
 from node.content.known_copies import KnownCopies
+from node.content.moves import rest
 from node.content.planner import Goal, Plan
 from node.content.reconciler import Applied, Reconciler
 from node.content.shards import parts_of
@@ -265,9 +266,10 @@ class Duties:
         results: Counter[str] = Counter()
         async with aclosing(shortages.due(partial(self._able, shortages))) as batches:
             async for overdue, unhealable in batches:
+                began = trio.current_time()
                 results.update(await self._repair(overdue, shortages, is_overdue=True))
                 results.update(await self._repair(unhealable, shortages, is_overdue=False))
-                await trio.sleep(limits.DUTIES_PAUSE_S)
+                await rest(began)
         _log_results(results)
         return True
 
@@ -321,8 +323,9 @@ class Duties:
                 for start in range(0, len(due), limits.DUTIES_BATCH_PINS):
                     if self._live_members() != live:
                         return False  # Other pins are due now.
+                    began = trio.current_time()
                     results.update(await act(due[start : start + limits.DUTIES_BATCH_PINS]))
-                    await trio.sleep(limits.DUTIES_PAUSE_S)
+                    await rest(began)
         _log_results(results)
         return _NOT_DONE not in results
 

@@ -18,7 +18,7 @@ from node import limits
 from node.consensus.interface import pinset_of
 from node.content.allocation import nearest_peers
 from node.content.cluster_pins import ClusterPins
-from node.content.moves import has_surplus
+from node.content.moves import has_surplus, rest
 from node.content.placements import PAGE_PAUSE_S, placement_in
 from node.content.reconciler import Reconciler
 from node.content.replacing import may_be_marked, successor_of
@@ -121,6 +121,7 @@ class Handovers:
 
     async def _finish(self, cids: list[bytes]) -> None:
         """Finish those handovers of ``cids`` whose new content is stored, and pause."""
+        started, has_written = trio.current_time(), False
         try:
             state = await self._pins.latest_state()
             await look_up(state, cids)
@@ -129,10 +130,13 @@ class Handovers:
                 self._backlog.discard(cid)
                 self._began.pop(cid, None)
             began = {pin.cid: self._began.get(pin.cid, self._unwatched_since) for pin in pins}
-            await self._reconciler.finish(pins, state, began)
+            has_written = await self._reconciler.finish(pins, state, began)
         except (RaftError, ValueError) as error:
             logger.debug("%d pins were not handed over yet: %s", len(cids), error)
-        await trio.sleep(limits.DUTIES_PAUSE_S)
+        if has_written:
+            await rest(started)
+        else:
+            await trio.sleep(limits.DUTIES_PAUSE_S)
 
 
 def _is_open(pin: Pin) -> bool:

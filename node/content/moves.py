@@ -131,3 +131,11 @@ class Moves:
 def has_surplus(pin: Pin) -> bool:
     """Tell whether ``pin`` has more holders than it wants, because a move is not finished."""
     return 0 < pin.replication_factor_max < len(pin.allocations or ())
+
+
+async def rest(began: float) -> None:
+    """Pause after a batch of background writes, for as long as it took or for ``DUTIES_PAUSE_S``.
+
+    That leaves the log to the writes of users. A starting Go daemon also waits for a moment without writes.
+    """
+    await trio.sleep(min(trio.current_time() - began, limits.DUTIES_PAUSE_S))

@@ -107,14 +107,17 @@ class Reconciler:
 
     async def finish(
         self, pins: Sequence[Pin], state: PinState, began: Mapping[bytes, float]
-    ) -> None:
-        """Drop the surplus holders of ``pins``, and remove those that are replaced, where that is safe."""
-        await self._moves.finish(pins, began)
-        await self._remove_replaced(pins, state, began)
+    ) -> bool:
+        """Drop the surplus holders of ``pins``, and remove those that are replaced, where that is safe.
+
+        Tell whether any pin was changed.
+        """
+        moved = await self._moves.finish(pins, began)
+        return await self._remove_replaced(pins, state, began) or bool(moved)
 
     async def _remove_replaced(
         self, pins: Sequence[Pin], state: PinState, began: Mapping[bytes, float]
-    ) -> None:
+    ) -> bool:
         changes: list[tuple[Pin, Pin | None]] = []
         pairs: list[tuple[Pin, Pin]] = []
         for pin in pins:
@@ -134,4 +137,4 @@ class Reconciler:
                 # An earlier version that waits for ``old`` must first wait for ``new`` instead.
                 earlier = predecessor_of(old, state.get)
                 changes.append((earlier, marked(earlier, new.cid)) if earlier else (old, None))
-        await self._moves.commit(changes)
+        return any(await self._moves.commit(changes))

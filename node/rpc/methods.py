@@ -52,6 +52,8 @@ PINSET: Final = ServiceID("Consensus", "Pinset")
 """Stream all pins, once the called peer has applied the log index in the argument."""
 SET_DRAINING: Final = ServiceID("Cluster", "SetDraining")
 """Stop or resume the allocation of new pins to the called peer."""
+ALLOCATES: Final = ServiceID("Cluster", "Allocates")
+"""Return whether the called peer would allocate new pins to the given one."""
 PIN_TRACKER_UNUSUAL: Final = ServiceID("PinTracker", "Unusual")
 """Stream the statuses that do not follow from the pinset (``node.rpc.unusual``)."""
 PIN_TRACKER_STATUSES: Final = ServiceID("PinTracker", "Statuses")

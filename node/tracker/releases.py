@@ -103,6 +103,7 @@ class Releases:
             await self._moved.backlog.run(check_moved, limits.DUTIES_BATCH_PINS)
 
     async def _check(self, waiting: _Waiting, pause_s: float, cids: list[bytes]) -> None:
+        """Release those of ``cids`` that have their evidence. If none has, pause for ``pause_s``."""
         operations = [operation for cid in cids if (operation := waiting.get(cid))]
         moved = [operation.moved for operation in operations if operation.moved]
         try:
@@ -119,6 +120,7 @@ class Releases:
                     waiting.discard(operation)
                     operation.confirmed_time = trio.current_time()
                     self._release(operation)
+                    pause_s = 0
                 elif operation.moved:
                     waiting.end_turn(operation)
         except RaftError as error:

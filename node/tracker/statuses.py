@@ -54,6 +54,10 @@ class _Asked(NamedTuple):
     since: int | None
     """That of ``operation``, which changes it when it goes on."""
 
+    def is_current(self, after: Operation | None) -> bool:
+        """Tell whether no operation began or ended since. Otherwise the answer may be out of date."""
+        return (after and after.since) == self.since
+
 
 class _Scan:
     """Reads a pinset in order, in portions of any size."""
@@ -163,12 +167,10 @@ class Statuses:
         self, asked: _Asked, after: Operation | None, mode: PinMode | None, outage: str
     ) -> PinInfo:
         """Return the status for the ``mode`` of the daemon's pin, and the operation ``after`` its answer."""
-        cid, pin, before, since = asked
+        cid, pin, before, _ = asked
         if operation := after or before:
             pin = self._share.state.get(cid)
-        # If an operation began or ended meanwhile, the daemon's answer may be out of date.
-        is_current = (after and after.since) == since
-        is_held = bool(is_current and pin and covers(mode, pin))
+        is_held = bool(asked.is_current(after) and pin and covers(mode, pin))
         return self.info(cid, pin, operation, is_held=is_held, outage=outage)
 
     async def _concerns_one_cid(self, error: IPFSError) -> bool:
@@ -202,23 +204,31 @@ class Statuses:
         """
         if not self._ipfs.is_store:
             with suppress(IPFSError), trio.move_on_after(_AT_ONCE_S):
-                return await self._at_once(cids)
+                infos, changed = await self._at_once(cids)
+                if changed:  # After a write, the operations of a whole page often end together.
+                    infos |= (await self._at_once(changed))[0]
+                return [infos[cid] for cid in cids]
         return []
 
-    async def _at_once(self, cids: Sequence[bytes]) -> list[PinInfo]:
+    async def _at_once(self, cids: Sequence[bytes]) -> tuple[dict[bytes, PinInfo], list[bytes]]:
+        """Return the statuses, and the CIDs whose operation began or ended during the questions."""
+        await look_up(self._share.state, cids)
         state, outage = self._share.catch_up(), self.outage
         before = self._operations.among(cids)
         page = [_Asked(c, state.get(c), (o := before.get(c)), o and o.since) for c in cids]
         modes = {} if outage else await self._modes(list(filter(self._depends_on_daemon, page)))
         after = self._operations.among(cids)
-        infos = [self._concluded(a, after.get(a.cid), modes.get(a.cid), outage) for a in page]
-        infos = [self._checked(info) for info in infos]
-        for place, info in enumerate(infos):
-            if info.status == TrackerStatus.UNPINNED and info.cid in modes:
-                infos[place] = await self.status(info.cid)  # It depends on the name of that pin.
+        infos = {
+            a.cid: self._checked(self._concluded(a, after.get(a.cid), modes.get(a.cid), outage))
+            for a in page
+        }
+        changed = [asked.cid for asked in page if not asked.is_current(after.get(asked.cid))]
+        for cid, info in infos.items():
+            if info.status == TrackerStatus.UNPINNED and cid in modes:
+                infos[cid] = await self.status(cid)  # It depends on the name of that pin.
             elif info.status == TrackerStatus.UNPINNED:
-                infos[place] = self._unpinned(info, None, outage)
-        return infos
+                infos[cid] = self._unpinned(info, None, outage)
+        return infos, changed
 
     async def _modes(self, page: Sequence[_Asked]) -> dict[bytes, PinMode]:
         """Return the daemon's pins among ``page``. Those that it should have cost one call together."""

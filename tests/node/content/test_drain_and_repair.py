@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator
 from contextlib import aclosing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
@@ -13,7 +13,8 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.drain import BLOCKED, NOT_HELD, Drain
+from node.content.drain import BLOCKED, COMMIT_S, NOT_HELD, Drain
+from node.content.member_trackers import VERIFY_WAIT_S
 from node.content.moves import Moves
 from node.content.planner import Plan
 from node.content.progress import (
@@ -68,6 +69,15 @@ class Intake:
     is_go: bool = False
     is_late: bool = False
     """The member's metrics do not expire."""
+    counts_until: dict[PeerID, float] = field(default_factory=dict)
+    """When other members stop counting these metrics."""
+    mute: tuple[PeerID, ...] = ()
+    """Members that do not say whether they count them."""
+    lifetime_s: float = 30
+
+    async def allocates(self, member: PeerID, peer: PeerID) -> bool | None:
+        is_late = trio.current_time() < self.counts_until.get(member, 0)
+        return None if member in self.mute else is_late or peer in self.member.monitor.space
 
     async def set_draining(self, peer: PeerID, *, is_draining: bool) -> bool:
         if peer in self.member.monitor.silent:
@@ -79,7 +89,7 @@ class Intake:
         return not self.is_go
 
 
-def drain_of(member: Member, **intake: bool) -> Drain:
+def drain_of(member: Member, **intake: object) -> Drain:
     return Drain(member.consensus, member.pins(), Intake(member, **intake))
 
 
@@ -87,7 +97,7 @@ async def last_of(steps: AsyncIterator[Progress]) -> Progress:
     return [progress async for progress in steps][-1]
 
 
-async def drain(member: Member, **intake: bool) -> Progress:
+async def drain(member: Member, **intake: object) -> Progress:
     return await last_of(drain_of(member, **intake).run_round(THIRD, timeout_s=5))
 
 
@@ -180,6 +190,7 @@ async def test_drain_ends_although_the_holders_remember_few_verifications(
     autojump_clock: object, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.content.progress.BATCH_PINS", 1)
+    monkeypatch.setattr("node.content.drain.BATCH_PINS", 1)
     pins = [pin_on(OWN, cid=raw_sha256_cid(b"%d" % number)) for number in range(3)]
     member = member_with(*pins, pin_on(THIRD), lacking=(OTHER,))
     member.verify_s = {pin.cid: 5 for pin in pins}
@@ -250,6 +261,55 @@ async def test_drain_does_not_end_while_the_member_is_still_given_pins(
 ) -> None:
     with pytest.raises(ProposalRefused, match="gets new pins until"):
         await drain(member_with(), is_late=True)
+
+
+async def test_drain_among_python_members_waits_only_for_their_last_commits(
+    autojump_clock: object,
+) -> None:
+    member = member_with(pin_on(THIRD), pin_on(OWN, cid=raw_sha256_cid(b"other")))
+    drains = drain_of(member)
+    await last_of(drains.run_round(THIRD, timeout_s=5))
+    assert (0, [OWN, THIRD]) == (trio.current_time(), holders(member))
+
+    assert (await last_of(drains.run_round(THIRD, timeout_s=5))).is_done
+    assert COMMIT_S == trio.current_time()
+
+
+@pytest.mark.parametrize("intake", [{"counts_until": {OTHER: 30}}, {"mute": (OTHER,)}])
+async def test_drain_notices_the_pin_of_a_member_that_missed_the_withdrawal(
+    autojump_clock: object, nursery: trio.Nursery, intake: dict[str, object]
+) -> None:
+    member = member_with()
+    member.consensus.commit_s = 30 + COMMIT_S / 2
+    nursery.start_soon(member.consensus.log_pin, pin_on(THIRD))
+
+    assert not (await drain(member, **intake)).is_done
+
+
+async def test_drain_warns_instead_of_waiting_for_very_long_metrics(autojump_clock: object) -> None:
+    progress = await drain(member_with(), mute=(OTHER,), lifetime_s=3600)
+
+    assert (True, True) == (progress.is_done, "did not confirm" in progress.warning)
+
+
+async def test_long_verification_in_a_drain_delays_no_later_batch(autojump_clock: object) -> None:
+    cids = [raw_sha256_cid(b"%d" % number) for number in range(2 * BATCH_PINS)]
+    member = member_with(*(pin_on(OWN, cid=cid) for cid in cids))
+    member.verify_s[next(member.consensus.pins.unordered()).cid] = 20
+
+    assert (await drain(member)).is_done
+    assert VERIFY_WAIT_S == max(at for _, _, at in member.verifications)
+
+
+async def test_move_that_another_member_finishes_first_needs_no_further_round(
+    autojump_clock: object, nursery: trio.Nursery
+) -> None:
+    member = member_with(pin_on(OWN, THIRD, least=1))
+    member.verify_s[CID] = VERIFY_WAIT_S / 2
+    member.consensus.commit_s = VERIFY_WAIT_S / 4
+    nursery.start_soon(member.consensus.log_pin, pin_on(OWN))
+
+    assert (await drain(member)).is_done
 
 
 async def test_dead_member_is_drained_if_others_have_its_content(autojump_clock: object) -> None:

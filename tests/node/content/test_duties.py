@@ -289,8 +289,12 @@ async def test_all_pins_of_a_member_are_moved_before_its_removal(autojump_clock)
     assert dict.fromkeys(CIDS[1::2], (OWN_ID,)) == _holders(member)
 
 
-async def test_moving_many_pins_leaves_pauses_for_other_writes(autojump_clock) -> None:
+@pytest.mark.parametrize(("commit_s", "pause_s"), [(0.02, 0.02), (0.25, 0.1)])
+async def test_moving_many_pins_leaves_pauses_for_other_writes(
+    autojump_clock, commit_s: float, pause_s: float
+) -> None:
     member = Member()
+    member.consensus.commit_s = commit_s
     cids = [raw_sha256_cid(number.to_bytes(2, "big")) for number in range(640)]
 
     async with _duties(member, *(_held_by(OTHER_ID, cid) for cid in cids)) as duties:
@@ -298,7 +302,7 @@ async def test_moving_many_pins_leaves_pauses_for_other_writes(autojump_clock) -
         await duties.vacate(OTHER)
 
     assert 640 == len(_holders(member))
-    assert 2.0 == pytest.approx(trio.current_time() - start)
+    assert 5 * (commit_s + pause_s) == pytest.approx(trio.current_time() - start)
 
 
 async def test_pins_expire_while_those_of_a_lost_member_are_moved(

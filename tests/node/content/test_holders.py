@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 
 import pytest
 import trio
@@ -10,10 +11,17 @@ import trio
 from keys.peer_id import PeerID
 from node.content.holders import Inquiry
 from node.content.member_trackers import VERIFY_WAIT_S
+from node.content.status_service import decode_infos, encode_infos
 from node.content.verify_service import verify_method
 from node.errors import IPFSError
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
 from node.rpc.limits import MAX_RPC_MESSAGE_BYTES
+from node.rpc.statuses import (
+    MAX_STATUS_PINS,
+    StatusesRequest,
+    decode_statuses_request,
+    encode_statuses,
+)
 from node.rpc.verify import (
     MAX_VERIFY_PINS,
     VerifyReply,
@@ -196,3 +204,60 @@ async def test_failing_tracker_answers_not_checked_within_the_size_of_a_reply() 
     reply = await serve(OTHER, encode_verify(VerifyRequest(pins=pins)))
     assert len(reply) < MAX_RPC_MESSAGE_BYTES
     assert {finding for finding, _ in decode_verify_reply(reply).results} == {"not_checked"}
+
+
+def many_cids(count: int) -> tuple[bytes, ...]:
+    return tuple(raw_sha256_cid(b"%d" % number) for number in range(count))
+
+
+async def reporting(member: Member) -> list[int]:
+    pins = list(member.consensus.pins.unordered())
+    return list(map(len, (await member.pins().holders.reporting(pins, Inquiry())).values()))
+
+
+async def test_python_holder_is_asked_about_many_pins_in_one_call(autojump_clock) -> None:
+    member = member_with(OTHER, cids=many_cids(MAX_STATUS_PINS))
+    stored = PinInfo(cid=CID, status=TrackerStatus.PINNED, since=1, peer=OTHER)
+    infos = [replace(stored, status=TrackerStatus.PINNING)] + [stored] * (MAX_STATUS_PINS - 1)
+    member.client.replies[OTHER, "PinTracker.Statuses"] = encode_infos(infos)
+
+    assert [0] + [1] * (MAX_STATUS_PINS - 1) == await reporting(member)
+    assert 1 == len(member.client.calls)
+
+
+@pytest.mark.parametrize(
+    ("reply", "copies", "calls"),
+    [
+        (RemoteError("rpc: can't find method Statuses", ErrorType.SERVER), 1, 1 + 200),
+        (encode_infos([]), 1, 2 + 200),
+        (encode_infos([PinInfo(cid=CID, status=TrackerStatus.PINNED, since=1, peer=OTHER)]), 0, 1),
+        (encode_bytes(b"garbage"), 0, 1),
+        (None, 0, 1),
+    ],
+    ids=["go", "declines", "too few", "garbage", "silent"],
+)
+async def test_holder_gets_single_calls_only_if_it_lacks_or_declines_the_batch(
+    autojump_clock, reply: Reply, copies: int, calls: int
+) -> None:
+    member = member_with(OTHER, cids=many_cids(200))
+    status = PinInfo(cid=CID, status=TrackerStatus.PINNED, since=1, peer=OTHER)
+    member.client.replies[OTHER, "PinTracker.Status"] = encode_pin_info(status)
+    member.client.replies[OTHER, "PinTracker.Statuses"] = reply
+
+    assert ([copies] * 200, calls) == (await reporting(member), len(member.client.calls))
+
+
+def test_statuses_reach_the_caller_unless_they_do_not_fit() -> None:
+    version = Pin(timestamp=5, allocations=(OTHER.multihash,))
+    info = PinInfo(cid=CID, status=TrackerStatus.PIN_ERROR, since=1, peer=OTHER, pin=version)
+    info = replace(info, peername="b", ipfs_id=str(THIRD), error="é", attempts=2, is_priority=True)
+    assert [info] == decode_infos(encode_infos([info]), OTHER, [CID])
+
+    for odd in ({"error": "x" * MAX_RPC_MESSAGE_BYTES}, {"error": "\udc80"}, {"since": 2**70}):
+        assert [] == decode_infos(encode_infos([replace(info, **odd)]), OTHER, [CID])
+
+
+@pytest.mark.parametrize("cids", [[], [b"no CID"], [CID] * (MAX_STATUS_PINS + 1)], ids=len)
+def test_request_for_statuses_beyond_its_limits_is_refused(cids: list[bytes]) -> None:
+    with pytest.raises(MalformedMessage):
+        decode_statuses_request(encode_statuses(StatusesRequest(cids=cids)))

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
+from pathlib import Path
+
 import pytest
 import trio
 
+from keys.peer_id import PeerID
 from node.content.cluster_pins import PinConflict
 from node.content.copies import is_version_of
 from node.content.intake import Intake
@@ -249,13 +253,33 @@ async def test_parts_of_a_sharded_file_cannot_be_changed(autojump_clock, kind) -
             await pins.unpin(CID, timeout_s=5)
 
 
+def intake_of(peer: PeerID, client: RpcClient | None, flag: Path, able: set[bytes]) -> Intake:
+    withdraw = partial(able.discard, peer.multihash)
+    return Intake(peer, client, flag, withdraw=withdraw, able=able.copy, lifetime_s=30)
+
+
 async def test_member_stays_drained_after_a_restart(tmp_path, nursery, autojump_clock) -> None:
     swarm, flag = MemorySwarm(nursery), tmp_path / "draining"
-    for peer, methods in ((OTHER, Intake(OTHER, None, flag).methods()), (THIRD, {})):
+    for peer, methods in ((OTHER, intake_of(OTHER, None, flag, set()).methods()), (THIRD, {})):
         swarm.host(peer).serve(PROTOCOL_ID, RpcServer(methods, lambda *_: True).handle)
-    intake = Intake(OWN, RpcClient(swarm.host(OWN)), tmp_path / "own")
+    intake = intake_of(OWN, RpcClient(swarm.host(OWN)), tmp_path / "own", set())
 
     for is_draining in (True, False):
         assert await intake.set_draining(OTHER, is_draining=is_draining)
-        assert is_draining == Intake(OTHER, None, flag).is_draining
+        assert is_draining == intake_of(OTHER, None, flag, set()).is_draining
     assert not await intake.set_draining(THIRD, is_draining=True)
+
+
+async def test_member_tells_whether_it_allocates_pins_to_a_drained_one(
+    tmp_path, nursery, autojump_clock
+) -> None:
+    swarm, other = MemorySwarm(nursery), intake_of(OTHER, None, tmp_path / "a", {OTHER.multihash})
+    for peer, methods in ((OTHER, other.methods()), (THIRD, {})):
+        swarm.host(peer).serve(PROTOCOL_ID, RpcServer(methods, lambda *_: True).handle)
+    intake = intake_of(OWN, RpcClient(swarm.host(OWN)), tmp_path / "own", {OTHER.multihash})
+    assert await intake.allocates(OTHER, OTHER)
+
+    await intake.set_draining(OTHER, is_draining=True)
+
+    answers = [await intake.allocates(member, OTHER) for member in (OWN, OTHER, THIRD)]
+    assert [True, False, None] == answers
