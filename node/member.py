@@ -15,6 +15,7 @@ from node.consensus import Consensus
 from node.consensus.digests import digests_method
 from node.consensus.policy import policy_of
 from node.consensus.services import VERSION, member_methods, member_streams
+from node.content.call_groups import CallGroups
 from node.content.census import Census
 from node.content.cluster_pins import ClusterPins
 from node.content.duties import Duties
@@ -252,6 +253,7 @@ class Member:
             leadership=self._leadership,
             rpc=self.client,
             pins=self._pins,
+            call_groups=CallGroups(),
             duties=self._duties,
             tracker=self._tracker,
             custody=custody,
@@ -360,6 +362,7 @@ class Member:
             nursery.start_soon(self._tracker.run)
             if self._keeper:
                 nursery.start_soon(self._keeper.run)
+            nursery.start_soon(self.backend.call_groups.run)
             nursery.start_soon(self._informer.run)
             nursery.start_soon(self._overview.run)
             nursery.start_soon(self.backend.history.run)

@@ -10,9 +10,16 @@ A holder that had the pin before the upload counts only after a verification, wh
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import (
+    Awaitable,
+    Callable,
+    Collection,
+    Iterable,
+    Sequence,
+)
 from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
@@ -21,6 +28,8 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.content.block_sending import BLOCK_S, Parcel, send_parcels
+from node.content.call_groups import CallGroups
 from node.content.copies import distinct, is_copy, is_verified, needed_everywhere
 from node.content.member_trackers import lacks_method
 from node.content.pin_survey import CALL_FAILED, reason_of
@@ -44,10 +53,11 @@ if TYPE_CHECKING:
     from node.ipfs.daemon import IPFSDaemon
     from node.peers.directory import Directory
 
-BLOCK_S: Final = 60.0
-"""For a holder to accept one block, and to respond after the last one of a batch."""
+FETCHED_BLOCK_BYTES: Final = 32 * 1024
+"""Large content is left to a connected IPFS daemon if its blocks have this mean size. Bitswap costs more
+processor time than a stream for each block, and less for each byte."""
 SPARE_HOLDER_S: Final = 5.0
-"""The same for a holder that has not taken a batch yet, when enough others have the content."""
+"""Replaces ``BLOCK_S`` for a holder that has not taken a batch yet, when enough others have the content."""
 FAILED_SPARE_HOLDER_S: Final = 0.25
 """The same if that holder has not responded, and was last known to have no working IPFS daemon."""
 REPORT_WAITS_S: Final = (2.0, 4.0, 8.0, 16.0, 32.0)
@@ -135,8 +145,11 @@ class Delivery:
         ipfs: IPFSDaemon,
         client: RpcClient,
         directory: Directory,
+        groups: CallGroups | None = None,
     ) -> None:
+        """With ``groups``, tiny content shares its calls with that of other deliveries."""
         self.content = content
+        self._groups = groups or CallGroups()
         self._cid = content.cid
         self._began = trio.current_time()
         self._own = own
@@ -155,7 +168,7 @@ class Delivery:
 
         """
         connected: set[str] = set()
-        if is_pinned and not self.content.is_small:
+        if is_pinned and self.content.mean_block_bytes >= FETCHED_BLOCK_BYTES:
             with suppress(IPFSError):  # The daemon may run with --offline.
                 connected = set(map(str, await self._ipfs.swarm_peers()))
 
@@ -269,6 +282,11 @@ class Delivery:
         known = self._directory.latest(peer)
         patience_s = FAILED_SPARE_HOLDER_S if known.error or known.ipfs.error else SPARE_HOLDER_S
         return self._holders.setdefault(peer, _Holder(peer, patience_s))
+
+    def _shares(self, holder: _Holder) -> bool:
+        """Tell whether calls to ``holder`` may be shared. Go members and other releases get single ones."""
+        own, other = (self._directory.latest(peer).version for peer in (self._own, holder.peer))
+        return self.content.is_tiny and bool(own) and own == other
 
     # -- the report of one holder
 
@@ -396,26 +414,33 @@ class Delivery:
         holder.transfer_s = max(holder.transfer_s, trio.current_time() - began)
 
     async def _send_batch(self, holder: _Holder, batch: list[bytes]) -> None:
-        async def arguments() -> AsyncGenerator[bytes]:
-            for block in batch:
-                yield block
+        def note_progress() -> None:
+            if (
+                holder.active_at is not None
+            ):  # A shared stream goes on after this upload has left it.
                 holder.active_at = trio.current_time()
 
+        parcel, send = (
+            Parcel(batch, note_progress),
+            partial(send_parcels, self._client, holder.peer),
+        )
         give_up_at = trio.current_time() + BLOCK_S
         pause_s = _FIRST_RETRY_S
         while True:
             try:
-                async with self._client.stream(
-                    holder.peer, BLOCK_STREAM, arguments(), timeout_s=BLOCK_S
-                ) as replies:
-                    await anext(replies, None)
-                    return
+                kind, size_bytes = (BLOCK_STREAM, holder.peer), sum(map(len, batch))
+                if not (
+                    self._shares(holder) and await self._groups.join(kind, send, parcel, size_bytes)
+                ):
+                    await send([parcel])
             except (CallNotSent, CallOutcomeUnknown, RemoteError) as error:
                 await self._probe(holder)
                 if TAKES_NO_BLOCKS in str(error):
                     raise _TakesNoBlocks(TAKES_NO_BLOCKS) from error
                 if isinstance(error, RemoteError) or trio.current_time() >= give_up_at:
                     raise _GaveUp(reason_of(error)) from error
+            else:
+                return
             await trio.sleep(pause_s)
             pause_s = min(2 * pause_s, limits.MAX_STATUS_PAUSE_S)
 

@@ -6,12 +6,13 @@ show that the daemon can read the content.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.blocks import hash_of
+from node.ipfs.blocks import codec_and_multihash, hash_of
+from node.ipfs.dag_pb import DAG_PB, decode_node
 from node.ipfs.integrity import ALTERED_ADVICE, Flaw
 from node.ipfs.repo_info import encode_block
 from pinstate.cid import cid_text
@@ -20,11 +21,16 @@ if TYPE_CHECKING:
     from node.ipfs.daemon import IPFSDaemon
 
 BATCH_BYTES: Final = 2 * 1024 * 1024
-BATCH_BLOCKS: Final = 64
+BATCH_BLOCKS: Final = 256
 """A batch of blocks ends when it reaches one of these sizes. A holder acknowledges each batch, and only
 one for each holder is in memory. Content that does not fill a batch is small."""
+TINY_BLOCKS: Final = 16
+TINY_BYTES: Final = 512 * 1024
+"""Content within both sizes is sent, and pinned, in a few milliseconds."""
 MAX_REMOVED_BLOCKS: Final = 65_536
 """Altered blocks that one failed upload removes."""
+_DECODED_ROOT_BYTES: Final = 64 * 1024
+"""The links in a root of this size are decoded in a few milliseconds."""
 
 
 class BlockSource(Protocol):
@@ -75,12 +81,17 @@ class UploadContent:
         """A block that had a wrong hash."""
         self._ipfs = ipfs
         self._source = source
-        self._small: list[Block] | None = None
+        self.small: list[Block] = []
+        """All blocks, if :meth:`read` has put them into memory."""
+        self.small_bytes = 0
+        self.mean_block_bytes = 0
+        """An estimate, which :meth:`read` makes for content that is not small."""
+        self._declared_bytes = 0
 
     @property
-    def is_small(self) -> bool:
-        """Whether :meth:`read` has put all blocks into memory."""
-        return self._small is not None
+    def is_tiny(self) -> bool:
+        """Whether the content is in memory, and is too little to delay others in a shared call."""
+        return 0 < len(self.small) <= TINY_BLOCKS and self.small_bytes <= TINY_BYTES
 
     async def read(self, *, verifies: bool) -> int:
         """Return the number of blocks. Raise ``MissingBlocks`` or ``AlteredBlock``. Call this first.
@@ -88,21 +99,25 @@ class UploadContent:
         Large content is verified only with ``verifies``, because that takes about as long as its import.
         Even with ``offline``, a pin of Kubo searches for missing blocks until it is cancelled.
         """
-        self.altered, count = None, 0
+        self.altered, count, read_bytes = None, 0, 0
         try:
             async with aclosing(self.batches()) as batches:
                 async for batch in batches:
-                    if not count and not _is_full(batch):
-                        self._small = batch
-                    elif not verifies:
-                        return await self._source.check_complete(self.cid)
                     count += len(batch)
+                    read_bytes += sum(len(block.encoded) for block in batch)
+                    if not _is_full(count, read_bytes):
+                        self.small, self.small_bytes = batch, read_bytes
+                    if not (verifies or self.small):
+                        break
+            total = count if verifies or self.small else await self._source.check_complete(self.cid)
         except (IPFSUnavailable, AlteredBlock):
             raise
         except IPFSError as error:
             await self._look_for_altered()
             raise MissingBlocks(error) from error
-        return count
+        if count and not self.small:
+            self.mean_block_bytes = max(read_bytes // count, self._declared_bytes // total)
+        return total
 
     async def _look_for_altered(self) -> None:
         """Raise ``AlteredBlock`` if a read failed because a block has wrong links, or cannot be decoded."""
@@ -121,12 +136,12 @@ class UploadContent:
         """
         if self.altered is None:
             return False
-        others: list[bytes] = []
+        others: dict[bytes, None] = {}
         with suppress(IPFSError):  # The search needs the links of blocks that it would remove.
             async with aclosing(self._source.blocks(self.cid)) as blocks:
                 async for cid, data in blocks:
                     if cid != self.altered and not await self._ipfs.is_intact(cid, data):
-                        others.append(cid)
+                        others[cid] = None
                     if len(others) == MAX_REMOVED_BLOCKS:
                         break
         try:
@@ -140,23 +155,35 @@ class UploadContent:
 
     async def batches(self) -> AsyncGenerator[list[Block]]:
         """Yield all blocks."""
-        if self._small:
-            yield self._small
+        if self.small:
+            yield self.small
             return
         batch: list[Block] = []
+        size_bytes = 0
         async with aclosing(self._source.blocks(self.cid)) as blocks:
             async for cid, data in blocks:
                 if not (self.is_verified or await self._ipfs.is_intact(cid, data)):
                     self.altered = cid
                     raise AlteredBlock(cid)
+                if cid == self.cid:
+                    self._declared_bytes = _declared_bytes(cid, data)
                 batch.append(Block(hash_of(cid), encode_block(cid, data)))
-                if _is_full(batch):
+                size_bytes += len(batch[-1].encoded)
+                if _is_full(len(batch), size_bytes):
                     yield batch
-                    batch = []
+                    batch, size_bytes = [], 0
         self.is_verified = True
         if batch:
             yield batch
 
 
-def _is_full(batch: Sequence[Block]) -> bool:
-    return len(batch) >= BATCH_BLOCKS or sum(len(b.encoded) for b in batch) >= BATCH_BYTES
+def _is_full(blocks: int, size_bytes: int) -> bool:
+    return blocks >= BATCH_BLOCKS or size_bytes >= BATCH_BYTES
+
+
+def _declared_bytes(cid: bytes, data: bytes) -> int:
+    """Return the size that a UnixFS root claims for the blocks below it; 0 for other and huge roots."""
+    with suppress(ValueError):
+        if codec_and_multihash(cid)[0] == DAG_PB and len(data) <= _DECODED_ROOT_BYTES:
+            return sum(link.size_bytes for link in decode_node(data).links)
+    return 0

@@ -15,6 +15,8 @@ may remove them at any moment. :meth:`Uploads.store` does the rest, with these i
 4. Time limits apply to the lack of progress, never to a whole transfer.
 5. Once a pin may be committed, the only error is ``OutcomeUnknown``. A failed upload removes no pin,
    because another client may have added the same content.
+6. Each root takes these steps by itself, and has its own outcome. Roots share only single calls, through
+   ``CallGroups``, and only if they are tiny. What a shared call does not achieve is repeated alone.
 
 With a program's own tracker there is no ``Custody``. The reports of the holders are then the only
 evidence, also for a local upload.
@@ -23,20 +25,23 @@ evidence, also for a local upload.
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Callable, Collection, Sequence
-from contextlib import AsyncExitStack, nullcontext
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NoReturn
 
 import trio
 
 from keys.peer_id import PeerID
 from node.content.allocation import CannotAllocate, NotEnoughPeers
+from node.content.call_groups import MAX_GROUP_ITEMS, CallGroups
 from node.content.cluster_pins import ClusterPins, PinConflict
 from node.content.copies import is_holder, is_version_of
 from node.content.delivery import Delivery, TooFewCopies
 from node.content.upload_content import AlteredBlock, BlockSource, MissingBlocks, UploadContent
 from node.errors import IPFSError
+from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
 from raft_over_libp2p.errors import OutcomeUnknown, RaftError
 from raft_over_libp2p.raft.single_error import single_error
@@ -50,6 +55,8 @@ if TYPE_CHECKING:
 
 MAX_MOVES: Final = 10
 """How often the holders of a pin may change while its upload waits for them."""
+PAGE_BYTES: Final = 4 * 1024 * 1024
+"""The roots of one request are stored in pages. A page ends when this much of it is in memory."""
 _RELEASE_S: Final = 5.0
 """For the tracker to remove the temporary pin of a failed upload."""
 _FAILED: Final = (CannotAllocate, PinConflict, TooFewCopies, IPFSError, RaftError)
@@ -68,7 +75,9 @@ class Uploads:
         ipfs: IPFSDaemon,
         client: RpcClient,
         directory: Directory,
+        groups: CallGroups,
     ) -> None:
+        self._groups = groups
         self._consensus = consensus
         self._pins = pins
         self._custody = custody
@@ -105,31 +114,59 @@ class Uploads:
         """
         mode = PinMode.RECURSIVE
         options = options.replace(mode=mode, max_depth=DEPTH_OF_MODE[mode], pin_update=None)
-        holders: list[list[PeerID]] = []
         source = self._ipfs if is_pinned else unpinned_blocks or self._ipfs
-        for root in roots:
-            pin = options.replace(cid=root)
-            content = UploadContent(root, self._ipfs, source)
-            own = self._consensus.peer_id
-            delivery = Delivery(content, own, self._pins, self._ipfs, self._client, self._directory)
+        unread = deque(dict.fromkeys(roots))
+        holders: dict[bytes, list[PeerID]] = {}
+        failures: list[tuple[Delivery, Exception]] = []
+
+        async def store_one(delivery: Delivery) -> None:
+            pin = options.replace(cid=delivery.content.cid)
             try:
-                note_blocks(await self._read(delivery, is_local=is_local))
                 if is_pinned:
                     pin = await self._pin(pin, delivery, is_local=is_local, timeout_s=timeout_s)
                 else:
                     pin = await self._send(pin, delivery, is_local=is_local, is_pinned=False)
-            except _FAILED as cause:
-                _log.warning("the upload of %s failed: %s", pin.cid_text, cause)
-                error = await self._after_failure(delivery, cause)
-                if holders and is_pinned:
-                    raise OutcomeUnknown(
-                        f"only the first {len(holders)} of {len(roots)} files are stored: {error}"
-                    ) from cause
-                if error is cause:
-                    raise
-                raise error from cause
-            holders.append(self._holders_of(pin))
-        return holders
+                holders[pin.cid] = self._holders_of(pin)
+            except _FAILED as error:
+                failures.append((delivery, error))
+
+        while unread and not failures:
+            page: list[Delivery] = []
+            while unread and not (failures or _is_full(page)):
+                page.append(self._delivery_of(unread.popleft(), source))
+                try:
+                    note_blocks(await self._read(page[-1], is_local=is_local))
+                except _FAILED as error:
+                    failures.append((page[-1], error))
+            with single_error():
+                async with trio.open_nursery() as nursery:
+                    for delivery in () if failures else page:
+                        nursery.start_soon(store_one, delivery)
+        if failures:
+            stored = sum(root in holders for root in roots) if is_pinned else 0
+            await self._fail(failures, stored, len(roots))
+        return [holders[root] for root in roots]
+
+    def _delivery_of(self, root: bytes, source: BlockSource) -> Delivery:
+        content, own = UploadContent(root, self._ipfs, source), self._consensus.peer_id
+        return Delivery(
+            content, own, self._pins, self._ipfs, self._client, self._directory, self._groups
+        )
+
+    async def _fail(
+        self, failures: Sequence[tuple[Delivery, Exception]], stored: int, total: int
+    ) -> NoReturn:
+        """Raise the error of a request, of whose ``total`` roots ``stored`` are safe."""
+        # If any pin may be committed, the outcome of the whole request is unknown.
+        failures = sorted(failures, key=lambda failure: not isinstance(failure[1], OutcomeUnknown))
+        delivery, cause = failures[0]
+        _log.warning("the upload of %s failed: %s", cid_text(delivery.content.cid), cause)
+        error, *_ = [await self._after_failure(*failure) for failure in failures]
+        if stored:
+            raise OutcomeUnknown(f"only {stored} of {total} files are stored: {error}") from cause
+        if error is cause:
+            raise cause
+        raise error from cause
 
     async def _read(self, delivery: Delivery, *, is_local: bool) -> int:
         """Return the number of blocks. If this peer has a damaged pin of them, heal that first."""
@@ -184,9 +221,12 @@ class Uploads:
         Small content is in memory, so it is sent while the IPFS daemon pins it. A peer that is not
         in sync waits in ``keep`` first, and chooses the holders afterwards.
         """
-        keeping = self._custody.keep(pin.cid) if self._custody else nullcontext()
+        keeping: AbstractAsyncContextManager[None] = nullcontext()
+        if custody := self._custody:
+            together = partial(self._groups.join, "keep", custody.pin_uploads)
+            keeping = custody.keep(pin.cid, together if delivery.content.is_tiny else None)
         send = partial(self._send, pin, delivery, is_local=is_local, is_pinned=True)
-        if is_local or not (delivery.content.is_small and self._consensus.raft.is_in_sync):
+        if is_local or not (delivery.content.small and self._consensus.raft.is_in_sync):
             await kept.enter_async_context(keeping)
             return await send()
         sent: list[Pin | Exception] = []
@@ -268,3 +308,11 @@ class Uploads:
         order = {peer: place for place, peer in enumerate(pin.allocations or ())}
         holders = [peer for peer in self._consensus.peers() if is_holder(peer, pin)]
         return sorted(holders, key=lambda peer: order.get(peer.multihash, 0))
+
+
+def _is_full(page: Sequence[Delivery]) -> bool:
+    """Tell whether no further root may be stored together with ``page``. Large content ends a page."""
+    if page and not page[-1].content.small:
+        return True
+    size_bytes = sum(delivery.content.small_bytes for delivery in page)
+    return len(page) >= MAX_GROUP_ITEMS or size_bytes >= PAGE_BYTES

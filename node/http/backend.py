@@ -11,6 +11,7 @@ from node.config.settings import APIConfig
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
+    from node.content.call_groups import CallGroups
     from node.content.cluster_pins import ClusterPins
     from node.content.duties import Duties
     from node.content.intake import Intake
@@ -36,6 +37,7 @@ class Backend:
     leadership: LeadershipTransfer
     rpc: RpcClient
     pins: ClusterPins
+    call_groups: CallGroups
     duties: Duties
     tracker: PinTracker
     custody: Custody | None

@@ -20,14 +20,17 @@ import trio
 from multicodec import Code
 
 from keys.peer_id import PeerID
-from node.errors import IPFSError
+from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.car import Block, CarReader
 from node.ipfs.commands import Commands, checked, ignore
 from node.ipfs.dag_pb import DAG_PB
+from node.ipfs.multipart import BadUpload
 from node.rpc.iteration import closing
 from pinstate.cid import cid_text, cid_texts, parse_cid, read_varint
 
 _QUESTIONS_AT_ONCE: Final = 256
 _REMOVE_BLOCK_S: Final = 30.0
+_RAW: Final = 0x55
 _V0_PREFIX: Final = b"\x12\x20"
 """The start of a CID of version 0, which is a bare SHA-256 multihash."""
 
@@ -80,7 +83,9 @@ class BlockCommands(Commands):
             body=b"".join([head, (b"\r\n" + head).join(contents), tail]),
             content_type=content_type,
         ) as exchange:
-            answers = [answer async for answer in exchange]
+            answers = []
+            while page := await exchange.next_page():
+                answers += page
         if len(answers) != len(contents):
             raise IPFSError(f"the IPFS daemon stored {len(answers)} of {len(contents)} blocks")
         prefix = cid.removesuffix(codec_and_multihash(cid)[1])
@@ -149,14 +154,35 @@ class BlockCommands(Commands):
         return await self._ask("dag/get", query, lambda a: [parse_cid(v["/"]) for v in a.values()])
 
     async def blocks(self, root: bytes) -> AsyncGenerator[tuple[bytes, bytes]]:
-        """Yield the CID and data of ``root`` and of each block below it. A missing one is an error."""
+        """Yield the CID and data of ``root`` and of each block below it. A missing one is an error.
+
+        The caller must check the hashes. An export stops at an altered block, and may not yield it. After
+        a failed export, the blocks are therefore read one by one, so some are yielded twice.
+        """
         data = await self.get_block(root)
         yield root, data
-        if _is_lone_file_block(root, data):
+        if _is_lone_block(root, data):
             return
-        async with aclosing(self._refs(root)) as cids:
-            async for cid in cids:
-                yield cid, await self.get_block(cid)
+        try:
+            async with aclosing(self._export(root)) as exported:
+                async for block in exported:
+                    if block.cid != root:
+                        yield block
+        except IPFSUnavailable:
+            raise
+        except (IPFSError, BadUpload):
+            async with aclosing(self._refs(root)) as cids:
+                async for cid in cids:
+                    yield cid, await self.get_block(cid)
+
+    async def _export(self, root: bytes) -> AsyncGenerator[Block]:
+        """Yield each block of a DAG once. The daemon waits while the caller takes none."""
+        reader, query = CarReader(), {"arg": cid_text(root), "offline": "true"}
+        async with self._http.post("dag/export", query, timeout_s=self._request_timeout_s) as car:
+            while piece := await car.next_piece():
+                for block in reader.feed(piece):
+                    yield block
+        reader.end()
 
     async def check_complete(
         self, root: bytes, progress: Callable[[int], None] = lambda _blocks: None
@@ -275,10 +301,12 @@ class BlockCommands(Commands):
         await self._ask("swarm/connect", {"arg": addresses}, ignore)
 
 
-def _is_lone_file_block(cid: bytes, data: bytes) -> bool:
-    """Tell whether ``data`` is a DAG-PB node that consists of its field ``Data``, and so has no links."""
+def _is_lone_block(cid: bytes, data: bytes) -> bool:
+    """Tell whether a block has no links, because it is raw, or is DAG-PB with only the field ``Data``."""
     with suppress(ValueError):
-        if codec_and_multihash(cid)[0] == DAG_PB and data.startswith(b"\x0a"):
+        if (codec := codec_and_multihash(cid)[0]) == _RAW:
+            return True
+        if codec == DAG_PB and data.startswith(b"\x0a"):
             size, start = read_varint(data, 1)
             return start + size == len(data)
     return False

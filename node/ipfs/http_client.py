@@ -37,6 +37,7 @@ Query: TypeAlias = Mapping[str, object]
 """Arguments of a command. A list is sent as several arguments with the same name."""
 
 _READ_BYTES: Final = 64 * 1024
+_PIECE_BYTES: Final = 256 * 1024
 _LONG_READ_BYTES: Final = 1024 * 1024
 _GATHER_S: Final = 0.005
 """The pause between reads of pipelined responses. Reading several at once saves processor time."""
@@ -342,6 +343,20 @@ class Exchange:
         finally:
             # The parser and this object refer to each other, so they are freed late.
             self._body = bytearray()
+
+    async def next_piece(self) -> bytes:
+        """Return the next part of a raw body of any size, which is empty after the last one."""
+        while True:
+            self._parse()
+            if self._status == _OK and len(self._body) > self._is_complete:
+                end = len(self._body) - self._is_complete  # on_message_complete appends a line end.
+                piece = bytes(memoryview(self._body)[:end])
+                del self._body[:end]
+                return piece
+            self._check()
+            if self._is_complete:
+                return b""
+            await self._receive(_PIECE_BYTES)
 
     async def _receive(self, most_bytes: int = _READ_BYTES) -> None:
         self._unparsed += await self._next_data(most_bytes)

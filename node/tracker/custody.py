@@ -32,6 +32,7 @@ from node.pinlist.owner_mark import NAME_PREFIX
 from node.tracker.adoption import find_copy, fits
 from node.tracker.damage import Damage
 from node.tracker.histories import Histories, UploadHolds, mode_of
+from node.tracker.limits import BATCH_S
 from node.tracker.record import Entry, PinRecord
 from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
@@ -367,11 +368,15 @@ class Custody:
     # -- uploads
 
     @asynccontextmanager
-    async def keep(self, cid: bytes) -> AsyncIterator[None]:
+    async def keep(
+        self, cid: bytes, pin_together: Callable[[bytes], Awaitable[bool]] | None = None
+    ) -> AsyncIterator[None]:
         """Pin uploaded content without fetching any of it, and keep the pin during the block.
 
         Afterwards the pin is treated like any other. But if the block ends by ``OutcomeUnknown``, a
         cancellation or a crash, the commit gets ``UPLOAD_IN_DOUBT_S`` to arrive.
+
+        ``pin_together`` is tried first. It passes ``cid`` to :meth:`pin_uploads`, perhaps in another task.
 
         Raises:
             IPFSError: blocks are missing, for example after a garbage collection.
@@ -383,7 +388,8 @@ class Custody:
             self._holds.in_doubt_until.setdefault(cid, self._holds.earlier_until)
         self._holds.running[cid] += 1
         try:
-            await self._pin_offline(cid)
+            if not (pin_together and await pin_together(cid)):
+                await self._pin_offline(cid)
             yield
         except (OutcomeUnknown, trio.Cancelled, BaseExceptionGroup):
             if cid not in self._pinset() and self.is_recorded(cid):
@@ -395,6 +401,29 @@ class Custody:
                 with trio.CancelScope(shield=True), suppress(StorageError):
                     await self._record.set_upload(cid, is_upload=False)
             self._review(cid)
+
+    async def pin_uploads(self, cids: Sequence[bytes]) -> list[bool]:
+        """Pin small content for :meth:`keep` in one call, and tell for each CID whether that is done.
+
+        The batch leaves out a CID that is pinned or busy, and is given up after ``BATCH_S``. It pins only
+        CIDs that are recorded while their uploads still wait. So :meth:`keep` releases each pin.
+        """
+        running, made = self._holds.running, list[bytes]()
+        with ExitStack() as locks, suppress(IPFSError, StorageError), trio.move_on_after(BATCH_S):
+            free = []
+            for cid in cids if self._ipfs.tells_names and not self._ipfs.is_store else ():
+                if not (lock := self._lock(cid)).locked():
+                    lock.acquire_nowait()
+                    locks.callback(lock.release)
+                    free.append(cid)
+            held = await self._ipfs.pinned_among(free)
+            if new := [cid for cid in free if cid in running and cid not in held]:
+                await self._record.add(new, PinMode.RECURSIVE, is_named=True, is_upload=True)
+            if new := [cid for cid in new if cid in running]:
+                made = await self._ipfs.pin_present(new, name=self.histories.pin_name)
+            for cid in made:
+                self._note_made(cid)
+        return [cid in made for cid in cids]
 
     async def _pin_offline(self, cid: bytes) -> None:
         async with self._lock(cid):

@@ -17,6 +17,7 @@ from keys.peer_id import PeerID
 from node.config import Folder, ServiceJSON, load_config
 from node.config.settings import APIConfig
 from node.content.allocation import NotEnoughPeers
+from node.content.call_groups import CallGroups
 from node.content.cluster_pins import NotPinned
 from node.content.metric_store import Alert, Metric
 from node.content.pin_survey import GlobalPinInfo, PinSurvey, Survey, Surveyed
@@ -589,6 +590,7 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
         "leadership": consensus,
         "rpc": UnreachablePeers(),
         "pins": FakeClusterPins(consensus),
+        "call_groups": CallGroups(),
         "duties": FakeDuties(),
         "tracker": tracker,
         "custody": None,

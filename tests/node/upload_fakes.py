@@ -16,11 +16,12 @@ from node.errors import IPFSError
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
+from node.rpc.limits import MAX_STREAM_MESSAGE_BYTES
 from node.rpc.methods import PIN_TRACKER_RECOVER, PIN_TRACKER_SETTLED, PIN_TRACKER_VERIFY, REPO_STAT
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.pin_status import with_flag
 from node.rpc.verify import decode_verify_request, encode_verify
-from node.rpc.wire import ErrorType, ServiceID, decode_bytes
+from node.rpc.wire import ErrorType, ObjectReader, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
 from node.tracker.verification import Finding, Verification
@@ -150,8 +151,13 @@ class Cluster(FakeIPFS):
     async def swarm_peers(self) -> list[PeerID]:
         return [peer for peer, holder in self.holders.items() if holder.is_connected]
 
+    async def pin_uploads(self, cids: list[bytes]) -> list[bool]:
+        return [True] * len(cids)
+
     @asynccontextmanager
-    async def keep(self, cid: bytes) -> AsyncIterator[None]:
+    async def keep(self, cid: bytes, pin_together=None) -> AsyncIterator[None]:
+        if pin_together:
+            await pin_together(cid)
         await trio.sleep(self.keep_s)
         before = cid in self.consensus.pins
         yield
@@ -165,7 +171,8 @@ class Cluster(FakeIPFS):
     def latest(self, peer: PeerID) -> PeerDescription:
         if peer != OWN and self.holders[peer].is_known_as_failed:
             return PeerDescription(id=str(peer), error="cannot connect")
-        return PeerDescription(id=str(peer), ipfs=IPFSDescription(id=str(peer)))
+        version = "1.1.6" if peer != OWN and self.holders[peer].is_go else "python"
+        return PeerDescription(id=str(peer), version=version, ipfs=IPFSDescription(id=str(peer)))
 
     def name_of(self, peer: PeerID) -> str:
         return {OWN: "own", OTHER: "other", THIRD: "third"}[peer]
@@ -211,10 +218,18 @@ class Cluster(FakeIPFS):
         if holder.resets:
             holder.resets -= 1
             raise CallOutcomeUnknown("stream reset")
-        async with aclosing(blocks):
-            async for block in blocks:
-                await trio.sleep(holder.block_s)
-                batch.append(block)
+        reader = ObjectReader(MAX_STREAM_MESSAGE_BYTES)
+        async with aclosing(_each(blocks) if isinstance(blocks, list) else blocks) as pieces:
+            async for piece in pieces:
+                reader.feed(piece)
+                for block in iter(reader.take, None):
+                    await trio.sleep(holder.block_s)
+                    batch.append(block)
         holder.blocks.update(batch)
         self.largest_batch = max(self.largest_batch, len(batch))
-        yield blocks  # It is exhausted, and the method has no replies.
+        yield pieces  # It is exhausted, and the method has no replies.
+
+
+async def _each(pieces: list[bytes]) -> AsyncIterator[bytes]:
+    for piece in pieces:
+        yield piece

@@ -43,6 +43,7 @@ def uploads_of(backend: Backend) -> Uploads:
         backend.ipfs,
         backend.rpc,
         backend.directory,
+        backend.call_groups,
     )
 
 

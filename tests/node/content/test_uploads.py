@@ -8,7 +8,8 @@ import pytest
 import trio
 
 from keys.peer_id import PeerID
-from node.content import upload_content
+from node.content import block_sending, delivery, upload_content
+from node.content.call_groups import CallGroups
 from node.content.delivery import TooFewCopies
 from node.content.uploads import Uploads
 from node.errors import IPFSError
@@ -26,7 +27,10 @@ LARGE = 3 * upload_content.BATCH_BLOCKS
 
 
 @pytest.fixture
-def cluster() -> Cluster:
+def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    """The fake blocks have a few bytes, and stand for large ones."""
+    monkeypatch.setattr(block_sending, "PIECE_BYTES", 1)
+    monkeypatch.setattr(delivery, "FETCHED_BLOCK_BYTES", 1)
     return Cluster()
 
 
@@ -41,7 +45,8 @@ async def store(
     cluster: Cluster, factor: int = -1, *named: PeerID, has_custody: bool = True, **flags: bool
 ) -> list[PeerID]:
     custody = cluster if has_custody else None
-    uploads = Uploads(cluster.consensus, cluster.pins(), custody, cluster, cluster, cluster)
+    parts = cluster.consensus, cluster.pins(), custody, cluster, cluster, cluster
+    uploads = Uploads(*parts, CallGroups())
     options = pin_of(factor).replace(user_allocations=tuple(peer.multihash for peer in named))
     [holders] = await uploads.store([ROOT], options, timeout_s=10, **flags)
     return holders

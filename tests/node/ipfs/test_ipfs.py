@@ -15,6 +15,7 @@ from multiaddr import Multiaddr
 
 from node import limits
 from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.http_client import Exchange, HTTPClient
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
@@ -90,6 +91,7 @@ async def test_waiting_pin_of_a_cid_v0_notices_its_block(kubo: Kubo) -> None:
         (b"", b"\x12\x03abc", True),
         (b"", b"\x0a\x80", True),
         (b"\x01\x71", b"\x0a\x03abc", True),
+        (b"\x01\x55", b"\x12\x03abc", False),
     ],
 )
 async def test_links_are_looked_up_unless_the_root_is_a_file_of_one_block(
@@ -98,11 +100,12 @@ async def test_links_are_looked_up_unless_the_root_is_a_file_of_one_block(
     async def get_block(_cid: bytes) -> bytes:
         return data
 
-    async def refs(_cid: bytes) -> AsyncIterator[bytes]:
-        yield OTHER
+    async def export(cid: bytes) -> AsyncIterator[Block]:
+        yield Block(cid, data)
+        yield Block(OTHER, b"other")
 
     ipfs, root = IPFSDaemon(None, CONFIG), codec + b"\x12\x20" + bytes(32)
-    ipfs.get_block, ipfs._refs = get_block, refs
+    ipfs.get_block, ipfs._export = get_block, export
 
     assert [root] + [OTHER] * asks_for_links == [cid async for cid, _ in ipfs.blocks(root)]
 

@@ -1,0 +1,192 @@
+"""Files of one request, and uploads that arrive together, share their calls but not their outcomes."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from urllib.parse import urlencode
+
+import pytest
+import trio
+
+from node.errors import IPFSError
+from pinstate.cid import cid_text
+from tests.content_simulation.asgi import Reply, send_request
+from tests.content_simulation.blocks import ADD_OPTIONS, files_in, multipart
+from tests.content_simulation.cluster import Cluster
+from tests.content_simulation.kubo import KuboPin
+from tests.content_simulation.machine import Machine
+from tests.content_simulation.stage import File, options_for, scenario
+
+ADD = f"POST /add?{urlencode(ADD_OPTIONS)}"
+EVERYWHERE = "replication=-1"
+_END = b"--boundary--\r\n"
+
+
+def files_of(count: int) -> list[File]:
+    return [File(str(number)) for number in range(count)]
+
+
+def body_of(*files: File) -> bytes:
+    parts = (multipart(b"".join(file.leaves.values())).removesuffix(_END) for file in files)
+    return b"".join(parts) + _END
+
+
+async def upload_each(
+    taker: Machine, files: Sequence[File], options: str = EVERYWHERE
+) -> list[Reply]:
+    replies = {}
+
+    async def upload(file: File) -> None:
+        replies[file] = await taker.request(f"{ADD}&{options}", body_of(file))
+
+    async with trio.open_nursery() as nursery:
+        for file in files:
+            nursery.start_soon(upload, file)
+    return [replies[file] for file in files]
+
+
+def before_commands(machine: Machine, act) -> None:
+    """Call ``act`` with the name and the request of each command that the Kubo of ``machine`` begins."""
+    run = machine.kubo.run
+
+    def act_and_run(command, request):
+        act(command, request)
+        return run(command, request)
+
+    machine.kubo.run = act_and_run
+
+
+def count_commands(machine: Machine) -> Counter[str]:
+    counts = Counter[str]()
+    before_commands(machine, lambda command, _: counts.update([command]))
+    return counts
+
+
+@pytest.mark.parametrize("is_one_request", [True, False])
+@scenario()
+async def test_files_share_their_calls(cluster: Cluster, is_one_request: bool) -> None:
+    taker, holder = cluster.machines
+    files = files_of(40)
+    here, there = count_commands(taker), count_commands(holder)
+
+    if is_one_request:
+        replies = [await taker.request(f"{ADD}&{EVERYWHERE}", body_of(*files, files[0]))]
+    else:
+        replies = await upload_each(taker, files)
+
+    named = [line["cid"] for reply in replies for line in reply.objects]
+    assert [file.text for file in files + files[:is_one_request]] == named
+    assert all(m.kubo.is_recursive(file.cid) for file in files for m in cluster.machines)
+    assert here["pin/add"] <= (1 if is_one_request else 3)
+    assert there["pin/add"] <= 6
+
+
+@scenario()
+async def test_block_that_a_holder_refuses_fails_only_its_own_upload(cluster: Cluster) -> None:
+    taker, holder = cluster.machines
+    files = files_of(8)
+
+    def refuse(command: str, request) -> None:
+        if command == "block/put" and files[3].blocks[files[3].cid] in files_in(request.body):
+            raise IPFSError("blocked")
+
+    before_commands(holder, refuse)
+    replies = await upload_each(taker, files, options_for(taker, holder))
+    await trio.sleep(30)
+
+    assert [file is not files[3] for file in files] == [reply.is_success for reply in replies]
+    assert not replies[3].is_unknown
+    assert {file.cid for file in files} - {files[3].cid} == holder.kubo.pins.keys()
+    assert holder.kubo.pins.keys() == taker.kubo.pins.keys()
+
+
+@pytest.mark.parametrize("loses_root", [True, False])
+@scenario()
+async def test_lost_block_fails_only_its_own_upload(cluster: Cluster, loses_root: bool) -> None:
+    taker, _ = cluster.machines
+    files = files_of(8)
+    lost = files[3].cid if loses_root else next(iter(files[3].leaves))
+
+    def lose(command: str, request) -> None:
+        if command == "pin/add" and files[3].cid in request.cids:
+            taker.kubo.blocks.pop(lost, None)
+
+    before_commands(taker, lose)
+    replies = await upload_each(taker, files)
+
+    assert [file is not files[3] for file in files] == [reply.is_success for reply in replies]
+    for machine in cluster.machines:
+        assert {file.cid for file in files} - {files[3].cid} == machine.kubo.pins.keys()
+
+
+@scenario()
+async def test_request_that_is_stored_in_part_has_an_unknown_outcome(cluster: Cluster) -> None:
+    taker, _ = cluster.machines
+    files = files_of(4)
+
+    def lose(command: str, _request) -> None:
+        if command == "pin/add":
+            taker.kubo.blocks.pop(files[0].cid, None)
+
+    before_commands(taker, lose)
+    reply = await taker.request(f"{ADD}&{EVERYWHERE}", body_of(*files))
+
+    assert reply.is_unknown
+    assert b"only 3 of 4 files are stored" in reply.body
+    assert not any(file.text.encode() in reply.body for file in files)
+
+
+@pytest.mark.parametrize("command", ["pin/ls", "pin/add"])
+@scenario()
+async def test_cancelled_upload_fails_no_other_and_leaves_no_pin(
+    cluster: Cluster, command: str
+) -> None:
+    taker, _ = cluster.machines
+    cancelled, *others = files_of(6)
+    scope, commands = trio.CancelScope(), count_commands(taker)
+    before_commands(taker, lambda name, _: name == command and commands["add"] and scope.cancel())
+
+    async def upload() -> None:
+        with scope:
+            await send_request(
+                taker.process._apps["rest"], f"{ADD}&{EVERYWHERE}", body_of(cancelled)
+            )
+
+    taker.process._host.start_task(upload)
+    replies = await upload_each(taker, others)
+    await trio.sleep(400)
+
+    assert scope.cancelled_caught
+    assert all(reply.is_success for reply in replies)
+    assert {file.cid for file in others} == taker.kubo.pins.keys()
+
+
+@scenario()
+async def test_shared_pin_leaves_the_pins_of_the_operator_alone(cluster: Cluster) -> None:
+    taker, holder = cluster.machines
+    files = files_of(6)
+    for file, kind in zip(files, ["recursive", "direct"], strict=False):
+        taker.kubo.add_blocks(file.blocks)
+        taker.kubo.pins[file.cid] = KuboPin(kind, "mine")
+
+    reply = await taker.request(f"{ADD}&{options_for(holder)}", body_of(*files))
+    await trio.sleep(30)
+
+    assert reply.is_success
+    names = {cid_text(cid): pin.name for cid, pin in taker.kubo.pins.items()}
+    assert {files[0].text: "mine", files[1].text: "mine"} == names
+
+
+@scenario()
+async def test_holder_that_had_one_of_the_files_heals_it_before_the_response(
+    cluster: Cluster,
+) -> None:
+    taker, holder = cluster.machines
+    files = files_of(6)
+    assert (await taker.request(f"{ADD}&{EVERYWHERE}", body_of(files[2]))).is_success
+    holder.kubo.damage(next(iter(files[2].leaves)), "altered")
+
+    assert (await taker.request(f"{ADD}&{EVERYWHERE}", body_of(*files))).is_success
+
+    assert all(file.is_on(holder) for file in files)
