@@ -10,13 +10,7 @@ A holder that had the pin before the upload counts only after a verification, wh
 
 from __future__ import annotations
 
-from collections.abc import (
-    Awaitable,
-    Callable,
-    Collection,
-    Iterable,
-    Sequence,
-)
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -53,9 +47,6 @@ if TYPE_CHECKING:
     from node.ipfs.daemon import IPFSDaemon
     from node.peers.directory import Directory
 
-FETCHED_BLOCK_BYTES: Final = 32 * 1024
-"""Large content is left to a connected IPFS daemon if its blocks have this mean size. Bitswap costs more
-processor time than a stream for each block, and less for each byte."""
 SPARE_HOLDER_S: Final = 5.0
 """Replaces ``BLOCK_S`` for a holder that has not taken a batch yet, when enough others have the content."""
 FAILED_SPARE_HOLDER_S: Final = 0.25
@@ -168,7 +159,7 @@ class Delivery:
 
         """
         connected: set[str] = set()
-        if is_pinned and self.content.mean_block_bytes >= FETCHED_BLOCK_BYTES:
+        if is_pinned and not self.content.small:
             with suppress(IPFSError):  # The daemon may run with --offline.
                 connected = set(map(str, await self._ipfs.swarm_peers()))
 
@@ -415,15 +406,12 @@ class Delivery:
 
     async def _send_batch(self, holder: _Holder, batch: list[bytes]) -> None:
         def note_progress() -> None:
-            if (
-                holder.active_at is not None
-            ):  # A shared stream goes on after this upload has left it.
+            # A shared stream goes on after this upload has left it.
+            if holder.active_at is not None:
                 holder.active_at = trio.current_time()
 
-        parcel, send = (
-            Parcel(batch, note_progress),
-            partial(send_parcels, self._client, holder.peer),
-        )
+        parcel = Parcel(batch, note_progress)
+        send = partial(send_parcels, self._client, holder.peer)
         give_up_at = trio.current_time() + BLOCK_S
         pause_s = _FIRST_RETRY_S
         while True:

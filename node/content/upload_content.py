@@ -11,8 +11,7 @@ from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.blocks import codec_and_multihash, hash_of
-from node.ipfs.dag_pb import DAG_PB, decode_node
+from node.ipfs.blocks import hash_of
 from node.ipfs.integrity import ALTERED_ADVICE, Flaw
 from node.ipfs.repo_info import encode_block
 from pinstate.cid import cid_text
@@ -29,8 +28,6 @@ TINY_BYTES: Final = 512 * 1024
 """Content within both sizes is sent, and pinned, in a few milliseconds."""
 MAX_REMOVED_BLOCKS: Final = 65_536
 """Altered blocks that one failed upload removes."""
-_DECODED_ROOT_BYTES: Final = 64 * 1024
-"""The links in a root of this size are decoded in a few milliseconds."""
 
 
 class BlockSource(Protocol):
@@ -84,9 +81,6 @@ class UploadContent:
         self.small: list[Block] = []
         """All blocks, if :meth:`read` has put them into memory."""
         self.small_bytes = 0
-        self.mean_block_bytes = 0
-        """An estimate, which :meth:`read` makes for content that is not small."""
-        self._declared_bytes = 0
 
     @property
     def is_tiny(self) -> bool:
@@ -109,15 +103,12 @@ class UploadContent:
                         self.small, self.small_bytes = batch, read_bytes
                     if not (verifies or self.small):
                         break
-            total = count if verifies or self.small else await self._source.check_complete(self.cid)
+            return count if verifies or self.small else await self._source.check_complete(self.cid)
         except (IPFSUnavailable, AlteredBlock):
             raise
         except IPFSError as error:
             await self._look_for_altered()
             raise MissingBlocks(error) from error
-        if count and not self.small:
-            self.mean_block_bytes = max(read_bytes // count, self._declared_bytes // total)
-        return total
 
     async def _look_for_altered(self) -> None:
         """Raise ``AlteredBlock`` if a read failed because a block has wrong links, or cannot be decoded."""
@@ -165,8 +156,6 @@ class UploadContent:
                 if not (self.is_verified or await self._ipfs.is_intact(cid, data)):
                     self.altered = cid
                     raise AlteredBlock(cid)
-                if cid == self.cid:
-                    self._declared_bytes = _declared_bytes(cid, data)
                 batch.append(Block(hash_of(cid), encode_block(cid, data)))
                 size_bytes += len(batch[-1].encoded)
                 if _is_full(len(batch), size_bytes):
@@ -179,11 +168,3 @@ class UploadContent:
 
 def _is_full(blocks: int, size_bytes: int) -> bool:
     return blocks >= BATCH_BLOCKS or size_bytes >= BATCH_BYTES
-
-
-def _declared_bytes(cid: bytes, data: bytes) -> int:
-    """Return the size that a UnixFS root claims for the blocks below it; 0 for other and huge roots."""
-    with suppress(ValueError):
-        if codec_and_multihash(cid)[0] == DAG_PB and len(data) <= _DECODED_ROOT_BYTES:
-            return sum(link.size_bytes for link in decode_node(data).links)
-    return 0

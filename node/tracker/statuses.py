@@ -54,6 +54,10 @@ class _Asked(NamedTuple):
     since: int | None
     """That of ``operation``, which changes it when it goes on."""
 
+    @classmethod
+    def of(cls, cid: bytes, pin: Pin | None, operation: Operation | None) -> _Asked:
+        return cls(cid, pin, operation, operation.since if operation else None)
+
     def is_current(self, after: Operation | None) -> bool:
         """Tell whether no operation began or ended since. Otherwise the answer may be out of date."""
         return (after and after.since) == self.since
@@ -69,7 +73,9 @@ class _Scan:
 
     async def read(self) -> list[bytes]:
         """Read the pins for the next call of :meth:`take`, and return their CIDs."""
-        self._page = self._page or list(await anext(self._pages, None) or ())
+        if not self._page:
+            page = await anext(self._pages, None)
+            self._page = list(page or ())
         return [cid for cid, _ in self._page[:_SCAN_PINS]]
 
     def take(self, after: bytes, last: bytes) -> tuple[dict[bytes, bytes], bytes]:
@@ -142,8 +148,7 @@ class Statuses:
         await look_up(self._share.state, [cid])
         pin = self._share.catch_up().get(cid)
         held, outage = None, self.outage
-        before = self._operations.get(cid)
-        asked = _Asked(cid, pin, before, before and before.since)
+        asked = _Asked.of(cid, pin, self._operations.get(cid))
         if self._depends_on_daemon(asked) and not outage:
             try:
                 with short_question():
@@ -215,7 +220,7 @@ class Statuses:
         await look_up(self._share.state, cids)
         state, outage = self._share.catch_up(), self.outage
         before = self._operations.among(cids)
-        page = [_Asked(c, state.get(c), (o := before.get(c)), o and o.since) for c in cids]
+        page = [_Asked.of(cid, state.get(cid), before.get(cid)) for cid in cids]
         modes = {} if outage else await self._modes(list(filter(self._depends_on_daemon, page)))
         after = self._operations.among(cids)
         infos = {

@@ -185,6 +185,10 @@ class Driver:
     """The contact with a leader during which ``Raft.wait_for_sync`` last returned."""
     go_leader: LeaderChanged | None = None
     """The last contact with a leader that turned out to have no read index."""
+    _is_core_dropped = False
+    """Whether :attr:`core` is out of use: the disk was full, or the driver has ended."""
+    _has_lost_commits = False
+    """Whether a dropped core knew of committed entries that are not applied yet."""
 
     def __init__(
         self,
@@ -228,10 +232,6 @@ class Driver:
         )
         self.worker = Worker(is_inline=sync_inline)
         self._storage_error: StorageError | None = None
-        self._is_core_dropped = False
-        """Whether :attr:`core` is out of use: the disk was full, or the driver has ended."""
-        self._has_lost_commits = False
-        """Whether a dropped core knew of committed entries that are not applied yet."""
         self._adopting: tuple[StoreSnapshot, Ready] | None = None
         """A leader's snapshot, and the output of the core that waits for its adoption."""
         self._next_disk_probe = math.inf

@@ -170,9 +170,9 @@ FAULTS = (
     ),
     _fault(
         "an upload makes no pin of its own",
-        "tracker.custody:Custody._pin_offline",
-        "held is not None and held.mode is PinMode.RECURSIVE",
-        "True",
+        "tracker.custody:Custody.keep",
+        "if not (pin_together and await pin_together(cid)):",
+        "if False:",
         "an upload has its copies",
         world=_world("upload", files=40),
     ),

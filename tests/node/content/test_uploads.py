@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from keys.peer_id import PeerID
-from node.content import block_sending, delivery, upload_content
+from node.content import block_sending, upload_content
 from node.content.call_groups import CallGroups
 from node.content.delivery import TooFewCopies
 from node.content.uploads import Uploads
@@ -30,7 +30,6 @@ LARGE = 3 * upload_content.BATCH_BLOCKS
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     """The fake blocks have a few bytes, and stand for large ones."""
     monkeypatch.setattr(block_sending, "PIECE_BYTES", 1)
-    monkeypatch.setattr(delivery, "FETCHED_BLOCK_BYTES", 1)
     return Cluster()
 
 
