@@ -70,6 +70,7 @@ class Fault:
             original = getattr(original, name, None)
         if original is None:
             raise LookupError(f"there is no {self.where} any more: write the fault anew")
+        original = inspect.unwrap(original)  # The code of a decorator is not that of the function.
         source = textwrap.dedent(inspect.getsource(original))
         if source.count(self.old) != 1:
             message = f"{self.where} does not hold {self.old!r} exactly once: write the fault anew"
@@ -77,7 +78,7 @@ class Fault:
         names: dict[str, FunctionType] = {}
         future = "from __future__ import annotations\n"
         exec(future + source.replace(self.old, self.new), module.__dict__, names)  # noqa: S102
-        faulty = names[original.__name__]
+        faulty = inspect.unwrap(names[original.__name__])
         # Replace only the code object, so that modules that imported the function have the fault, too.
         right = original.__code__
         with ExitStack() as others:
