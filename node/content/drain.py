@@ -56,6 +56,8 @@ COMMIT_S: Final = 1.0
 SETTLE_S: Final = 0.5
 """For the holders to store the newest pins of a pass. A busy cluster always has new ones."""
 _POLL_S: Final = 0.1
+_EARLY_ANSWER_S: Final = 0.25
+"""For the members to say, before the first pass, that they allocate no pins to the drained one."""
 MAX_PASSES: Final = 3
 """Of one round: the first checks all pins, and each other one those that were written meanwhile."""
 
@@ -74,6 +76,15 @@ class _Round(NamedTuple):
     retries: bool
 
 
+class _Closing(NamedTuple):
+    """How far the members have stopped allocating pins to a drained one."""
+
+    told_at: float
+    """When the drained member was last found to take new pins, and was told to stop."""
+    confirmed_at: dict[PeerID, float]
+    """When each member first said that it had stopped."""
+
+
 class Drain:
     """Drains members. Methods raise ``RaftError``, such as ``NotAMember``."""
 
@@ -84,8 +95,7 @@ class Drain:
         self._reconciler = Reconciler(pins.moves, pins.holders, pins.trackers)
         self._rounds: defaultdict[PeerID, Rounds] = defaultdict(Rounds)
         self._checks: dict[PeerID, DrainChecks] = {}
-        self._stopped_at: dict[PeerID, float] = {}
-        """When each drained member was last found to take new pins, and was told to stop."""
+        self._closings: dict[PeerID, _Closing] = {}
 
     async def run_round(
         self, peer: PeerID, *, retries: bool = False, timeout_s: float
@@ -105,14 +115,16 @@ class Drain:
             checks, was_open = DrainChecks(self._pins, began), True
             self._checks[peer] = checks
         if was_open or progress.warning:
-            self._stopped_at[peer] = trio.current_time()
-        stopped_at = self._stopped_at[peer]
+            self._closings[peer] = _Closing(trio.current_time(), {})
+        closing = self._closings[peer]
+        with trio.move_on_after(_EARLY_ANSWER_S):  # Then ``COMMIT_S`` passes during the first pass.
+            await self._ask_until_closed(peer, closing)
         async with aclosing(KnownCopies(self._consensus, self._pins.holders)) as known:
             await known.survey(self._pins.surveyor, size)
             round_ = _Round(peer, progress, known, checks, retries)
             for number in range(MAX_PASSES):
                 if number == 1 and not (progress.unfinished or progress.warning):
-                    progress.warning = await self._wait_until_closed(peer, stopped_at)
+                    progress.warning = await self._wait_until_closed(peer, closing)
                 state = await self._pins.latest_state(timeout_s=timeout_s)
                 if state is checked or progress.unfinished:
                     break
@@ -150,7 +162,7 @@ class Drain:
         self._check_member(peer)
         self._rounds.pop(peer, None)
         self._checks.pop(peer, None)
-        self._stopped_at.pop(peer, None)
+        self._closings.pop(peer, None)
         try:
             await self._intake.set_draining(peer, is_draining=False)
         except CallOutcomeUnknown as error:
@@ -173,25 +185,30 @@ class Drain:
             )
         return ""
 
-    async def _wait_until_closed(self, peer: PeerID, stopped_at: float) -> str:
-        """Wait until no member allocates pins to ``peer``. Return a warning if that is not certain."""
-        ends = [stopped_at]
+    async def _ask_until_closed(self, peer: PeerID, closing: _Closing) -> None:
+        """Ask each member until it allocates no pins to ``peer``, or does not say."""
 
         async def ask(member: PeerID) -> None:
-            while allocates := await self._intake.allocates(member, peer):
+            while allocates := await self._intake.allocates(member, peer):  # noqa: ASYNC110 - a poll
                 await trio.sleep(_POLL_S)
-                ends.append(trio.current_time())
-            if allocates is None:
-                ends.append(stopped_at + self._intake.lifetime_s)
+            if allocates is not None:
+                closing.confirmed_at[member] = trio.current_time()
 
-        with trio.move_on_after(INTAKE_S) as waiting:
-            async with trio.open_nursery() as nursery:
-                for member in self._consensus.peers():
+        async with trio.open_nursery() as nursery:
+            for member in self._consensus.peers():
+                if member not in closing.confirmed_at:
                     nursery.start_soon(ask, member)
+
+    async def _wait_until_closed(self, peer: PeerID, closing: _Closing) -> str:
+        """Wait until no member allocates pins to ``peer``. Return a warning if that is not certain."""
+        with trio.move_on_after(INTAKE_S) as waiting:
+            await self._ask_until_closed(peer, closing)
         if waiting.cancelled_caught:
             raise ProposalRefused(
                 f"{peer} gets new pins until its last metrics expire; try again later"
             )
+        expire_at = closing.told_at + self._intake.lifetime_s
+        ends = [closing.confirmed_at.get(member, expire_at) for member in self._consensus.peers()]
         if max(ends) > trio.current_time() + INTAKE_S:
             return (
                 f"a member did not confirm that it stopped allocating pins to this one. {_ADVICE}"

@@ -286,6 +286,17 @@ async def test_drain_notices_the_pin_of_a_member_that_missed_the_withdrawal(
     assert not (await drain(member, **intake)).is_done
 
 
+async def test_drain_notices_the_pin_of_a_member_that_stopped_just_before_it_was_asked(
+    autojump_clock: object, nursery: trio.Nursery
+) -> None:
+    member = member_with(pin_on(OWN, cid=raw_sha256_cid(b"other")))
+    member.verify_s[raw_sha256_cid(b"other")] = 3.9  # The first pass lasts until then.
+    member.consensus.commit_s = 3.8 + COMMIT_S * 0.9
+    nursery.start_soon(member.consensus.log_pin, pin_on(THIRD))
+
+    assert not (await drain(member, counts_until={OTHER: 3.8})).is_done
+
+
 async def test_drain_warns_instead_of_waiting_for_very_long_metrics(autojump_clock: object) -> None:
     progress = await drain(member_with(), mute=(OTHER,), lifetime_s=3600)
 
