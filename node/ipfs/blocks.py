@@ -163,17 +163,22 @@ class BlockCommands(Commands):
         yield root, data
         if _is_lone_block(root, data):
             return
+        count = 1
         try:
             async with aclosing(self._export(root)) as exported:
                 async for block in exported:
                     if block.cid != root:
+                        count += 1
                         yield block
+            if count == await self.check_complete(root):  # A proxy may drop the export's error.
+                return
         except IPFSUnavailable:
             raise
         except (IPFSError, BadUpload):
-            async with aclosing(self._refs(root)) as cids:
-                async for cid in cids:
-                    yield cid, await self.get_block(cid)
+            pass
+        async with aclosing(self._refs(root)) as cids:
+            async for cid in cids:
+                yield cid, await self.get_block(cid)
 
     async def _export(self, root: bytes) -> AsyncGenerator[Block]:
         """Yield each block of a DAG once. The daemon waits while the caller takes none."""
@@ -193,6 +198,14 @@ class BlockCommands(Commands):
             count += 1
             progress(count)
         return count
+
+    async def are_small_and_whole(self, roots: Sequence[bytes], max_blocks: int) -> bool:
+        """Tell whether at most ``max_blocks`` are below all ``roots``. A missing one is an error."""
+        async with aclosing(self._refs(*roots)) as cids:
+            async for _ in cids:
+                if (max_blocks := max_blocks - 1) < 0:
+                    return False
+        return True
 
     async def get_block(self, cid: bytes) -> bytes:
         """Return the data of a block. A missing one is an error."""
@@ -217,12 +230,12 @@ class BlockCommands(Commands):
             return
         raise IPFSError(f"the IPFS daemon has not removed the block in {_REMOVE_BLOCK_S:g} s")
 
-    async def _refs(self, cid: bytes, *, fetch_s: float = 0) -> AsyncGenerator[bytes]:
-        """Yield the CIDs below ``cid``.
+    async def _refs(self, *roots: bytes, fetch_s: float = 0) -> AsyncGenerator[bytes]:
+        """Yield the CIDs below ``roots``.
 
         If ``fetch_s`` is set, wait that many seconds for each missing block.
         """
-        query = {"arg": cid_text(cid), "recursive": "true", "unique": "true"}
+        query = {"arg": cid_texts(roots), "recursive": "true", "unique": "true"}
         query |= {} if fetch_s else {"offline": "true"}
         timeout_s = fetch_s or self._request_timeout_s
         async with self._http.post("refs", query, timeout_s=timeout_s) as answers:

@@ -20,8 +20,10 @@ class BatchSize:
     def adapting(self, count: int) -> Iterator[None]:
         """Adapt the size to the time that the block takes for ``count`` pins."""
         began_at = trio.current_time()
-        yield
-        if trio.current_time() - began_at > limits.USUAL_BATCH_S:
-            self.pins = max(2, count // 2)
-        else:
-            self.pins = min(limits.BATCH_PINS, self.pins + count // 2)
+        try:
+            yield
+        finally:  # A batch that ends with a timeout was too large, too.
+            if trio.current_time() - began_at > limits.USUAL_BATCH_S:
+                self.pins = max(2, count // 2)
+            else:
+                self.pins = min(limits.BATCH_PINS, self.pins + count // 2)

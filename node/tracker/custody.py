@@ -147,6 +147,16 @@ class Custody:
         finally:
             self._review(pin.cid)
 
+    async def pin_small_for_holders(
+        self, pins: Sequence[Pin], stored: Callable[[bytes], None]
+    ) -> None:
+        """Do as :meth:`pin_for_holders` with the one call of :meth:`pin_present`."""
+        try:
+            await self.pin_present(pins, stored)
+        finally:
+            for pin in pins:
+                self._review(pin.cid)
+
     async def _pin(
         self, pin: Pin, progress: Callable[[int], None], *, is_offline: bool = False
     ) -> None:
@@ -410,12 +420,8 @@ class Custody:
         """
         running, made = self._holds.running, list[bytes]()
         with ExitStack() as locks, suppress(IPFSError, StorageError), trio.move_on_after(BATCH_S):
-            free = []
-            for cid in cids if self._ipfs.tells_names and not self._ipfs.is_store else ():
-                if not (lock := self._lock(cid)).locked():
-                    lock.acquire_nowait()
-                    locks.callback(lock.release)
-                    free.append(cid)
+            can_batch = self._ipfs.tells_names and not self._ipfs.is_store
+            free = self._lock_free(cids if can_batch else (), locks)
             held = await self._ipfs.pinned_among(free)
             if new := [cid for cid in free if cid in running and cid not in held]:
                 await self._record.add(new, PinMode.RECURSIVE, is_named=True, is_upload=True)

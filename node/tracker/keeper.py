@@ -15,7 +15,7 @@ Invariants:
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -28,6 +28,7 @@ from node.consensus.interface import pinset_of
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import codec_and_multihash
 from node.tracker.backlog import Backlog
+from node.tracker.turns import Turns
 from pinstate.pin import Pin, PinMode, PinType
 from raft_over_libp2p.errors import RaftError
 
@@ -50,7 +51,7 @@ _ASKED_TOGETHER: Final = 256
 _PINNED_TOGETHER: Final = 16
 """Such a call reports no progress, so it must end within ``PIN_PATIENCE_S`` also on a slow disk."""
 _SMALL_BLOCKS: Final = 16
-"""Larger content is pinned alone, so that it delays no other pins."""
+"""For each pin of a shared call, on average. Larger content is pinned alone, and so delays no other pins."""
 _CONCURRENT_PINS: Final = 16
 _RAW: Final = 0x55
 """The codec of blocks that have no links."""
@@ -113,7 +114,8 @@ class Keeper:
         """The jobs without a running attempt."""
         self._questions, self._pins = _Calls(PATIENCE_S), _Calls(PIN_PATIENCE_S)
         self._places = trio.Semaphore(_CONCURRENT_PINS)
-        self._batch_turn = trio.Lock()
+        self._present: Turns[bytes] = Turns()
+        """The jobs whose root block the daemon has. They gather while a shared call runs."""
         self._has_dropped = False
 
     async def keep(self, pin: Pin, deadline: float) -> None:
@@ -156,10 +158,11 @@ class Keeper:
     async def run(self) -> None:
         """Keep content until cancelled."""
         async with trio.open_nursery() as nursery:
-            await self._backlog.run(partial(self._ask, nursery), _ASKED_TOGETHER)
+            nursery.start_soon(self._pin_lists, nursery)
+            await self._backlog.run(self._ask, _ASKED_TOGETHER)
 
-    async def _ask(self, nursery: trio.Nursery, cids: list[bytes]) -> None:
-        """Ask which root blocks the IPFS daemon has, and start to pin these."""
+    async def _ask(self, cids: list[bytes]) -> None:
+        """Ask which root blocks the IPFS daemon has, and queue these for their pins."""
         jobs = [self._jobs[cid] for cid in cids]
         for job in jobs:
             self._backlog.discard(job.pin.cid)
@@ -171,29 +174,30 @@ class Keeper:
             for job in jobs:
                 self._end(job, is_done=False)
             return
-        present = [job for job in jobs if job.pin.cid not in absent]
         for job in jobs:
             if job.pin.cid in absent:
                 self._end(job, is_done=True)
             else:
                 job.waits_for = self._pins
-        for start in range(0, len(present), _PINNED_TOGETHER):
-            nursery.start_soon(self._pin_list, present[start : start + _PINNED_TOGETHER])
+                self._present.put(job.pin.cid)
 
-    async def _pin_list(self, jobs: list[_Job]) -> None:
-        """Pin the small content of ``jobs`` in one call, and then finish each job alone."""
-        if not self._custody.histories.has_entered.is_set():
-            with self._pins.running():
-                await self._custody.histories.has_entered.wait()
-        pins = [self._pin_of(job) for job in jobs]
-        whole: set[bytes] = set()
-        if len(batch := [pin for pin in pins if pin and self._custody.may_batch(pin)]) > 1:
-            async with self._batch_turn:
+    async def _pin_lists(self, nursery: trio.Nursery) -> None:
+        """Pin small content in shared calls, one at a time. Each other job gets a task of its own."""
+        while True:
+            jobs = [self._jobs[cid] for cid in await self._present.take(_PINNED_TOGETHER)]
+            if not self._custody.histories.has_entered.is_set():
+                with self._pins.running():
+                    await self._custody.histories.has_entered.wait()
+            pins = [self._pin_of(job) for job in jobs]
+            whole, stored = set[bytes](), set[bytes]()
+            if len(batch := [pin for pin in pins if pin and self._custody.may_batch(pin)]) > 1:
                 with suppress(IPFSError, RaftError), trio.move_on_after(limits.IPFS_ANSWER_S):
-                    await self._pin_together(batch, whole)
-        async with trio.open_nursery() as nursery:
+                    await self._find_whole(batch, whole)
+                    with self._pins.running():
+                        small = [pin for pin in batch if pin.cid in whole]
+                        await self._custody.pin_small_for_holders(small, stored.add)
             for job, pin in zip(jobs, pins, strict=True):
-                if pin is None:
+                if pin is None or pin.cid in stored:
                     self._end(job, is_done=True)
                 else:
                     nursery.start_soon(partial(self._pin, job, pin, is_checked=pin.cid in whole))
@@ -206,24 +210,21 @@ class Keeper:
                 pin = pinset_of(self._consensus).get(job.pin.cid)
         return pin if pin and self._is_for_others(pin) else None
 
-    async def _pin_together(self, pins: list[Pin], whole: set[bytes]) -> None:
-        """Pin those of ``pins`` that are small and whole, and add their CIDs to ``whole``."""
+    async def _find_whole(self, pins: list[Pin], whole: set[bytes]) -> None:
+        """Add the CIDs of those ``pins`` to ``whole`` that are small and whole. Usually one call tells."""
 
-        async def check(pin: Pin) -> None:
-            def limit(blocks: int) -> None:
-                if blocks > _SMALL_BLOCKS:
-                    checking.cancel()
+        async def check(roots: Sequence[bytes]) -> None:
+            with suppress(IPFSError), self._pins.running():
+                if await self._ipfs.are_small_and_whole(roots, _SMALL_BLOCKS * len(roots)):
+                    whole.update(roots)
 
-            with suppress(IPFSError), self._pins.running(), trio.CancelScope() as checking:
-                if not is_one_block(pin):
-                    await self._ipfs.check_complete(pin.cid, limit)
-                whole.add(pin.cid)
-
+        whole.update(pin.cid for pin in pins if is_one_block(pin))
+        if len(roots := [pin.cid for pin in pins if pin.cid not in whole]) > 1:
+            await check(roots)
         async with trio.open_nursery() as nursery:
-            for pin in pins:
-                nursery.start_soon(check, pin)
-        with self._pins.running():
-            await self._custody.pin_present([pin for pin in pins if pin.cid in whole], whole.add)
+            for root in roots:
+                if root not in whole:
+                    nursery.start_soon(check, [root])
 
     async def _pin(self, job: _Job, pin: Pin, *, is_checked: bool) -> None:
         async with self._places:
@@ -242,7 +243,6 @@ class Keeper:
         needs_check = not (is_checked or is_one_block(pin))
         if needs_check and await self._ipfs.pin_mode(pin.cid) is not PinMode.RECURSIVE:
             await self._ipfs.check_complete(pin.cid, progress)  # A pin would fetch missing blocks.
-        # If a batch has made the pin, this only starts its release.
         await self._custody.pin_for_holders(pin, progress)
 
     def _end(self, job: _Job, *, is_done: bool) -> None:

@@ -35,3 +35,6 @@ GATHER_PAUSE_S: Final = 0.04
 GATHER_S: Final = 0.2
 HURRY_S: Final = 0.5
 """No pin waits for others during this time after somebody has asked about an unfinished pin."""
+BURST_MOVED_PINS: Final = 16
+BURST_RELEASE_S: Final = 5.0
+"""While that many moved pins wait, the holders are asked about a further one only after this time."""

@@ -12,6 +12,7 @@ gathered after that, and end with the operation. So two peers never release in r
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Protocol
@@ -47,6 +48,9 @@ class _Waiting:
         self.backlog = Backlog()
         self._operations: dict[bytes, Operation] = {}
         self._overflow = OperationQueue(operations, name)
+
+    def __len__(self) -> int:
+        return len(self._operations)
 
     def get(self, cid: bytes) -> Operation | None:
         return self._operations.get(cid)
@@ -87,7 +91,14 @@ class Releases:
         self._removed, self._moved = _Waiting(operations, "removed"), _Waiting(operations, "moved")
 
     def put(self, operation: Operation, *, after_s: float = 0) -> None:
-        """Look for the evidence for ``operation``."""
+        """Look for the evidence for ``operation``.
+
+        In a burst of moved pins, the holders first get time to store them. The pins of each second are
+        then asked about together.
+        """
+        if operation.moved and len(self._moved) >= tracker_limits.BURST_MOVED_PINS:
+            now = trio.current_time()
+            after_s = max(after_s, math.ceil(now + tracker_limits.BURST_RELEASE_S) - now)
         (self._moved if operation.moved else self._removed).put(operation, after_s)
 
     def discard(self, operation: Operation) -> None:

@@ -4,7 +4,8 @@ Invariants:
 
 1. The evidence of each pin is checked again just before the call that removes it.
 2. One batch runs at a time, and a slow daemon gets smaller ones. The daemon removes one pin after the
-   other, so the evidence of the last one would otherwise grow old.
+   other, so the evidence of the last one would otherwise grow old. One call has at most
+   ``CONCURRENT_UNPINS`` moved pins, because a daemon that hangs may remove them much later.
 3. A batch is never cancelled, and waits for no other task.
 4. What a batch does not finish goes on to the workers, which remove one pin each. So an error concerns
    only its own pin. An unpin that arrives alone skips the batch, and so do those of a store.
@@ -77,16 +78,18 @@ class Removals:
             operation.is_running = True
             if self._share.wanted(operation.cid):  # A snapshot replaced the pinset.
                 operation.interrupt()
+        done: set[bytes] = set()
         try:
             with self._size.adapting(len(batch)):
-                return await self.unpin(batch)
+                for part in _parts(batch):
+                    done |= await self.unpin(part)
         except IPFSUnavailable as error:
             self._report_outage(error)
             for operation in batch:  # Evidence from before an outage does not count.
                 operation.interrupt()
         except (IPFSError, RaftError) as error:
             logger.debug("a batch of %d unpins failed: %s", len(batch), error)
-        return set()
+        return done
 
     async def unpin(self, operations: Sequence[Operation]) -> set[bytes]:
         """Call ``Custody.unpin`` for running operations, and return the finished CIDs."""
@@ -104,3 +107,11 @@ class Removals:
             and not operation.must_repeat
             and self._custody.histories.is_in_sync()
         )
+
+
+def _parts(batch: Sequence[Operation]) -> list[list[Operation]]:
+    """Return the operations that share each call. A single one is left to the workers."""
+    moved, size = [operation for operation in batch if operation.moved], limits.CONCURRENT_UNPINS
+    parts = [[operation for operation in batch if not operation.moved]]
+    parts += [moved[start : start + size] for start in range(0, len(moved), size)]
+    return [part for part in parts if len(part) > 1]

@@ -237,6 +237,7 @@ FAULTS = (
         "if not is_recursive:",
         "if True:",
         *_UNREADABLE,
+        "copies heal",
         world=_healing("upload", "move", "move", faults=("damage_garbage",), request_pause_s=1),
     ),
     _fault(
@@ -339,9 +340,9 @@ FAULTS = (
     # Our own commands destroy nothing.
     _fault(
         "a member does not keep content for its holders",
-        "tracker.keeper:Keeper._pin_if_whole",
-        "await self._custody.pin_for_holders(pin, progress)",
-        "pass",
+        "tracker.keeper:Keeper._pin_of",
+        "return pin if pin and self._is_for_others(pin) else None",
+        "return None",
         "content stays until it is stored",
         world=_healing("pin_own_content", faults=("partition_kubos",), files=40),
     ),

@@ -222,15 +222,16 @@ class KuboModel(Blockstore):
                 async for edge in edges:
                     yield edge
             return
-        [root], error = request.cids, ""
-        try:
-            for cid in links_of(root, await self._read(root, request)):
-                if request.flag("recursive"):
-                    error = "failed to fetch all nodes"
-                    await self._read(cid, request)
-                yield {"Ref": cid_text(cid), "Err": ""}
-        except IPFSError as cause:
-            yield {"Ref": "", "Err": error or str(cause)}
+        for root in request.cids:
+            error = ""
+            try:
+                for cid in links_of(root, await self._read(root, request)):
+                    if request.flag("recursive"):
+                        error = "failed to fetch all nodes"
+                        await self._read(cid, request)
+                    yield {"Ref": cid_text(cid), "Err": ""}
+            except IPFSError as cause:
+                yield {"Ref": "", "Err": error or str(cause)}
 
     async def _edges(self, root: bytes, request: Request) -> Answers:
         """Walk depth first. The links of a block are requested together, and reported in order."""

@@ -102,3 +102,24 @@ async def test_pin_that_the_operator_makes_during_a_shared_fetch_stays(cluster: 
 
     assert own
     assert own.items() <= holder.kubo.pins.items()
+
+
+@pytest.mark.parametrize("has_gap", [False, True])
+@scenario(kubo_s=0.0002)
+async def test_taker_keeps_whole_files_in_shared_calls(cluster: Cluster, *, has_gap: bool) -> None:
+    (taker, holder), files = cluster.machines, [File(str(number)) for number in range(32)]
+    for file in files:
+        taker.kubo.add_blocks(file.blocks)
+    if has_gap:
+        del taker.kubo.blocks[next(cid for cid in files[5].blocks if cid != files[5].cid)]
+
+    with counted(taker) as calls:
+        async with trio.open_nursery() as nursery:
+            for file in files:
+                nursery.start_soon(pin, taker, file.cid, holder)
+
+    assert {file.cid for file in files} - {
+        files[5].cid if has_gap else b""
+    } == taker.kubo.pins.keys()
+    assert calls["pin/add"] <= 5
+    assert calls["refs"] <= 5 + 17 * has_gap

@@ -206,6 +206,20 @@ async def test_added_file_has_the_expected_blocks_and_no_pin(kubo: API, data: by
     assert [] == await kubo.pins_of(cid)
 
 
+async def test_one_walk_of_two_dags_finds_a_gap_in_either(kubo: API, data: bytes) -> None:
+    contents = data, sha256(data).hexdigest().encode()
+    roots = [parse_cid(await kubo.add(content)) for content in contents]
+    links = sum(len(split(content)[1]) - 1 for content in contents)
+    assert await kubo.daemon.are_small_and_whole(roots, links)
+    assert not await kubo.daemon.are_small_and_whole(roots, links - 1)
+
+    await kubo.daemon.remove_block(next(iter(split(data)[1])))
+
+    for order in (roots, roots[::-1]):
+        with pytest.raises(IPFSError):
+            await kubo.daemon.are_small_and_whole(order, links)
+
+
 async def test_car_is_checked_and_stored_without_a_pin_or_a_fetch(
     pair: tuple[API, API], data: bytes
 ) -> None:

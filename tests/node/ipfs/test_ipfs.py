@@ -105,9 +105,26 @@ async def test_links_are_looked_up_unless_the_root_is_a_file_of_one_block(
         yield Block(OTHER, b"other")
 
     ipfs, root = IPFSDaemon(None, CONFIG), codec + b"\x12\x20" + bytes(32)
-    ipfs.get_block, ipfs._export = get_block, export
+    ipfs.get_block, ipfs._export, ipfs._refs = get_block, export, _refs_to_other
 
     assert [root] + [OTHER] * asks_for_links == [cid async for cid, _ in ipfs.blocks(root)]
+
+
+async def _refs_to_other(_root: bytes) -> AsyncIterator[bytes]:
+    yield OTHER
+
+
+async def test_export_that_ends_early_without_an_error_is_not_taken_for_the_whole_dag() -> None:
+    async def get_block(_cid: bytes) -> bytes:
+        return b"\x12\x03abc"
+
+    async def export(cid: bytes) -> AsyncIterator[Block]:
+        yield Block(cid, await get_block(cid))
+
+    ipfs, root = IPFSDaemon(None, CONFIG), b"\x12\x20" + bytes(32)
+    ipfs.get_block, ipfs._export, ipfs._refs = get_block, export, _refs_to_other
+
+    assert [root, OTHER] == [cid async for cid, _ in ipfs.blocks(root)]
 
 
 async def test_block_is_freed_without_the_cycle_collector() -> None:

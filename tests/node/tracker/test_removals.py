@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import pytest
 import trio
 
+from node.tracker.batch_size import BatchSize
 from node.tracker.interface import TrackerStatus
 from pinstate.pin import PinMode
 from tests.node.fake_ipfs import Refused
-from tests.node.tracker_rig import cid, pin, running
+from tests.node.tracker_rig import cid, on_other_peer, pin, running
 
 PINS = [pin(n) for n in range(10)]
 
@@ -111,3 +114,27 @@ async def test_batches_of_unpins_get_smaller_on_a_slow_daemon(tmp_path, autojump
         await trio.sleep(5)
 
         assert [64, 32, 16] == _sizes(peer, "pin/rm")
+
+
+async def test_burst_of_moved_pins_is_released_later_and_in_small_calls(
+    tmp_path, autojump_clock
+) -> None:
+    pins = [pin(n) for n in range(40)]
+    async with running(tmp_path, *pins) as peer:
+        await peer.until_idle()
+
+        peer.consensus.pin(*map(on_other_peer, pins))
+        await trio.sleep(4)
+        assert [8, 8] == _sizes(peer, "pin/rm")
+
+        await trio.sleep(3)
+        assert ([8] * 5, {}) == (_sizes(peer, "pin/rm"), peer.ipfs.pinned)
+
+
+async def test_batch_that_fails_late_is_followed_by_a_smaller_one(autojump_clock) -> None:
+    size = BatchSize()
+
+    with suppress(trio.TooSlowError), size.adapting(64), trio.fail_after(1):
+        await trio.sleep_forever()
+
+    assert 32 == size.pins
