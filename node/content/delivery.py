@@ -1,8 +1,9 @@
 """Brings one upload to its holders, and waits until they report it as stored.
 
 Blocks travel over the cluster's connections (``IPFSConnector.BlockStream``), so the IPFS daemons need
-not reach each other. Only large content is left to a connected daemon, which fetches it faster. A holder
-that does not report the pin gets the blocks again, because its garbage collection may have removed them.
+not reach each other. Only content with many large blocks is left to a connected daemon, which fetches it
+faster. Bitswap is slower for small blocks, and sometimes stops before the last ones. A holder that does not
+report the pin gets the blocks again, because its garbage collection may have removed them.
 A holder with a store of its own may take no blocks, and fetches the content after the commit.
 
 A holder that had the pin before the upload counts only after a verification, which heals it from this peer.
@@ -33,10 +34,7 @@ from node.errors import IPFSError
 from node.ipfs.repo_info import decode_repo_stat
 from node.ipfs.store import TAKES_NO_BLOCKS
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
-from node.rpc.methods import (
-    BLOCK_STREAM,
-    REPO_STAT,
-)
+from node.rpc.methods import BLOCK_STREAM, PIN_TRACKER_STATUSES, REPO_STAT
 from node.rpc.wire import EMPTY_STRUCT
 from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
 from node.tracker.verification import DAMAGED, Finding, Verification
@@ -159,7 +157,7 @@ class Delivery:
 
         """
         connected: set[str] = set()
-        if is_pinned and not self.content.small:
+        if is_pinned and self.content.has_large_blocks:
             with suppress(IPFSError):  # The daemon may run with --offline.
                 connected = set(map(str, await self._ipfs.swarm_peers()))
 
@@ -307,10 +305,15 @@ class Delivery:
         return False
 
     async def _report_of(self, holder: _Holder) -> Settled | None:
+        trackers, peer = self._pins.trackers, holder.peer
         try:
-            if holder.can_wait:
-                return await self._pins.trackers.settled(holder.peer, self._cid)
-            return Settled(await self._pins.trackers.status(holder.peer, self._cid))
+            if not holder.can_wait:
+                return Settled(await trackers.status(peer, self._cid))
+            found = None
+            if self._shares(holder):
+                ask = partial(self._pins.holders.settled, peer)
+                found = await self._groups.join((PIN_TRACKER_STATUSES, peer), ask, self._cid)
+            return found or await trackers.settled(peer, self._cid)
         except CALL_FAILED as error:
             holder.can_wait &= not lacks_method(error)
             return None

@@ -31,6 +31,7 @@ from node.content.copies import (
 )
 from node.content.member_trackers import MemberTrackers, has_no_tracker
 from node.content.pin_survey import CALL_FAILED
+from node.content.settling import Settled
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError
@@ -113,6 +114,11 @@ class Holders:
         sharing = [PeerID(peer) for peer, ipfs in inquiry.ipfs_ids.items() if ipfs == apart_from]
         shared = [pin.cid for pin in pins if any(is_holder(peer, pin) for peer in sharing)]
         return _distinct(pins, found, inquiry) | dict.fromkeys(shared, frozenset())
+
+    async def settled(self, peer: PeerID, cids: Sequence[bytes]) -> Sequence[Settled | None]:
+        """Ask ``peer`` about new pins of this peer's pinset (``MemberTrackers.settled_together``)."""
+        index = self._consensus.raft.applied_index
+        return await self._trackers.settled_together(peer, cids, index=index)
 
     async def reporting(
         self, pins: Sequence[Pin], inquiry: Inquiry

@@ -13,8 +13,8 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.content.pin_survey import CALL_FAILED
-from node.content.settling import Settled, decode_settled, settled
-from node.content.status_service import decode_infos, statuses_at_once
+from node.content.settling import Settled, decode_settled, settled, settled_at_once
+from node.content.status_service import decode_infos
 from node.content.verify_service import verify
 from node.rpc.client import RemoteError, RpcClient
 from node.rpc.iteration import closing
@@ -110,22 +110,24 @@ class MemberTrackers:
         """
         for start in range(0, len(cids), MAX_STATUS_PINS):
             page = cids[start : start + MAX_STATUS_PINS]
-            if infos := await self._at_once(peer, page, index, timeout_s):
-                yield infos
+            if found := await self._at_once(
+                peer, StatusesRequest(cids=list(page), index=index), timeout_s
+            ):
+                yield [each.info for each in found]
                 continue
             for first in range(0, len(page), limits.MAX_CONCURRENT_STATUSES):
                 few = page[first : first + limits.MAX_CONCURRENT_STATUSES]
                 yield await self._one_by_one(peer, few, timeout_s)
 
     async def _at_once(
-        self, peer: PeerID, cids: Sequence[bytes], index: int, timeout_s: float
-    ) -> list[PinInfo]:
-        """Return the status of ``cids``, or nothing if ``peer`` must be asked about each."""
+        self, peer: PeerID, request: StatusesRequest, timeout_s: float
+    ) -> list[Settled]:
+        """Return the requested statuses, or nothing if ``peer`` must be asked about each."""
         if peer == self._own:
-            return await statuses_at_once(self.own_tracker, cids)
+            return await settled_at_once(self.own_tracker, request.cids, waits=request.settles)
         if trio.current_time() < self._single_until.get(peer, -math.inf):
             return []
-        argument = encode_statuses(StatusesRequest(cids=list(cids), index=index))
+        argument = encode_statuses(request)
         try:
             reply = await self._client.call(
                 peer, PIN_TRACKER_STATUSES, argument, timeout_s=timeout_s
@@ -135,7 +137,7 @@ class MemberTrackers:
                 raise
             self._single_until[peer] = trio.current_time() + _WITHOUT_METHOD_S
             return []
-        return decode_infos(reply, peer, cids)
+        return decode_infos(reply, peer, request.cids)
 
     async def _one_by_one(
         self, peer: PeerID, cids: Sequence[bytes], timeout_s: float
@@ -171,6 +173,14 @@ class MemberTrackers:
         return decode_settled(
             await self._client.call(peer, PIN_TRACKER_SETTLED, argument, timeout_s=timeout_s)
         )
+
+    async def settled_together(
+        self, peer: PeerID, cids: Sequence[bytes], *, index: int
+    ) -> Sequence[Settled | None]:
+        """Return :meth:`settled` for each CID, or None if it must be asked about alone."""
+        request = StatusesRequest(cids=list(cids), index=index, settles=True)
+        found = await self._at_once(peer, request, limits.STATUS_S)
+        return found or [None] * len(cids)
 
     async def verify(
         self, peer: PeerID, began: Mapping[bytes, float], *, heals: bool = True

@@ -6,6 +6,7 @@ The further field ``v`` says that the member had the pin before, so its blocks m
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -15,7 +16,7 @@ from node.content.services import cid_of, in_time
 from node.rpc.methods import PIN_TRACKER_SETTLED
 from node.rpc.pin_status import with_flag
 from node.rpc.server import Method
-from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
+from node.tracker.interface import PinInfo, PinTracker, TellsStatuses, TrackerStatus
 from node.tracker.pin_info import decode_pin_info, encode_pin_info
 from node.tracker.verification import Verifies
 from pinstate import go_msgpack
@@ -48,11 +49,30 @@ async def settled(tracker: PinTracker, cid: bytes) -> Settled:
         await trio.sleep(pause_s)
         info = await tracker.status(cid)
         if info.status != TrackerStatus.PINNING or trio.current_time() >= end:
-            is_pinned = info.status == TrackerStatus.PINNED
-            return Settled(
-                info, is_pinned and isinstance(tracker, Verifies) and not tracker.has_made(cid)
-            )
+            return Settled(info, _is_old(info, tracker if isinstance(tracker, Verifies) else None))
         pause_s *= _PAUSE_GROWTH
+
+
+async def settled_at_once(
+    tracker: PinTracker, cids: Sequence[bytes], *, waits: bool
+) -> list[Settled]:
+    """Return the status of each of ``cids``, or nothing if ``tracker`` must be asked about each.
+
+    With ``waits``, the unfinished pins first get ``SETTLE_S``.
+    """
+    if not isinstance(tracker, TellsStatuses):
+        return []
+    end, pause_s = trio.current_time() + SETTLE_S, _FIRST_PAUSE_S
+    while waits and trio.current_time() < end and tracker.hurry(cids):
+        await trio.sleep(pause_s)
+        pause_s *= _PAUSE_GROWTH
+    verifies = tracker if isinstance(tracker, Verifies) else None
+    return [Settled(info, _is_old(info, verifies)) for info in await tracker.statuses_at_once(cids)]
+
+
+def _is_old(info: PinInfo, tracker: Verifies | None) -> bool:
+    is_pinned = info.status == TrackerStatus.PINNED
+    return is_pinned and tracker is not None and not tracker.has_made(info.cid)
 
 
 def decode_settled(data: bytes) -> Settled:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from keys.peer_id import PeerID
 from node.content.services import in_time
+from node.content.settling import Settled, settled_at_once
 from node.rpc.limits import MAX_RPC_MESSAGE_BYTES
 from node.rpc.methods import PIN_TRACKER_STATUSES
 from node.rpc.server import Method
@@ -23,7 +24,7 @@ from node.rpc.statuses import (
     decode_statuses_request,
     encode_statuses,
 )
-from node.tracker.interface import PinInfo, PinTracker, TellsStatuses, TrackerStatus
+from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
 from node.tracker.pin_info import KNOWN_STATUSES, decode_pin_info, encode_pin_info
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import MalformedMessage, RaftError
@@ -48,17 +49,12 @@ def statuses_method(consensus: Consensus, tracker: PinTracker) -> dict[str, Meth
             # Without a request, the leader sends the commit index only after ``commit_timeout``.
             with suppress(RaftError):
                 await consensus.raft.wait_for_sync(timeout_s=_SYNC_S)
-        return encode_infos(await statuses_at_once(tracker, request.cids))
+        return encode_infos(await settled_at_once(tracker, request.cids, waits=request.settles))
 
     return {str(PIN_TRACKER_STATUSES): in_time(serve)}
 
 
-async def statuses_at_once(tracker: PinTracker, cids: Sequence[bytes]) -> list[PinInfo]:
-    """Return the status of each of ``cids``, or nothing if ``tracker`` must be asked about each."""
-    return await tracker.statuses_at_once(cids) if isinstance(tracker, TellsStatuses) else []
-
-
-def encode_infos(infos: Sequence[PinInfo]) -> bytes:
+def encode_infos(infos: Sequence[Settled]) -> bytes:
     """Return the reply with the ``infos`` of one member. It declines if they do not fit."""
     rows = [
         StatusRow(
@@ -69,19 +65,20 @@ def encode_infos(infos: Sequence[PinInfo]) -> bytes:
             i.is_priority,
             i.pin.timestamp,
             i.pin.allocations,
+            must_verify,
         )
-        for i in infos
+        for i, must_verify in infos
     ]
     if rows and all(row.since in _TIMES and (row.timestamp or 0) in _TIMES for row in rows):
         with suppress(UnicodeEncodeError):
-            member = encode_pin_info(replace(infos[0], pin=Pin(), error=""))
+            member = encode_pin_info(replace(infos[0].info, pin=Pin(), error=""))
             reply = encode_statuses(StatusesReply(member=member, rows=rows))
             if len(reply) <= _MAX_REPLY_BYTES:
                 return reply
     return _DECLINED
 
 
-def decode_infos(data: bytes, peer: PeerID, cids: Sequence[bytes]) -> list[PinInfo]:
+def decode_infos(data: bytes, peer: PeerID, cids: Sequence[bytes]) -> list[Settled]:
     """Return the statuses in the reply of ``peer``; none if it declined. Raises ``MalformedMessage``."""
     reply = decode_statuses_reply(data)
     if not reply.rows:
@@ -89,7 +86,7 @@ def decode_infos(data: bytes, peer: PeerID, cids: Sequence[bytes]) -> list[PinIn
     if len(reply.rows) != len(cids):
         raise MalformedMessage(f"{len(reply.rows)} statuses for {len(cids)} pins")
     member = decode_pin_info(reply.member)
-    return [
+    infos = [
         PinInfo(
             cid=cid,
             status=TrackerStatus(row.status & KNOWN_STATUSES),
@@ -105,3 +102,4 @@ def decode_infos(data: bytes, peer: PeerID, cids: Sequence[bytes]) -> list[PinIn
         )
         for cid, row in zip(cids, reply.rows, strict=True)
     ]
+    return [Settled(info, row.must_verify) for info, row in zip(infos, reply.rows, strict=True)]

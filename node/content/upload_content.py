@@ -23,6 +23,8 @@ BATCH_BYTES: Final = 2 * 1024 * 1024
 BATCH_BLOCKS: Final = 256
 """A batch of blocks ends when it reaches one of these sizes. A holder acknowledges each batch, and only
 one for each holder is in memory. Content that does not fill a batch is small."""
+LARGE_BLOCK_BYTES: Final = 32 * 1024
+"""From this mean size on, a holder's IPFS daemon fetches blocks faster than this peer sends them."""
 TINY_BLOCKS: Final = 16
 TINY_BYTES: Final = 512 * 1024
 """Content within both sizes is sent, and pinned, in a few milliseconds."""
@@ -81,6 +83,8 @@ class UploadContent:
         self.small: list[Block] = []
         """All blocks, if :meth:`read` has put them into memory."""
         self.small_bytes = 0
+        self.has_large_blocks = False
+        """Whether the content is not small, and begins with large blocks."""
 
     @property
     def is_tiny(self) -> bool:
@@ -97,6 +101,7 @@ class UploadContent:
         try:
             async with aclosing(self.batches()) as batches:
                 async for batch in batches:
+                    self.has_large_blocks |= not count and _has_large_blocks(batch)
                     count += len(batch)
                     read_bytes += sum(len(block.encoded) for block in batch)
                     if not _is_full(count, read_bytes):
@@ -168,3 +173,8 @@ class UploadContent:
 
 def _is_full(blocks: int, size_bytes: int) -> bool:
     return blocks >= BATCH_BLOCKS or size_bytes >= BATCH_BYTES
+
+
+def _has_large_blocks(batch: list[Block]) -> bool:
+    size_bytes = sum(len(block.encoded) for block in batch)
+    return _is_full(len(batch), size_bytes) and size_bytes >= LARGE_BLOCK_BYTES * len(batch)

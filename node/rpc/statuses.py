@@ -26,6 +26,8 @@ class StatusesRequest(Struct, frozen=True, kw_only=True):
     cids: Annotated[list[bytes], Meta(min_length=1, max_length=MAX_STATUS_PINS)]
     index: int = 0
     """The log index that the caller has applied. A member that lags tries to get in sync first."""
+    settles: bool = False
+    """Whether the member waits a moment for its pins, as in ``PinTracker.Settled``."""
 
 
 class StatusRow(Struct, frozen=True, array_like=True):
@@ -38,6 +40,8 @@ class StatusRow(Struct, frozen=True, array_like=True):
     is_priority: bool
     timestamp: _Time | None
     allocations: tuple[bytes, ...] | None
+    must_verify: bool
+    """As in ``PinTracker.Settled``."""
 
 
 class StatusesReply(Struct, frozen=True, kw_only=True):

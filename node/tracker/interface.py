@@ -104,3 +104,7 @@ class TellsStatuses(Protocol):
     async def statuses_at_once(self, cids: Sequence[bytes]) -> list[PinInfo]:
         """Return the status of each of ``cids``, or nothing if they must be asked for one by one."""
         ...
+
+    def hurry(self, cids: Sequence[bytes]) -> bool:
+        """Tell whether a pin of ``cids`` waits or runs. If so, it no longer waits for further pins."""
+        ...

@@ -233,15 +233,21 @@ class IPFSTracker:
 
     async def status(self, cid: bytes) -> PinInfo:
         info = await self._statuses.status(cid)
-        if info.status & (
-            TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING
-        ):  # The caller may be waiting for this pin.
-            self._workers.batches.hurry()
+        if info.status & (TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING):
+            self._workers.batches.hurry()  # The caller may be waiting for this pin.
         return info
 
     async def statuses_at_once(self, cids: Sequence[bytes]) -> list[PinInfo]:
         """See ``TellsStatuses.statuses_at_once``."""
         return await self._statuses.at_once(cids)
+
+    def hurry(self, cids: Sequence[bytes]) -> bool:
+        """See ``TellsStatuses.hurry``."""
+        self._catch_up()
+        operations = self._operations.among(cids).values()
+        if is_busy := any(each.is_pin and not each.has_failed for each in operations):
+            self._workers.batches.hurry()
+        return is_busy
 
     async def status_all(self, wanted: TrackerStatus | None = None) -> AsyncIterator[PinInfo]:
         async with aclosing(self._statuses.pages(wanted, is_fresh=True)) as pages:

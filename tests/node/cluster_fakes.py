@@ -13,6 +13,7 @@ import trio
 from keys.peer_id import PeerID
 from node.content.cluster_pins import ClusterPins
 from node.content.metric_store import Metric
+from node.content.settling import Settled
 from node.content.status_service import encode_infos
 from node.content.verify_service import verify
 from node.errors import IPFSError
@@ -351,7 +352,7 @@ class Member:
                 return encode_verify(await verify(tracker, decode_verify_request(argument)))
             if method == PIN_TRACKER_STATUSES:
                 cids = decode_statuses_request(argument).cids
-                return encode_infos([await status(peer, cid) for cid in cids])
+                return encode_infos([Settled(await status(peer, cid)) for cid in cids])
             return encode_pin_info(await status(peer, decode_bytes(argument)))
 
         self.client.call, self.tracker.status = call, partial(status, self.consensus.peer_id)

@@ -11,15 +11,24 @@ import trio
 
 from keys.peer_id import PeerID
 from node.content.cluster_pins import ClusterPins
+from node.content.settling import Settled
+from node.content.status_service import encode_infos
 from node.content.verify_service import verify
 from node.errors import IPFSError
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
 from node.rpc.limits import MAX_STREAM_MESSAGE_BYTES
-from node.rpc.methods import PIN_TRACKER_RECOVER, PIN_TRACKER_SETTLED, PIN_TRACKER_VERIFY, REPO_STAT
+from node.rpc.methods import (
+    PIN_TRACKER_RECOVER,
+    PIN_TRACKER_SETTLED,
+    PIN_TRACKER_STATUSES,
+    PIN_TRACKER_VERIFY,
+    REPO_STAT,
+)
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.pin_status import with_flag
+from node.rpc.statuses import decode_statuses_request
 from node.rpc.verify import decode_verify_request, encode_verify
 from node.rpc.wire import ErrorType, ObjectReader, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -203,9 +212,21 @@ class Cluster(FakeIPFS):
             status = TrackerStatus.PIN_QUEUED
         elif holder.had_pin or peer in self.copies() or now >= holder.fetch_s:
             status = TrackerStatus.PINNED
-        cid = decode_bytes(argument)
-        pin = holder.earlier or self.consensus.pins.get(cid) or Pin()
-        reply = encode_pin_info(PinInfo(cid=cid, status=status, since=1, peer=peer, pin=pin))
+        return self._report(peer, method, argument, status)
+
+    def _report(
+        self, peer: PeerID, method: ServiceID, argument: bytes, status: TrackerStatus
+    ) -> bytes:
+        holder = self.holders[peer]
+
+        def info(cid: bytes) -> PinInfo:
+            pin = holder.earlier or self.consensus.pins.get(cid) or Pin()
+            return PinInfo(cid=cid, status=status, since=1, peer=peer, pin=pin)
+
+        if method == PIN_TRACKER_STATUSES:
+            cids = decode_statuses_request(argument).cids
+            return encode_infos([Settled(info(cid), holder.had_pin) for cid in cids])
+        reply = encode_pin_info(info(decode_bytes(argument)))
         is_flagged = holder.had_pin and method == PIN_TRACKER_SETTLED
         return with_flag(reply, b"\xa1v") if is_flagged else reply
 

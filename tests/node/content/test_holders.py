@@ -11,6 +11,7 @@ import trio
 from keys.peer_id import PeerID
 from node.content.holders import Inquiry
 from node.content.member_trackers import VERIFY_WAIT_S
+from node.content.settling import Settled
 from node.content.status_service import decode_infos, encode_infos
 from node.content.verify_service import verify_method
 from node.errors import IPFSError
@@ -219,7 +220,7 @@ async def test_python_holder_is_asked_about_many_pins_in_one_call(autojump_clock
     member = member_with(OTHER, cids=many_cids(MAX_STATUS_PINS))
     stored = PinInfo(cid=CID, status=TrackerStatus.PINNED, since=1, peer=OTHER)
     infos = [replace(stored, status=TrackerStatus.PINNING)] + [stored] * (MAX_STATUS_PINS - 1)
-    member.client.replies[OTHER, "PinTracker.Statuses"] = encode_infos(infos)
+    member.client.replies[OTHER, "PinTracker.Statuses"] = encode_infos(list(map(Settled, infos)))
 
     assert [0] + [1] * (MAX_STATUS_PINS - 1) == await reporting(member)
     assert 1 == len(member.client.calls)
@@ -230,7 +231,13 @@ async def test_python_holder_is_asked_about_many_pins_in_one_call(autojump_clock
     [
         (RemoteError("rpc: can't find method Statuses", ErrorType.SERVER), 1, 1 + 200),
         (encode_infos([]), 1, 2 + 200),
-        (encode_infos([PinInfo(cid=CID, status=TrackerStatus.PINNED, since=1, peer=OTHER)]), 0, 1),
+        (
+            encode_infos(
+                [Settled(PinInfo(cid=CID, status=TrackerStatus.PINNED, since=1, peer=OTHER))]
+            ),
+            0,
+            1,
+        ),
         (encode_bytes(b"garbage"), 0, 1),
         (None, 0, 1),
     ],
@@ -251,10 +258,11 @@ def test_statuses_reach_the_caller_unless_they_do_not_fit() -> None:
     version = Pin(timestamp=5, allocations=(OTHER.multihash,))
     info = PinInfo(cid=CID, status=TrackerStatus.PIN_ERROR, since=1, peer=OTHER, pin=version)
     info = replace(info, peername="b", ipfs_id=str(THIRD), error="é", attempts=2, is_priority=True)
-    assert [info] == decode_infos(encode_infos([info]), OTHER, [CID])
+    sent = [Settled(info), Settled(info, must_verify=True)]
+    assert sent == decode_infos(encode_infos(sent), OTHER, [CID, CID])
 
     for odd in ({"error": "x" * MAX_RPC_MESSAGE_BYTES}, {"error": "\udc80"}, {"since": 2**70}):
-        assert [] == decode_infos(encode_infos([replace(info, **odd)]), OTHER, [CID])
+        assert [] == decode_infos(encode_infos([Settled(replace(info, **odd))]), OTHER, [CID])
 
 
 @pytest.mark.parametrize("cids", [[], [b"no CID"], [CID] * (MAX_STATUS_PINS + 1)], ids=len)

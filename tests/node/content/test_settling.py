@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from node.content.settling import SETTLE_S, decode_settled, settled_method
+from node.content.settling import SETTLE_S, decode_settled, settled_at_once, settled_method
 from node.rpc.wire import encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
@@ -65,3 +65,28 @@ async def test_member_asks_for_a_verification_of_a_pin_that_it_had_before(
     reply = decode_settled(await method(OTHER, encode_bytes(CID)))
 
     assert (TrackerStatus.PINNED, has_made is False) == (reply.info.status, reply.must_verify)
+
+
+@pytest.mark.parametrize(("waits", "pinned_s"), [(True, 0.02), (True, math.inf), (False, 0.02)])
+async def test_member_waits_briefly_for_many_pins_and_names_those_that_it_had_before(
+    autojump_clock, *, waits: bool, pinned_s: float
+) -> None:
+    began, old = trio.current_time(), raw_sha256_cid(b"old")
+
+    def hurry(_cids) -> bool:
+        return trio.current_time() - began < pinned_s
+
+    async def statuses_at_once(cids) -> list[PinInfo]:
+        new = TrackerStatus.PINNING if hurry(cids) else TrackerStatus.PINNED
+        found = {CID: new, old: TrackerStatus.PINNED}
+        return [PinInfo(cid=cid, status=found[cid], since=1, peer=OWN) for cid in cids]
+
+    tracker = SimpleNamespace(
+        hurry=hurry, statuses_at_once=statuses_at_once, verify=pytest.fail, has_made=CID.__eq__
+    )
+
+    found = await settled_at_once(tracker, [CID, old], waits=waits)
+
+    assert [False, True] == [each.must_verify for each in found]
+    assert (waits and pinned_s < SETTLE_S) == (found[0].info.status is TrackerStatus.PINNED)
+    assert trio.current_time() - began <= 1.3 * min(pinned_s, SETTLE_S) * waits

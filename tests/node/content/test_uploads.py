@@ -13,7 +13,12 @@ from node.content.call_groups import CallGroups
 from node.content.delivery import TooFewCopies
 from node.content.uploads import Uploads
 from node.errors import IPFSError
-from node.rpc.methods import PIN_TRACKER_SETTLED, PIN_TRACKER_STATUS, PIN_TRACKER_VERIFY
+from node.rpc.methods import (
+    PIN_TRACKER_SETTLED,
+    PIN_TRACKER_STATUS,
+    PIN_TRACKER_STATUSES,
+    PIN_TRACKER_VERIFY,
+)
 from node.tracker.verification import Finding
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
@@ -30,6 +35,7 @@ LARGE = 3 * upload_content.BATCH_BLOCKS
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     """The fake blocks have a few bytes, and stand for large ones."""
     monkeypatch.setattr(block_sending, "PIECE_BYTES", 1)
+    monkeypatch.setattr(upload_content, "LARGE_BLOCK_BYTES", 1)
     return Cluster()
 
 
@@ -96,7 +102,7 @@ async def test_small_upload_asks_only_the_fastest_other_holder_and_only_once(
 
     await store(cluster)
 
-    assert [[], [PIN_TRACKER_SETTLED]] == [cluster.holders[peer].calls for peer in (OTHER, THIRD)]
+    assert [[], [PIN_TRACKER_STATUSES]] == [cluster.holders[peer].calls for peer in (OTHER, THIRD)]
 
 
 async def test_spare_holder_is_asked_if_the_fastest_one_does_not_pin(
@@ -107,7 +113,7 @@ async def test_spare_holder_is_asked_if_the_fastest_one_does_not_pin(
     with trio.fail_after(0.2):
         await store(cluster)
 
-    assert [PIN_TRACKER_SETTLED] == cluster.holders[OTHER].calls
+    assert [PIN_TRACKER_STATUSES] == cluster.holders[OTHER].calls
 
 
 async def test_go_holder_is_asked_for_an_ordinary_status(
@@ -241,6 +247,17 @@ async def test_connected_daemon_fetches_large_content_itself(
     assert set() == cluster.copies()
 
 
+async def test_many_small_blocks_are_sent_also_to_a_connected_daemon(
+    autojump_clock: object,
+) -> None:
+    cluster = Cluster(block_count=LARGE)
+    cluster.holders[OTHER] = Holder(is_connected=True, fetch_s=100)
+
+    await store(cluster, 1)
+
+    assert ({OTHER}, True) == (cluster.copies(), trio.current_time() < 100)
+
+
 @pytest.mark.parametrize("is_connected", [True, False])
 async def test_slow_holder_that_is_not_needed_gets_the_blocks(
     cluster: Cluster, autojump_clock: object, *, is_connected: bool
@@ -305,7 +322,7 @@ async def test_upload_waits_for_a_long_verification_of_a_holder_that_had_the_pin
     await store(cluster, 1, OTHER)
 
     assert trio.current_time() >= 200
-    assert [PIN_TRACKER_VERIFY, PIN_TRACKER_SETTLED] == holder.calls[-2:]
+    assert [PIN_TRACKER_VERIFY, PIN_TRACKER_STATUSES] == holder.calls[-2:]
 
 
 @pytest.mark.parametrize("finding", [Finding.DAMAGED, Finding.NOT_CHECKED])
