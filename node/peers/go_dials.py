@@ -4,6 +4,9 @@ Go takes a circuit for an ordinary connection, and dials no peer to which it is 
 public member dials a Go member behind NAT through a relay. The pair would then depend on that relay for good,
 although the Go member can dial the public one. So the relay first calls ``Cluster.Peers`` on the Go member,
 which makes it dial every member.
+
+Go also dials a private address and a relay at the same time, and keeps the faster connection. So the relay
+delays the circuit that a Go member asks for, as Go itself does for public addresses.
 """
 
 from __future__ import annotations
@@ -24,6 +27,8 @@ from raft_over_libp2p.wire import greeting
 
 _DIAL_S: Final = 2.0
 """The time that the Go member gets for its dial. Two members behind NAT wait this long for their circuit."""
+HEAD_START_S: Final = 0.5
+"""For the direct dial of a Go member that also asks for a circuit. This is go-libp2p's ``RelayDelay``."""
 _PAUSE_S: Final = 0.5
 """The pause before the call is repeated. A Go member that has just joined does not know the members yet."""
 
@@ -33,8 +38,9 @@ async def connects_itself(
 ) -> bool:
     """If ``target`` is a Go member, make it dial ``caller``. Return whether it has reached ``caller``."""
     member = PeerID.parse(target)
-    protocols = streams.protocols(member)
-    if greeting.PROTOCOL_ID in protocols or STOP_PROTOCOL not in protocols:
+    if _is_go(streams, PeerID.parse(caller)):
+        await trio.sleep(HEAD_START_S)
+    if not _is_go(streams, member):
         return False
     with trio.move_on_after(_DIAL_S):
         while True:
@@ -45,3 +51,8 @@ async def connects_itself(
                             return not described.error
             await trio.sleep(_PAUSE_S)
     return False
+
+
+def _is_go(streams: SwarmStreams, member: PeerID) -> bool:
+    protocols = streams.protocols(member)
+    return STOP_PROTOCOL in protocols and greeting.PROTOCOL_ID not in protocols
