@@ -46,6 +46,7 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         command, _, text = self.path.removeprefix("/api/v0/").partition("?")
         query, prepared = parse_qs(text), self.server.prepared
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
         if command in {"dag/export", "block/get"}:
             self._read(_cids(query)[0], is_export=command == "dag/export")
         elif command == "stand-in/exports":
@@ -63,6 +64,8 @@ class _Handler(BaseHTTPRequestHandler):
             self._list_some(prepared, query)
         elif command == "pin/ls" and query.get("stream") == ["true"]:
             self._list_all(prepared, query)
+        elif command == "pin/ls" and not _wants_recursive(query):
+            self._send(_lines({}))
         else:
             self._fail(f"the stand-in for Kubo does not support {self.path[:100]}")
 
