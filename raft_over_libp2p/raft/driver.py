@@ -89,6 +89,7 @@ from raft_over_libp2p.storage.interface import Stores
 from raft_over_libp2p.storage.recovery import load_initial_state
 from raft_over_libp2p.transport.interface import Transport
 from raft_over_libp2p.types import (
+    NO_INDEX,
     CallID,
     Configuration,
     Index,
@@ -378,10 +379,15 @@ class Driver:
     def is_disk_full(self) -> bool:
         return self._next_disk_probe < math.inf
 
+    @property
+    def is_restoring(self) -> bool:
+        """Whether the core has adopted a leader's snapshot that the state machine still lacks."""
+        return self._adopting is not None or self.snapshots.is_restoring
+
     def core_status(self) -> CoreStatus:
         """Return a picture of the core. A dropped core appears as a follower without a leader."""
         status = self.core.status(trio.current_time())
-        if self._adopting is not None or self._is_core_dropped or self.snapshots.is_restoring:
+        if self.is_restoring or self._is_core_dropped:
             status = replace(status, applied_index=self.applied_index)
         return replace(status, role=Role.FOLLOWER, leader=None) if self._is_core_dropped else status
 
@@ -718,6 +724,8 @@ class Driver:
             else:
                 self._adopting = None
                 self._to_apply.clear()  # These entries are older than the snapshot.
+                if self.snapshots.is_restoring and self.applied_index >= stored.meta.index:
+                    self.applied_index = NO_INDEX  # The old state was never committed (rule 11).
                 self._step(partial(self._process, rest))
 
     def _on_restored(self, snapshot: SnapshotMeta) -> None:

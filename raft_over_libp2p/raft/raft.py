@@ -521,8 +521,9 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
     def is_in_sync(self) -> bool:
         """Whether :meth:`wait_for_sync` has returned since this server last lost or changed its leader.
 
-        It is also false while a Go leader sends only heartbeats. A server that is in sync may still lack
-        the latest writes; call :meth:`wait_for_sync` before you rely on the absence of one.
+        It is also false while a Go leader sends only heartbeats, and while the server restores an adopted
+        snapshot. A server that is in sync may still lack the latest writes; call :meth:`wait_for_sync`
+        before you rely on the absence of one.
         """
         return syncing.is_in_sync(self._driver)
 

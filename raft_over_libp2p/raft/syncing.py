@@ -27,7 +27,7 @@ async def wait_for_sync(driver: Driver, timeout_s: float) -> None:
         while not (target := await _leader_commit_index(driver)):  # noqa: ASYNC110 - no event tells
             await trio.sleep(limits.RETRY_S)
         leader = driver.leader_changed
-        while driver.applied_index < target:
+        while driver.applied_index < target or driver.is_restoring:
             await driver.changed()
             driver.check_running()
         driver.synced_with = leader
@@ -66,7 +66,7 @@ async def _go_commit_index(driver: Driver) -> Index:
 def is_in_sync(driver: Driver) -> bool:
     """Return whether the server got in sync with its leader, and a Go leader still replicates to it."""
     leader = driver.leader_changed
-    if driver.leader is None or driver.synced_with is not leader:
+    if driver.leader is None or driver.synced_with is not leader or driver.is_restoring:
         return False
     return driver.go_leader is not leader or not driver.leader_commits.is_stalled(
         driver.applied_index, trio.current_time()
