@@ -277,6 +277,8 @@ class SnapshotManager:
         try:
             with spool.preparation:
                 await spool.copy_to(create)
+                if self._restoring is not None:  # It was adopted while this snapshot arrived.
+                    await self._restoring.removed.wait()
                 await self._decode(call, spool)
                 return SnapshotStored(call)
         except DurabilityLost:
