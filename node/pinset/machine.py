@@ -50,7 +50,7 @@ from pinstate.state import PinState
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.errors import DiskFull, StorageError
 from raft_over_libp2p.oplog import OpLog, PersistentOpFSM
-from raft_over_libp2p.raft.snapshots import decode_snapshot
+from raft_over_libp2p.raft.snapshots import decode_stored
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.interface import LogStore
 from raft_over_libp2p.storage.recovery import load_initial_state
@@ -161,7 +161,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
                 info.snapshot_id,
                 stores.log.last_index() - start[0],
             )
-            self.adopt(decode_snapshot(self, stores.snapshots.open(info)))
+            self.adopt(decode_stored(self, stores.snapshots, info))
         self.reached(*start)
         self._writer.write(self._writer.added_steps)
 

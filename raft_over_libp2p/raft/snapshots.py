@@ -40,6 +40,7 @@ from raft_over_libp2p.core.events import (
 from raft_over_libp2p.core.messages import InstallSnapshotRequest
 from raft_over_libp2p.core.ready import Call, Output, SnapshotMeta, StoreSnapshot
 from raft_over_libp2p.errors import (
+    REJOIN_ADVICE,
     CorruptSnapshot,
     DiskFull,
     DurabilityLost,
@@ -83,6 +84,22 @@ def decode_snapshot(fsm: FSM[Any, Image], reader: SnapshotReader) -> Image:
         ) from error
     finally:
         reader.close()
+
+
+def decode_stored(fsm: FSM[Any, Image], store: SnapshotStore, info: SnapshotInfo) -> Image:
+    """Verify and decode the snapshot that a server's log continues.
+
+    Raises:
+        CorruptSnapshot: the server cannot run on this folder; the message says what to do.
+
+    """
+    try:
+        return decode_snapshot(fsm, store.open(info))
+    except CorruptSnapshot as error:
+        raise CorruptSnapshot(
+            f"{error}. If another version wrote the snapshot, run that version. If not, have the leader "
+            f"take a new snapshot, and continue as follows. {REJOIN_ADVICE}"
+        ) from error
 
 
 def write_snapshot(
@@ -332,7 +349,7 @@ class SnapshotManager:
         self._deliver(SnapshotRestored())
 
     def _decode_stored(self, meta: SnapshotMeta) -> object:
-        return decode_snapshot(self._fsm, self._store.open(self._info(meta.index, meta.term)))
+        return decode_stored(self._fsm, self._store, self._info(meta.index, meta.term))
 
     def _use(self, meta: SnapshotMeta, state: object) -> None:
         self._fsm.adopt(state)
