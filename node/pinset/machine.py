@@ -119,6 +119,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
 
         """
         self._log_id = log_id
+        stores.snapshots.state_size_ratio = limits.DATABASE_SIZE_RATIO
         try:
             await self._in_thread(partial(self._open, stores))
             async with (

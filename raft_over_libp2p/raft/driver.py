@@ -257,6 +257,7 @@ class Driver:
             deliver=self.deliver,
             fail=self._on_storage_error,
             restored=self._on_restored,
+            alarm=partial(self.alarm, None),
             is_worth_receiving=self._is_worth_receiving,
             is_inline=sync_inline,
         )

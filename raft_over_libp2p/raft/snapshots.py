@@ -8,8 +8,8 @@ That work ends at the next chunk when the server stops, or when it drops the sna
 a state machine decodes then raise ``trio.Cancelled``, and the generator of its own snapshot is closed.
 
 If the decoding takes long, the core is told before its end, and adopts the snapshot at once
-(``core.snapshot_policy``). From then on the decoding must succeed: it is repeated after a full disk, and
-any other error stops the server.
+(``core.snapshot_policy``). From then on the decoding must succeed: after a full disk it is repeated when
+there is space, and any other error stops the server.
 
 The core installs one received snapshot at a time, and refuses another one meanwhile. So a snapshot
 that arrives during an installation is not read from the network until that has ended. Otherwise the
@@ -19,7 +19,6 @@ was not told about, because the core would not adopt the result.
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import replace
@@ -63,8 +62,6 @@ from raft_over_libp2p.storage.progress import Progress, snapshot_chunks
 from raft_over_libp2p.storage.snapshot_store import check_snapshot_space
 from raft_over_libp2p.transport.interface import Spool
 from raft_over_libp2p.types import CallID, Index, ServerID, Term
-
-logger = logging.getLogger(__name__)
 
 Image = TypeVar("Image")
 
@@ -134,7 +131,8 @@ class SnapshotManager:
     """Takes, installs and opens snapshots. Implements the transport's ``SnapshotExchange``.
 
     Call it from the trio thread. It passes events for the core to ``deliver``, and errors after
-    which the server must stop to ``fail``. It calls ``restored`` when ``fsm`` has a leader's snapshot.
+    which the server must stop to ``fail``. It calls ``restored`` when ``fsm`` has a leader's snapshot,
+    and ``alarm`` if that has to wait for the operator.
     """
 
     def __init__(
@@ -145,6 +143,7 @@ class SnapshotManager:
         deliver: Callable[[Event], None],
         fail: Callable[[StorageError], None],
         restored: Callable[[SnapshotMeta], None],
+        alarm: Callable[[str], None],
         is_worth_receiving: Callable[[ServerID, InstallSnapshotRequest], bool],
         is_inline: bool,
     ) -> None:
@@ -153,6 +152,7 @@ class SnapshotManager:
         self._deliver = deliver
         self._fail = fail
         self._restored = restored
+        self._alarm = alarm
         self._is_inline = is_inline
         self._is_worth_receiving = is_worth_receiving
         self._worker = Worker(is_inline=is_inline)
@@ -333,13 +333,21 @@ class SnapshotManager:
 
     async def _restore(self, meta: SnapshotMeta, spool: SnapshotSpool, *, is_decoded: bool) -> None:
         """Give the state machine an announced snapshot, once that is adopted and decoded."""
+
+        def decode_again() -> object:
+            check_snapshot_space(self._store, spool.size_bytes, is_decoded=True, is_stored=True)
+            return self._decode_stored(meta)
+
         await spool.adopted.wait()
+        is_reported = False
         while not is_decoded:
             try:
-                spool.state = await self._worker.run(partial(self._decode_stored, meta))
+                spool.state = await self._worker.run(decode_again)
                 is_decoded = True
             except (DiskFull, TooManyOpenFiles) as error:
-                logger.warning("the leader's snapshot was not decoded: %s; trying again", error)
+                if not is_reported:
+                    self._alarm(f"the leader's snapshot waits for its decoding: {error}")
+                is_reported = True
                 await trio.sleep(limits.RESTORE_RETRY_S)
             except StorageError as error:
                 self._fail(error)

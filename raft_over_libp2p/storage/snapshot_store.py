@@ -160,13 +160,17 @@ class FileSnapshotStore:
     def open(self, info: SnapshotInfo) -> FileSnapshotReader:
         return open_snapshot(self._fs, self.path, info)
 
-    def check_space(self, size_bytes: int, *, is_decoded: bool) -> None:
-        """Raise ``DiskFull`` unless a snapshot fits, and with ``is_decoded`` also its state."""
+    def check_space(self, size_bytes: int, *, is_decoded: bool, is_stored: bool = False) -> None:
+        """Raise ``DiskFull`` unless a snapshot fits, and with ``is_decoded`` also its state.
+
+        A snapshot that ``is_stored`` needs no further space itself.
+        """
         purpose = f"a snapshot of {size_bytes // limits.MIB} MiB"
+        needed_bytes = 0 if is_stored else size_bytes
         if is_decoded and self.state_size_ratio:
-            purpose += " and its database"
-            size_bytes += int(size_bytes * self.state_size_ratio)
-        check_free_space(self._fs, self.path, size_bytes, purpose)
+            purpose = f"the database of {purpose}" if is_stored else f"{purpose} and its database"
+            needed_bytes += int(size_bytes * self.state_size_ratio)
+        check_free_space(self._fs, self.path, needed_bytes, purpose)
 
     def create(self, meta: SnapshotMeta, unix_ms: int) -> FileSnapshotSink:
         while True:
@@ -336,10 +340,12 @@ class FileSnapshotReader:
         self._file.close()
 
 
-def check_snapshot_space(store: SnapshotStore, size_bytes: int, *, is_decoded: bool) -> None:
+def check_snapshot_space(
+    store: SnapshotStore, size_bytes: int, *, is_decoded: bool, is_stored: bool = False
+) -> None:
     """Call :meth:`FileSnapshotStore.check_space`. Other stores fail when they are full."""
     if isinstance(store, FileSnapshotStore):
-        store.check_space(size_bytes, is_decoded=is_decoded)
+        store.check_space(size_bytes, is_decoded=is_decoded, is_stored=is_stored)
 
 
 def list_snapshots(

@@ -77,6 +77,7 @@ class Rig:
             deliver=send.send_nowait,
             fail=lambda error: pytest.fail(str(error)),
             restored=lambda _meta: None,
+            alarm=pytest.fail,
             is_worth_receiving=lambda _peer, _request: True,
             is_inline=False,
         )
