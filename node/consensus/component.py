@@ -201,7 +201,12 @@ class Consensus:
         state = checked("state", state or PinState(), PinState)
         if database is not None:
             applied = consensus._membership.apply
-            consensus._database = DatabaseFSM(database, state, applied, is_inline=sync_inline)
+            if isinstance(addresses, SwarmAddresses) and not sync_inline:
+                consensus._peerstore = addresses
+            save = consensus._peerstore.save if consensus._peerstore else lambda: None
+            consensus._database = DatabaseFSM(
+                database, state, applied, is_inline=sync_inline, before_write=save
+            )
         with single_error():
             async with AsyncExitStack() as stack:
                 if consensus._database is not None:
@@ -237,6 +242,8 @@ class Consensus:
         self._cluster_store = ClusterStore("", ServerID(str(peer_id)))
         self._opened_index = 0
         self._database: DatabaseFSM | None = None
+        self._peerstore: SwarmAddresses | None = None
+        """The addresses, if a thread writes them. Only a database waits for that thread."""
         self._write_groups: WriteGroups
         self._unstored_pins = UnstoredPins()
         self._tasks: trio.Nursery
@@ -278,6 +285,8 @@ class Consensus:
                     trio.open_nursery() as nursery,
                 ):
                     self._tasks = nursery
+                    if self._peerstore is not None:
+                        await nursery.start(self._peerstore.keep_saving)
                     send = partial(conditional.log_if_unchanged, self._oplog, self._forwarder)
                     self._write_groups = WriteGroups(nursery, send)
                     nursery.start_soon(self._membership.log_missing_addresses)

@@ -12,6 +12,8 @@ Invariants:
 3. A leader's snapshot becomes a new file. The old file is deleted when no state reads it any more.
 4. If the database is slower than the log, or its disk is full, the peer waits before it applies more.
 5. Damage stops the peer and deletes the database, so it reaches no snapshot and no other peer.
+6. ``before_write`` returns between the applying of an entry and its write. So what it stores about the
+   entry is durable before a restart can skip that entry.
 """
 
 from __future__ import annotations
@@ -73,6 +75,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
         applied: Callable[[Sequence[LogOp]], None],
         *,
         is_inline: bool,
+        before_write: Callable[[], None] = lambda: None,
     ) -> None:
         """With ``is_inline``, no thread is used."""
         super().__init__(initial, OpCodec(), applied)
@@ -83,6 +86,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
         self.applied_index = Index(0)
         self._folder = folder
         self._is_inline = is_inline
+        self._before_write = before_write
         self._log_id = ""
         self._writers: list[Writer] = []
         """One for each open file: the current one, earlier ones, and those of snapshots that arrive."""
@@ -316,7 +320,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
     def _state_of(self, database: Database) -> PinState:
         # The state comes first, because a file without a state is deleted.
         state = StoredPinState(database.newest(), self._reader)
-        self._writers.append(Writer(database))
+        self._writers.append(Writer(database, self._before_write))
         return state
 
     def adopt(self, image: PinState) -> None:

@@ -13,7 +13,7 @@ from __future__ import annotations
 import sqlite3
 import time
 from collections import deque
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 from zlib import crc32
@@ -80,8 +80,10 @@ class _Row(NamedTuple):
 class Writer:
     """The queue of changes for a database. One thread adds them, and any thread writes them."""
 
-    def __init__(self, database: Database) -> None:
+    def __init__(self, database: Database, before_write: Callable[[], None] = lambda: None) -> None:
+        """``before_write`` is called before each transaction with steps, when those are chosen."""
         self.database = database
+        self._before_write = before_write
         position, digest = database.head.position, database.head.digest
         self.checkpoints: Sequence[Checkpoint] = ()
         """The digests after some of the written steps, oldest first."""
@@ -158,6 +160,7 @@ class Writer:
             steps.append(self._steps[place])
             if steps[-1].total_bytes - self._written_bytes >= limits.WRITE_BATCH_BYTES:
                 break
+        self._before_write()
         self._transact(steps, synchronous="NORMAL")
         if changes := _changes_of(steps):
             self._written.append((self.database.newest(), changes))

@@ -10,6 +10,7 @@ from __future__ import annotations
 import ipaddress
 import logging
 import socket
+import threading
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -161,7 +162,10 @@ class SwarmAddresses:
         self._own_id = str(swarm.peer_id)
         self.logged_own = next(iter(peerstore.addresses.get(self._own_id, ())), None)
         """This peer's address in the log, without its ID; None if the log has none."""
-        self._peerstore = peerstore
+        self._peerstore = self._saved = peerstore
+        self._is_saving = threading.Lock()
+        self._is_changed: trio.Event | None = None
+        """None unless :meth:`keep_saving` runs."""
         if peerstore.cluster_names:
             swarm.book.cluster_names = tuple(map(Multiaddr, peerstore.cluster_names))
         for peer in peerstore.addresses:
@@ -235,7 +239,7 @@ class SwarmAddresses:
     def remember(self, peer: PeerID, multiaddr: bytes) -> None:
         """Store ``multiaddr`` as the first address of ``peer``, and keep the older ones.
 
-        It is durable on return, except on a full disk: then the next change writes it.
+        It is durable on return, unless :meth:`keep_saving` runs. On a full disk, the next change writes it.
         """
         try:
             name, address = split_peer_address(str(Multiaddr(multiaddr)))
@@ -265,10 +269,39 @@ class SwarmAddresses:
         if peerstore.lines() == self._peerstore.lines():
             return
         self._peerstore = peerstore
+        if self._is_changed is None:
+            self.save()
+        else:
+            self._is_changed.set()
+
+    def save(self) -> None:
+        """Block until all earlier changes are durable, or their write has failed. Any thread may call it."""
+        with self._is_saving:
+            if (peerstore := self._peerstore) is self._saved:
+                return
+            self._saved = peerstore
+            try:
+                peerstore.write(self._file)
+            except OSError as error:
+                logger.error("cannot write %s: %s", self._file, error)  # noqa: TRY400
+
+    async def keep_saving(self, task_status: trio.TaskStatus[None]) -> None:
+        """Write the changes in a thread until cancelled, so that the event loop waits for no disk.
+
+        A restart applies no entry again that a database or a snapshot covers. So their writer must
+        call :meth:`save` first.
+        """
+        self._is_changed = trio.Event()
+        task_status.started()
         try:
-            peerstore.write(self._file)
-        except OSError as error:
-            logger.error("cannot write %s: %s", self._file, error)  # noqa: TRY400
+            while True:
+                await self._is_changed.wait()
+                self._is_changed = trio.Event()
+                await trio.to_thread.run_sync(self.save)
+        finally:
+            self._is_changed = None
+            with trio.CancelScope(shield=True):
+                await trio.to_thread.run_sync(self.save)
 
     def _update_swarm(self, peer: str) -> None:
         if peer != self._own_id:
