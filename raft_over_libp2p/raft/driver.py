@@ -289,6 +289,8 @@ class Driver:
             codec=_CODEC,
             now=now,
         )
+        if initial.snapshot is not None:
+            self.snapshots.note_size(initial.snapshot, initial.snapshot_bytes)
         self.requests = RequestTable.of_log(self.folder.log)
         """The request IDs in the log."""
         status = core.status(now)

@@ -163,6 +163,8 @@ class SnapshotManager:
         self._is_wanted: dict[CallID, Callable[[], bool]] = {}
         self._restoring: SnapshotSpool | None = None
         """The snapshot that was adopted, while it is still being decoded."""
+        self._newest_size: dict[tuple[Index, Term], int] = {}
+        """The size of the latest snapshot, so that the trio thread need not list the store for it."""
         self._adoption: trio.Event | None = None
         """Set when the latest call of :meth:`adopt` has ended."""
         self._waiters: dict[Waiter[Index], Index] = {}
@@ -187,6 +189,10 @@ class SnapshotManager:
     def run_in(self, nursery: trio.Nursery) -> None:
         """Start background tasks in ``nursery`` from now on."""
         self._nursery = nursery
+
+    def note_size(self, meta: SnapshotMeta, size_bytes: int) -> None:
+        """Remember the size of the latest snapshot for :meth:`with_size`."""
+        self._newest_size = {(meta.index, meta.term): size_bytes}
 
     def restore_newest(self, meta: SnapshotMeta | None) -> None:
         """Load the snapshot ``meta`` into the state machine, when the server starts.
@@ -230,6 +236,7 @@ class SnapshotManager:
         except (StorageError, ValueError) as error:
             self._deliver(SnapshotNotTaken(meta.index, str(error)))
         else:
+            self.note_size(meta, info.size_bytes)
             self._deliver(SnapshotTaken(meta.index, info.size_bytes))
 
     def _write(self, meta: SnapshotMeta, chunks: Iterator[bytes]) -> SnapshotInfo:
@@ -389,6 +396,7 @@ class SnapshotManager:
         self._adoption = trio.Event()
         try:
             await spool.finish()
+            self.note_size(stored.meta, spool.size_bytes)
             if spool.is_announced:
                 self._restoring = self._spools.pop(stored.call)
         finally:
@@ -418,11 +426,16 @@ class SnapshotManager:
         if not isinstance(output, Call) or not isinstance(output.request, InstallSnapshotRequest):
             return output
         request = output.request
+        last = (request.last_log_index, request.last_log_term)
         try:
-            info = self._info(request.last_log_index, request.last_log_term)
+            size = (
+                self._newest_size[last]
+                if last in self._newest_size
+                else self._info(*last).size_bytes
+            )
         except StorageError:
             return output
-        return replace(output, request=replace(request, size_bytes=info.size_bytes))
+        return replace(output, request=replace(request, size_bytes=size))
 
     async def open_snapshot(self, index: Index, term: Term) -> SnapshotReader:
         """Verify and open the snapshot at ``index`` and ``term``. The caller closes it.
