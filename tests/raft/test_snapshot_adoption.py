@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 import pytest
 import trio
 
 from raft_over_libp2p.core.events import RequestReceived
 from raft_over_libp2p.core.messages import AppendEntriesRequest, InstallSnapshotRequest
+from raft_over_libp2p.core.ready import Call
 from raft_over_libp2p.errors import DurabilityLost
 from raft_over_libp2p.types import CallID, Configuration, Index, ServerID, Term
+from tests.core.solo import snapshot
 from tests.raft.cluster import Cluster, Node, running, wait_until_equal
 
 FIRST_CALL = 10**9
@@ -88,3 +91,18 @@ async def test_a_server_stops_if_a_snapshot_cannot_get_its_name(autojump_clock) 
             follower.fsm.decode_snapshot = then_the_disk_fails  # type: ignore[method-assign]
             send_snapshot(follower, leader.server_id, cluster)
             await trio.sleep(1)
+
+
+async def test_a_leader_lists_no_snapshots_to_address_one(autojump_clock, monkeypatch) -> None:
+    """A listing reads files, and the event loop would wait for them."""
+    async with running() as cluster:
+        leader = await cluster.leader()
+        await leader.raft.apply(b"first", timeout_s=5)
+        index = await leader.raft.snapshot()
+        driver = leader.raft._driver
+        [info] = driver.folder.snapshots.list()
+        request = replace(snapshot(info.meta.term, (index, info.meta.term)), size_bytes=0)
+        with monkeypatch.context() as patched:
+            patched.setattr(driver.folder.snapshots, "list", pytest.fail)
+            sized = driver.snapshots.with_size(Call(CallID(1), ServerID("n9"), request))
+        assert sized.request.size_bytes == info.size_bytes

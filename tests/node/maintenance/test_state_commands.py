@@ -17,6 +17,7 @@ from node.swarm.addresses import Peerstore
 from pinstate.log_op import LogOp
 from pinstate.pin import NANOSECONDS_PER_S, PinMode, PinType
 from pinstate.pin_json import pin_to_json
+from raft_over_libp2p.raft.snapshots import write_snapshot
 from raft_over_libp2p.storage.bootstrap import get_configuration
 from raft_over_libp2p.types import Configuration
 from tests.node.cli_runner import Run
@@ -29,6 +30,7 @@ from tests.node.maintenance.stopped_peer import (
     pin,
 )
 from tests.node.migration.test_migrate import CLUSTER
+from tests.storage import snapshots
 
 OLD, NEW = LogOp.pin(pin("old")), export_of(pin("new"))
 HOLDER = PeerID.parse(OTHER).multihash
@@ -246,6 +248,15 @@ def test_cleanup_sets_damaged_data_aside_and_assumes_other_members(peer: Stopped
 
     assert {"id": peer.id, "backup": str(*peer.backups()), "must_join": True} == told
     assert not would_found_a_cluster(peer)
+
+
+def test_cleanup_sets_a_malformed_snapshot_aside(peer: StoppedPeer) -> None:
+    peer.was_member((), OLD)
+    with peer.open() as stores:
+        write_snapshot(stores.snapshots, snapshots.meta(5), [b"\x82"], 1)
+
+    assert 0 == peer.state("cleanup", "-f").code
+    assert 1 == len(peer.backups())
 
 
 def test_no_backup_replaces_another(peer: StoppedPeer, monkeypatch: pytest.MonkeyPatch) -> None:

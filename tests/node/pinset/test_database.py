@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import sqlite3
 from contextlib import AsyncExitStack, closing, suppress
+from dataclasses import replace
 
 import pytest
 import trio
@@ -18,8 +19,16 @@ from pinstate.errors import MalformedSnapshot
 from pinstate.log_op import LogOp
 from pinstate.pin import Pin
 from pinstate.state import PinState
-from raft_over_libp2p.errors import DiskFull, InconsistentState, RaftError, StorageError
+from raft_over_libp2p.errors import (
+    CorruptSnapshot,
+    DiskFull,
+    InconsistentState,
+    RaftError,
+    StorageError,
+)
 from raft_over_libp2p.oplog import OpFSM
+from raft_over_libp2p.raft.snapshots import write_snapshot
+from raft_over_libp2p.storage.snapshot_store import FileSnapshotStore
 from tests.node.pinset.random_pins import CIDS
 from tests.node.watched_pins import numbered_pins
 from tests.node.world import PEERS, a_world
@@ -118,6 +127,26 @@ async def test_damage_that_a_start_misses_reaches_no_snapshot(
         assert list(tmp_path.iterdir()) == []
         async with alone(world, tmp_path) as peer:
             assert peer.state() == PinState(PINS)
+
+
+async def test_a_start_with_a_malformed_snapshot_names_a_remedy(tmp_path, autojump_clock) -> None:
+    async with a_world() as world:
+        await fill(world, tmp_path)
+        store = FileSnapshotStore(world.disks[PEERS[0]], "/peer/raft")
+        meta = store.list()[0].meta
+        write_snapshot(store, replace(meta, index=meta.index + 5), [b"\x82"], 1)
+        with pytest.raises(CorruptSnapshot, match=r"truncated.* new snapshot.* an empty folder"):
+            async with alone(world, tmp_path):
+                pass
+
+
+async def test_the_space_for_a_leaders_snapshot_includes_its_database(
+    tmp_path, autojump_clock
+) -> None:
+    async with a_world() as world, alone(world, tmp_path) as peer:
+        world.disks[PEERS[0]].capacity_bytes = 400 * 2**20
+        with pytest.raises(DiskFull, match="and its database"):
+            peer.raft._driver.folder.snapshots.check_space(100 * 2**20, is_decoded=True)
 
 
 async def test_an_inconsistent_pinset_stays_so_after_a_restart(tmp_path, autojump_clock) -> None:
