@@ -56,7 +56,10 @@ def singles(column: Sequence[_T], count: int) -> Sequence[_T]:
 
 
 def spans(items: Sequence[bytes], count: int) -> list[slice]:
-    """Return where the list of each of ``count`` pins is in ``items``. Raises ``EmptyItem``."""
+    """Split ``items`` into one slice for each of ``count`` pins. An empty item precedes each slice.
+
+    Raises ``EmptyItem`` if the number of empty items is not ``count``.
+    """
     marks = [place for place, item in enumerate(items) if not item]
     if len(marks) != count:
         raise EmptyItem

@@ -345,7 +345,7 @@ class Exchange:
             self._body = bytearray()
 
     async def next_piece(self) -> bytes:
-        """Return the next part of a raw body of any size, which is empty after the last one."""
+        """Return the next bytes of the response body without parsing them, or ``b""`` at its end."""
         while True:
             self._parse()
             if self._status == _OK and len(self._body) > self._is_complete:

@@ -51,7 +51,7 @@ STEPS_BETWEEN_CHECKS: Final = 1_000_000
 MAX_SMALL_PINS: Final = 10_000
 """Up to this size, a new database gets its indexes before it is used. That takes under half a second."""
 BACKFILL_READ_PINS: Final = 2048
-"""Pins whose entries the backfill finds in one step, in about 20 ms."""
+"""The number of pins that the build of the search indexes reads in one step."""
 BACKFILL_WRITE_ENTRIES: Final = 16 * KIB
 """Entries in one transaction of the backfill. Changes of pins wait for it, for about 20 ms."""
 BACKFILL_PAUSE_S: Final = 0.001

@@ -27,7 +27,7 @@ class StatusesRequest(Struct, frozen=True, kw_only=True):
     index: int = 0
     """The log index that the caller has applied. A member that lags tries to get in sync first."""
     settles: bool = False
-    """Whether the member waits a moment for its pins, as in ``PinTracker.Settled``."""
+    """Whether the member first waits up to ``SETTLE_S`` for its IPFS daemon to finish these pins."""
 
 
 class StatusRow(Struct, frozen=True, array_like=True):
@@ -41,7 +41,7 @@ class StatusRow(Struct, frozen=True, array_like=True):
     timestamp: _Time | None
     allocations: tuple[bytes, ...] | None
     must_verify: bool
-    """As in ``PinTracker.Settled``."""
+    """Whether the member had this pin earlier, so that its copy counts only after a verification."""
 
 
 class StatusesReply(Struct, frozen=True, kw_only=True):

@@ -80,7 +80,7 @@ class Batches:
         self._hurries_until = trio.current_time() + limits.HURRY_S
 
     async def run(self) -> None:
-        """Run batches until cancelled."""
+        """Fetch and pin the queued CIDs, many in each call to the IPFS daemon, until cancelled."""
         async with trio.open_nursery() as nursery:
             for _ in range(limits.CONCURRENT_FETCHES):
                 nursery.start_soon(self._run_fetches)

@@ -61,7 +61,7 @@ class Removals:
         (self._to_workers if self._is_store else self.queue).put(operation)
 
     async def run(self) -> None:
-        """Run batches until cancelled."""
+        """Unpin the queued CIDs, many in each call to the IPFS daemon, until cancelled."""
         while True:
             batch = await self.queue.take_some(self._size.pins)
             done = await self._try(batch) if len(batch) > 1 else set()

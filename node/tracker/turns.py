@@ -1,4 +1,4 @@
-"""A queue and a signal for the tasks that verify and heal. Their owners limit their size."""
+"""A queue and a signal for the tasks of the tracker. Their owners limit their size."""
 
 from __future__ import annotations
 

@@ -72,7 +72,7 @@ class PeerOptions:
     trace: str | None = None
     """File for the trace of a Python peer (mode ``raft``)."""
     decodes_after: str | None = None
-    """A Python peer does not end the decoding of a snapshot until this file exists (mode ``raft``)."""
+    """A path. In the mode ``raft``, a Python peer blocks while decoding a snapshot until that file exists."""
     log: str = "warn"
 
     def flags(self) -> list[str]:

@@ -174,7 +174,7 @@ class SnapshotKeeping:
             self._server.deliver(SnapshotRestored())
 
     def check_has_state(self, does: str) -> None:
-        """Check that the server does not do what needs the state of its snapshot."""
+        """Report a violation if the server is still restoring a snapshot. ``does`` names its action."""
         if self.is_restoring:
             violated("a restoring server waits", f"{self._server.id} {does}, and lacks its state")
 

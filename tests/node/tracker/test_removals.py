@@ -1,4 +1,4 @@
-"""Pins are removed in batches, under the rules of single unpins."""
+"""The tracker unpins many CIDs in one call, and makes the same safety checks as for a single CID."""
 
 from __future__ import annotations
 
