@@ -79,8 +79,12 @@ class _Handler(BaseHTTPRequestHandler):
         else:
             root = Block(parse_cid(cid), data)
             start = encode_header(root.cid) + encode_section(root)
-            self._send(start, more=dag.sections_below_root() if dag else ())
-            self.server.exported.append(cid)
+            self._send(start, more=self._rest_of_export(cid, dag))
+
+    def _rest_of_export(self, cid: str, dag: GeneratedDag | None) -> Iterator[bytes]:
+        """Count the export before its end is sent, because the client may then ask for the count."""
+        yield from dag.sections_below_root() if dag else ()
+        self.server.exported.append(cid)
 
     def _list_some(self, prepared: PreparedPinset, query: _Query) -> None:
         """Answer as Kubo does, which stops at the first CID that is not pinned."""
