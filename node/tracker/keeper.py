@@ -10,6 +10,7 @@ Invariants:
 3. A request waits for that pin only while the daemon makes progress, and never fails because of it.
    The work goes on after the request has ended.
 4. A pin that this peer holds costs nothing here. The tracker makes it.
+5. A stalled shared call ends well before ``PIN_PATIENCE_S``. Each waiting pin then gets its own call.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from node.consensus.interface import pinset_of
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import codec_and_multihash
 from node.tracker.backlog import Backlog
+from node.tracker.limits import BATCH_S
 from node.tracker.turns import Turns
 from pinstate.pin import Pin, PinMode, PinType
 from raft_over_libp2p.errors import RaftError
@@ -49,9 +51,9 @@ _QUESTION_S: Final = 60.0
 """After this time, a question that the IPFS daemon has not answered is asked again."""
 _ASKED_TOGETHER: Final = 256
 _PINNED_TOGETHER: Final = 16
-"""Such a call reports no progress, so it must end within ``PIN_PATIENCE_S`` also on a slow disk."""
+"""The maximum number of pins in a shared call. The call reports no progress, and times out after ``BATCH_S``."""
 _SMALL_BLOCKS: Final = 16
-"""For each pin of a shared call, on average. Larger content is pinned alone, and so delays no other pins."""
+"""The pins of a shared call have at most this many blocks on average. Larger content is pinned alone."""
 _CONCURRENT_PINS: Final = 16
 _RAW: Final = 0x55
 """The codec of blocks that have no links."""
@@ -191,11 +193,15 @@ class Keeper:
             pins = [self._pin_of(job) for job in jobs]
             whole, stored = set[bytes](), set[bytes]()
             if len(batch := [pin for pin in pins if pin and self._custody.may_batch(pin)]) > 1:
-                with suppress(IPFSError, RaftError), trio.move_on_after(limits.IPFS_ANSWER_S):
+                with suppress(IPFSError, RaftError), trio.move_on_after(BATCH_S) as shared:
                     await self._find_whole(batch, whole)
                     with self._pins.running():
                         small = [pin for pin in batch if pin.cid in whole]
                         await self._custody.pin_small_for_holders(small, stored.add)
+                if shared.cancelled_caught:  # Blocks may be gone, also those of the queued jobs.
+                    whole.clear()
+                    jobs += [self._jobs[cid] for cid in self._present.take_all()]
+                    pins = [self._pin_of(job) for job in jobs]
             for job, pin in zip(jobs, pins, strict=True):
                 if pin is None or pin.cid in stored:
                     self._end(job, is_done=True)

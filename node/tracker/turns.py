@@ -43,6 +43,12 @@ class Turns(Generic[T]):
         self._takes_newest = last = not self._takes_newest
         return [self._items.popitem(last)[0] for _ in range(min(most, len(self._items)))]
 
+    def take_all(self) -> list[T]:
+        """Remove and return all items, without waiting."""
+        items = list(self._items)
+        self._items.clear()
+        return items
+
 
 class Ends:
     """Lets tasks wait until the work on a CID ends."""

@@ -17,6 +17,7 @@ from tests.content_simulation.journal import BLOCKS
 from tests.content_simulation.kubo import KuboPin
 from tests.content_simulation.machine import Machine
 from tests.content_simulation.stage import File, pin, scenario
+from tests.content_simulation.test_shared_uploads import before_commands, files_of
 
 _OWN = KuboPin("recursive", "mine")
 
@@ -123,3 +124,29 @@ async def test_taker_keeps_whole_files_in_shared_calls(cluster: Cluster, *, has_
     } == taker.kubo.pins.keys()
     assert calls["pin/add"] <= 5
     assert calls["refs"] <= 5 + 17 * has_gap
+
+
+@scenario(kubo_s=0.0002)
+async def test_taker_keeps_whole_files_although_each_shared_call_stalls(cluster: Cluster) -> None:
+    (taker, holder), lone = cluster.machines, File("lone")
+    files, broken = {file.cid: file for file in files_of(80)}, set()
+    for file in (*files.values(), lone):
+        taker.kubo.add_blocks(file.blocks)
+
+    def lose_a_leaf(command, request):
+        if command == "pin/add" and len(request.cids) > 1:
+            broken.add(request.cids[0])
+            del taker.kubo.blocks[next(iter(files[request.cids[0]].leaves))]
+
+    async def pin_and_check(cid):
+        await pin(taker, cid, holder)
+        assert cid in taker.kubo.pins or cid in broken
+
+    before_commands(taker, lose_a_leaf)
+    async with trio.open_nursery() as nursery:
+        for cid in files:
+            nursery.start_soon(pin_and_check, cid)
+        await trio.sleep(1)
+        await pin_and_check(lone.cid)
+
+    assert broken
