@@ -66,6 +66,8 @@ _PROBE_PAUSES_S: Final = (0.0, 0.05, 0.15)
 """Before each attempt to reach a member. One broken connection does not show that it is down."""
 _HEAD_START_S: Final = 0.05
 """For the holders that are enough to report small content, before the others are asked, too."""
+_SHARED_POLLS_S: Final = 2.0
+"""An upload polls its holders alone after this time, because a shared poll waits for its slowest pin."""
 _MIN_POLL_S: Final = 0.005
 _POLL_GROWTH: Final = 1.2
 """The pause between two requests for a status grows by this factor."""
@@ -310,7 +312,7 @@ class Delivery:
             if not holder.can_wait:
                 return Settled(await trackers.status(peer, self._cid))
             found = None
-            if self._shares(holder):
+            if self._shares(holder) and trio.current_time() - self._began < _SHARED_POLLS_S:
                 ask = partial(self._pins.holders.settled, peer)
                 found = await self._groups.join((PIN_TRACKER_STATUSES, peer), ask, self._cid)
             return found or await trackers.settled(peer, self._cid)

@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 import pytest
 import trio
 
+from node.content.settling import SETTLE_S
 from node.errors import IPFSError
 from pinstate.cid import cid_text
 from tests.content_simulation.asgi import Reply, send_request
@@ -190,3 +191,24 @@ async def test_holder_that_had_one_of_the_files_heals_it_before_the_response(
     assert (await taker.request(f"{ADD}&{EVERYWHERE}", body_of(*files))).is_success
 
     assert all(file.is_on(holder) for file in files)
+
+
+@scenario(kubo_s=0.0002)
+async def test_upload_whose_pin_hangs_leaves_the_shared_questions(cluster: Cluster) -> None:
+    (taker, holder), stuck = cluster.machines, File("stuck")
+    pin_add = holder.kubo._do_pin_add
+
+    async def hang(request):
+        await trio.sleep(20 if stuck.cid in request.cids else 0)
+        async for answer in pin_add(request):
+            yield answer
+
+    holder.kubo._do_pin_add = hang
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(upload_each, taker, [stuck])
+        await trio.sleep(3)
+        for file in files_of(4):
+            began = trio.current_time()
+            await upload_each(taker, [file])
+            assert trio.current_time() - began < SETTLE_S
+            assert file.cid in holder.kubo.pins
