@@ -12,7 +12,8 @@ from typing import Final, NoReturn
 _DAEMON_MODULES: Final = ("click", "rich")
 """The modules of the extra ``daemon``."""
 _GC_THRESHOLD: Final = 100_000
-"""New objects between two collections. The imports of a short command make fewer, and no garbage."""
+"""The number of new objects that triggers a garbage collection.
+The imports of a short command create fewer objects, and no garbage."""
 
 
 def main() -> NoReturn:

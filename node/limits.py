@@ -161,9 +161,11 @@ LIVE_MEMBERS_CHECK_S: Final = 5.0
 DUTIES_RETRY_S: Final = 30.0
 """Pause before a retry for pins that could not be removed or moved, for example without a leader."""
 DUTIES_BATCH_PINS: Final = 128
-"""Pins that a background task removes or moves together. One call asks a holder about all of them."""
+"""The number of pins that a background task removes or moves in one batch.
+One call asks a holder about the whole batch."""
 DUTIES_PAUSE_S: Final = 0.1
-"""The longest pause between two of these batches, and the pause after one that achieved nothing."""
+"""The maximum pause between two batches of a background task, and the pause after a batch without
+progress."""
 DUTY_OPERATION_S: Final = 30.0
 """Timeout to remove or move one pin."""
 FIRST_SWARM_CONNECT_PAUSE_S: Final = 1.0

@@ -70,7 +70,7 @@ def json_lines(page: Sequence[tuple[bytes, bytes]], types: Container[int]) -> by
 def _usual_lines(
     page: Sequence[tuple[bytes, bytes]], pins: PinColumns, type_names: Sequence[str]
 ) -> list[object]:
-    """Return a line for each pin, which lacks its rare fields. Raises ``EmptyItem``."""
+    """Return a line for each pin, without the pin's rare fields. Raises ``EmptyItem``."""
     count, options = len(page), pins.options
     depths, nothing = singles(pins.max_depth, count), [None] * count
     columns: list[Sequence[object]] = [
@@ -108,7 +108,7 @@ def _allocations(column: Sequence[bytes], count: int) -> Sequence[Sequence[str]]
 
 
 def _rare_places(pins: PinColumns, count: int) -> Collection[int]:
-    """Return the places of the pins with a rare field or time. Raises ``EmptyItem``."""
+    """Return the indexes of the pins with a rare field or an out-of-range time. Raises ``EmptyItem``."""
     options, places = pins.options, set[int]()
     for cids in (pins.reference, options.pin_update):
         if len(cids) > count:

@@ -141,8 +141,8 @@ SNAPSHOT_SYNC_BYTES: Final = 8 * MIB
 MAX_SPOOLED_BYTES: Final = 4 * MIB
 """Data of a received snapshot that waits for the disk. Above this, the transport stops reading."""
 DECODE_BEFORE_ADOPTION_S: Final = 2.0
-"""How long a server decodes a leader's snapshot before it adopts it. Until then it can still refuse one
-that is malformed, and a change of the leader wastes the work."""
+"""The maximum time that a server decodes a leader's snapshot before adopting it.
+Until the adoption, the server can still refuse a malformed snapshot, and a leader change wastes the work."""
 RESTORE_RETRY_S: Final = 10.0
 """Pause before an adopted snapshot is decoded again, after the disk was full."""
 RESERVED_DISK_BYTES: Final = 64 * MIB

@@ -168,7 +168,7 @@ class PersistentOpFSM(OpFSM[StateT, OpT], PersistentFSM[StateT, StateT]):
         return count if count < len(prepared) else min(count + 1, len(commands))
 
     def count_ready(self, ops: Sequence[OpT]) -> int:
-        """As ``prepare``, for decoded operations."""
+        """Return how many of the next ``ops`` can be applied without waiting for disk (see ``prepare``)."""
         return len(ops)
 
 

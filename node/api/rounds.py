@@ -26,7 +26,8 @@ VERIFIED_CIDS: Final = 256
 FIRST_PAUSE_S: Final = 0.25
 """The shortest pause between two rounds."""
 PAUSE_SHARE: Final = 0.1
-"""After a round that has advanced, the pause is this share of the time so far. Otherwise it doubles."""
+"""After a round with progress, the pause is this fraction of the elapsed time.
+After a round without progress, the pause doubles."""
 MAX_PAUSE_S: Final = 5.0
 """A round asks the holders about every pin, so rounds must not follow each other closely."""
 

@@ -243,7 +243,8 @@ class Consensus:
         self._opened_index = 0
         self._database: DatabaseFSM | None = None
         self._peerstore: SwarmAddresses | None = None
-        """The addresses, if a thread writes them. Only a database waits for that thread."""
+        """The peer addresses, if a thread saves them.
+        That requires a database, whose writer waits until they are saved."""
         self._write_groups: WriteGroups
         self._unstored_pins = UnstoredPins()
         self._tasks: trio.Nursery

@@ -54,9 +54,10 @@ from raft_over_libp2p.errors import (
 from raft_over_libp2p.oplog import OpLog
 
 MAX_REQUEST_CHANGES: Final = 64
-"""Changes in one request."""
+"""The maximum number of changes in one request."""
 MAX_GO_CHANGES: Final = MAX_CONCURRENT_CALLS_OUT // 2
-"""The same for a Go leader, which gets one call for each. The other slots stay free for other requests."""
+"""The maximum number of changes sent to a Go leader at once.
+Each change takes one RPC slot, and the other slots stay free for other requests."""
 MAX_REQUEST_BYTES: Final = MAX_RPC_MESSAGE_BYTES - 8 * 1024
 """Log entries in one request. The rest of the message is for its header and the digests."""
 OWN_STATE_S: Final = 2.0

@@ -10,7 +10,7 @@ from node.rpc.client import RemoteError, RpcClient
 from node.rpc.methods import BLOCK_STREAM
 
 BLOCK_S: Final = 60.0
-"""For a holder to accept one piece, and to respond after the last one of a stream."""
+"""The timeout for a holder to accept one piece, and to respond after the last piece of a stream."""
 PIECE_BYTES: Final = 64 * 1024
 """Small blocks are written together up to this size, because a write costs as much as many blocks."""
 

@@ -25,9 +25,9 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 MAX_GROUP_ITEMS: Final = 64
-"""As many as the tracker pins in one call."""
+"""The maximum number of items in a group. The tracker pins the same number in one call."""
 MAX_GROUP_BYTES: Final = 1024 * 1024
-"""Of all items in a group. A link of 10 Mbit/s needs a second for them."""
+"""The maximum total size of the items in a group. Sending that much takes a second at 10 Mbit/s."""
 GATHER_S: Final = 0.2
 """The longest wait for the previous group, which usually ends much sooner."""
 

@@ -54,9 +54,10 @@ PAUSE_FACTOR: Final = 20
 IDLE_PAUSE_S: Final = 5.0
 """The least pause while no pin is new and the pinset does not change."""
 LIST_PAUSE_S: Final = 30.0
-"""The least pause between two lists of an IPFS daemon. While somebody looks, it is ``IDLE_PAUSE_S``."""
+"""The minimum pause between two pin listings of an IPFS daemon.
+For a status request, the minimum is ``IDLE_PAUSE_S`` instead."""
 REFRESH_S: Final = 0.8
-"""The longest time that a status waits for a count with new lists."""
+"""The maximum time that a status request waits for a count with new pin listings."""
 BURST_ENTRIES: Final = 100
 BURST_PAUSE_S: Final = 8.0
 """The least age of counts while more entries than that arrive each second. A count slows the writes.
@@ -100,7 +101,7 @@ class Census:
         self._placements = PlacementCounts()
         self._skipped_until: dict[str, float] = {}
         self._is_counting = False
-        """Whether no other member gave this peer its counts when they were last due."""
+        """Whether this peer counts by itself, because no member responded to its last request for counts."""
         self._listed_at, self._list_pause_s = -math.inf, 0.0
         """The end of the latest count with new lists, and the pause that its cost requires."""
         self._lists_wanted = trio.Event()
@@ -127,7 +128,7 @@ class Census:
         return {str(COPY_COUNTS): counts}
 
     async def refresh(self) -> None:
-        """Have a small pinset counted with new lists, unless the latest ones are only seconds old.
+        """Recount a small pinset with new pin listings, unless the latest listings are only seconds old.
 
         This waits up to ``REFRESH_S``, and only if nothing else has changed since the last count.
         """
@@ -167,7 +168,7 @@ class Census:
                 before, index = index, self._consensus.raft.applied_index
                 counts = self.counts
                 waits = counts and counts.age_s < BURST_PAUSE_S and index - before > BURST_ENTRIES
-                # No member has newer counts before that age.
+                # In an idle cluster, periodic counts are at least ``IDLE_PAUSE_S`` apart.
                 if is_wanted or not (counts and counts.age_s < IDLE_PAUSE_S and self._is_idle()):
                     self._is_counting = not await self._copy()
                     if self._is_counting and (is_wanted or self._is_due()) and not waits:

@@ -35,7 +35,7 @@ class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
     holders: tuple[str, ...] = ()
     """The IDs of the members whose copies were counted."""
     lacking: tuple[str, ...] | None = None
-    """The IDs of the members that lack a pin, also a surplus copy. None from 0.3."""
+    """The IDs of the members that lack a pin, even if it is a surplus copy. None if release 0.3 counted."""
     index: _Count = 0
     """The log index of the counted pinset."""
     age_s: _Seconds = 0.0

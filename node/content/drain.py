@@ -52,12 +52,12 @@ if TYPE_CHECKING:
 INTAKE_S: Final = 60.0
 """The longest wait until no member counts the drained member's metrics. They last 30 s by default."""
 COMMIT_S: Final = 1.0
-"""For a member to commit a pin that it has allocated just before it stopped counting these metrics."""
+"""The time allowed for a member to commit the last pin that it allocated to the drained member."""
 SETTLE_S: Final = 0.5
-"""For the holders to store the newest pins of a pass. A busy cluster always has new ones."""
+"""The time allowed for the holders to store the newest pins of a pass. A busy cluster always has new pins."""
 _POLL_S: Final = 0.1
 _EARLY_ANSWER_S: Final = 0.25
-"""For the members to say, before the first pass, that they allocate no pins to the drained one."""
+"""How long the first pass waits for the members to confirm that they allocate no pins to the drained one."""
 MAX_PASSES: Final = 3
 """Of one round: the first checks all pins, and each other one those that were written meanwhile."""
 
@@ -77,7 +77,7 @@ class _Round(NamedTuple):
 
 
 class _Closing(NamedTuple):
-    """How far the members have stopped allocating pins to a drained one."""
+    """Records which members have stopped allocating pins to a drained member."""
 
     told_at: float
     """When the drained member was last found to take new pins, and was told to stop."""
@@ -186,7 +186,7 @@ class Drain:
         return ""
 
     async def _ask_until_closed(self, peer: PeerID, closing: _Closing) -> None:
-        """Ask each member until it allocates no pins to ``peer``, or does not say."""
+        """Poll each member until it stops allocating pins to ``peer``, or until a request to it fails."""
 
         async def ask(member: PeerID) -> None:
             while allocates := await self._intake.allocates(member, peer):  # noqa: ASYNC110 - a poll

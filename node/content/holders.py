@@ -159,7 +159,7 @@ class Holders:
         return {cid: frozenset(peers) for cid, peers in found.items()}
 
     def _is_copy(self, info: PinInfo, pin: Pin) -> bool:
-        """Tell whether ``info`` shows a copy. The pinset is read only for another version than ``pin``."""
+        """Tell whether ``info`` shows a copy of ``pin``, or else of its current version in the pinset."""
         is_pinned = info.status is TrackerStatus.PINNED
         return is_pinned and (is_copy(info, pin) or is_copy(info, self._current(pin)))
 

@@ -60,7 +60,7 @@ class Intake:
         return {str(SET_DRAINING): serve, str(ALLOCATES): serve_allocates}
 
     async def allocates(self, member: PeerID, peer: PeerID) -> bool | None:
-        """Tell whether ``member`` would allocate new pins to ``peer``. None if it does not say."""
+        """Tell whether ``member`` would allocate new pins to ``peer``. Return None if the request fails."""
         if member == self._own:
             return peer.multihash in self._able()
         argument = encode_bytes(peer.multihash)

@@ -122,7 +122,7 @@ class MemberTrackers:
     async def _at_once(
         self, peer: PeerID, request: StatusesRequest, timeout_s: float
     ) -> list[Settled]:
-        """Return the requested statuses, or nothing if ``peer`` must be asked about each."""
+        """Return the requested statuses, or an empty list if ``peer`` needs one request for each CID."""
         if peer == self._own:
             return await settled_at_once(self.own_tracker, request.cids, waits=request.settles)
         if trio.current_time() < self._single_until.get(peer, -math.inf):
@@ -177,7 +177,7 @@ class MemberTrackers:
     async def settled_together(
         self, peer: PeerID, cids: Sequence[bytes], *, index: int
     ) -> Sequence[Settled | None]:
-        """Return :meth:`settled` for each CID, or None if it must be asked about alone."""
+        """Return :meth:`settled` for each CID, or None for a CID that needs a request of its own."""
         request = StatusesRequest(cids=list(cids), index=index, settles=True)
         found = await self._at_once(peer, request, limits.STATUS_S)
         return found or [None] * len(cids)

@@ -47,7 +47,7 @@ MAX_RECHECKED_PINS: Final = 256
 that it finishes during the listing."""
 _PROBE_PAUSE_S: Final = 0.2
 _SHORT_LAG_S: Final = 0.5
-"""For a Python member to catch up with this peer. After that, it is asked about single pins."""
+"""The timeout for a Python member to catch up with this peer. A slower member is asked about single pins."""
 _BATCH_PINS: Final = 64
 _LACKING: Final = FAILED | FETCHING
 _MAX_REASON_CHARS: Final = 300

@@ -56,9 +56,9 @@ async def settled(tracker: PinTracker, cid: bytes) -> Settled:
 async def settled_at_once(
     tracker: PinTracker, cids: Sequence[bytes], *, waits: bool
 ) -> list[Settled]:
-    """Return the status of each of ``cids``, or nothing if ``tracker`` must be asked about each.
+    """Return the status of each of ``cids``, or an empty list if ``tracker`` needs one call for each CID.
 
-    With ``waits``, the unfinished pins first get ``SETTLE_S``.
+    With ``waits``, first wait up to ``SETTLE_S`` for the unfinished pins.
     """
     if not isinstance(tracker, TellsStatuses):
         return []

@@ -35,13 +35,13 @@ if TYPE_CHECKING:
 _SYNC_S: Final = 0.25
 """The longest wait for the commits that the caller has seen. A waiting call occupies a slot of the RPC."""
 _MAX_REPLY_BYTES: Final = MAX_RPC_MESSAGE_BYTES - 1024
-"""The rest of the message is for its header."""
+"""The maximum size of a reply. The rest of the RPC message is reserved for the header."""
 _TIMES: Final = range(2**63)
 _DECLINED: Final = encode_statuses(StatusesReply())
 
 
 def statuses_method(consensus: Consensus, tracker: PinTracker) -> dict[str, Method]:
-    """Return the method by its name."""
+    """Return the handler of ``PinTracker.Statuses``, keyed by the method's name."""
 
     async def serve(argument: bytes) -> bytes:
         request = decode_statuses_request(argument)
@@ -55,7 +55,7 @@ def statuses_method(consensus: Consensus, tracker: PinTracker) -> dict[str, Meth
 
 
 def encode_infos(infos: Sequence[Settled]) -> bytes:
-    """Return the reply with the ``infos`` of one member. It declines if they do not fit."""
+    """Encode the ``infos`` of one member as a reply. If they do not fit, the reply declines the call."""
     rows = [
         StatusRow(
             i.status,

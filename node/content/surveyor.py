@@ -103,7 +103,7 @@ class Surveyor:
         wanted = plan.wanted or USUAL
         lists_errors = wanted & TrackerStatus.CLUSTER_ERROR and not wanted & USUAL
         if not plan.is_local and (plan.assumes_usual or lists_errors):
-            await self._consensus.index.wait_until_complete()  # It finds the orphans.
+            await self._consensus.index.wait_until_complete()  # The index finds the orphans.
         async with self._slots, AsyncExitStack() as undo:
             table = StatusTable(self.folder)
             undo.push_async_callback(table.aclose)

@@ -306,7 +306,7 @@ def _reason_of(error: Exception) -> str:
 
 
 async def _each_cid(state: PinState, named: Iterable[bytes] | None) -> AsyncIterator[bytes]:
-    """Yield the ``named`` CIDs, or else all of ``state``. Each pin was just looked up."""
+    """Yield the ``named`` CIDs, or else all CIDs of ``state``. Each pin is read into the cache first."""
     if named is not None:
         for cid in list(named):
             await look_up(state, [cid])

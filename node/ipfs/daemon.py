@@ -67,9 +67,11 @@ _LIST_PAUSE_S: Final = 0.002
 _LISTED_PER_QUESTION: Final = 20
 """The daemon lists about this many pins in the time in which it answers a question about one."""
 _SMALL_DAG_BLOCKS: Final = 16
-"""A larger DAG gains little from a shared call, and the DAGs after it would wait."""
+"""The maximum number of blocks of a DAG in a shared fetch.
+A larger DAG would gain little, and would delay the DAGs after it."""
 _FETCH_PAUSE_S: Final = 0.3
-"""For a batch of blocks to come from a nearby daemon. The DAGs after a missing block wait this long."""
+"""The timeout for the next block of a shared fetch, which is enough for a nearby daemon to send a batch.
+A missing block delays the DAGs after it by this time."""
 _ANY_DAG_PB: Final = bytes([1, DAG_PB, 0x12, 32]) + bytes(32)
 """A CID of version 1 with sha2-256."""
 
@@ -116,7 +118,7 @@ class IPFSDaemon(IntegrityCommands):
         self.is_unpin_disabled = config.unpin_disable
         self.pin_timeout_s = config.pin_timeout_s
         self.recent = RecentAnswers(self)
-        """For periodic checks, which share its answers."""
+        """The daemon's cached responses, which the periodic checks share."""
         self.tells_names = True
         """False if :meth:`identity` found a daemon that is too old for the names of pins."""
         self._release = math.inf
@@ -313,7 +315,7 @@ class IPFSDaemon(IntegrityCommands):
         return None
 
     async def held_among(self, cids: Sequence[bytes]) -> dict[bytes, HeldPin]:
-        """Return :meth:`held` for those of ``cids`` that are pinned. If all are recursive, one call tells."""
+        """Return :meth:`held` for the pinned ``cids``. One call is enough if all are pinned recursively."""
         if len(cids) <= 1:
             return {cid: pin for cid in cids if (pin := await self.held(cid))}
         if held := await self._held_as(PinMode.RECURSIVE, cids):

@@ -25,13 +25,14 @@ from node.rpc.peer_description import IPFSDescription
 SIGN_OF_LIFE_S: Final = 5.0
 MAX_IDENTITY_AGE_S: Final = 15.0
 _FIRST_WARM_S: Final = 60.0
-"""Nothing is reused for this time after a connection was closed without an outage. Each time it doubles."""
+"""How long the cache is bypassed after a connection closed without an outage.
+The period doubles each time."""
 _LONGEST_WARM_S: Final = 86_400.0
 TOO_SLOW: Final = f"the IPFS daemon did not answer within {limits.IPFS_PROBE_S:g} s"
 
 
 class _Daemon(Protocol):
-    """``IPFSDaemon`` describes these."""
+    """The part of ``IPFSDaemon`` that :class:`RecentAnswers` uses."""
 
     @property
     def restarts(self) -> int: ...
@@ -42,7 +43,7 @@ class _Daemon(Protocol):
 
 
 class RecentAnswers:
-    """Has two methods of ``IPFSDaemon``, with the same errors."""
+    """Wraps ``identity`` and ``repo_stat`` of ``IPFSDaemon`` to cache the identity. Errors pass through."""
 
     def __init__(self, ipfs: _Daemon) -> None:
         self._ipfs = ipfs
@@ -65,7 +66,7 @@ class RecentAnswers:
         self._identified_at = -math.inf
 
     async def identity(self) -> IPFSDescription:
-        """Return the peer ID and the addresses of the daemon. Ask it only if they are in doubt."""
+        """Return the peer ID and the addresses of the daemon, from the cache unless they may be stale."""
         now, ipfs = trio.current_time(), self._ipfs
         if (
             now - self._identified_at < MAX_IDENTITY_AGE_S

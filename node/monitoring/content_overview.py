@@ -38,7 +38,10 @@ class ContentSources:
     refresh_counts: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
 
     async def refresh(self) -> None:
-        """Update the facts that are rarely measured while nobody looks. This takes less than a second."""
+        """Refresh the IPFS space and the copy counts, which are rarely measured between status requests.
+
+        The refresh takes less than a second.
+        """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.refresh_space)
             nursery.start_soon(self.refresh_counts)

@@ -34,9 +34,9 @@ LIMIT_REACHED: Final = "IPFS is full; raise Datastore.StorageMax, or remove pins
 CHECK_S: Final = 5.0
 """The time between two checks of a member, and the time for one."""
 CURRENT_S: Final = 16.0
-"""An older measurement is not shown. By default the informer measures every 15 s."""
+"""The maximum age of a measurement that is shown. By default the informer measures every 15 s."""
 REFRESH_S: Final = 0.25
-"""For this peer's daemon to tell its size while a status waits."""
+"""The timeout for this peer's IPFS daemon to report its size during a status request."""
 MAX_CHECKED_ERRORS: Final = 100
 """Failed pins of a member whose reasons are read."""
 _NO_SPACE: Final = ("no space left on device", "quota exceeded", "not enough space on the disk")
@@ -76,11 +76,11 @@ class IPFSSpace:
         )
 
     def note(self, stat: RepoStat) -> None:
-        """Take a measurement of this peer's daemon that was made just now."""
+        """Record a new measurement of this peer's IPFS daemon."""
         self._measured[self._own] = trio.current_time(), stat
 
     async def refresh(self) -> None:
-        """Measure this peer's daemon, unless that was done within ``CHECK_S``. A slow one is left out."""
+        """Measure this peer's daemon, unless that was done within ``CHECK_S``. Wait at most ``REFRESH_S``."""
         if self._ipfs.is_configured and self._own_age_s() > CHECK_S:
             with trio.move_on_after(REFRESH_S), suppress(*CALL_FAILED):
                 self.note(await self._ipfs.repo_stat())

@@ -80,7 +80,7 @@ class Directory:
         """What each member or former member last called itself. The latest answer is last."""
 
     def methods(self) -> dict[str, Method]:
-        """Return ``Cluster.ID`` with its brief form."""
+        """Return the handler of ``Cluster.ID``, which also serves requests for a brief description."""
 
         async def describe(caller: PeerID, argument: bytes) -> bytes:
             # A peer that was removed learns that from the list of members.

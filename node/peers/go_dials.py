@@ -28,7 +28,8 @@ from raft_over_libp2p.wire import greeting
 _DIAL_S: Final = 2.0
 """The time that the Go member gets for its dial. Two members behind NAT wait this long for their circuit."""
 HEAD_START_S: Final = 0.5
-"""For the direct dial of a Go member that also asks for a circuit. This is go-libp2p's ``RelayDelay``."""
+"""How long the relay delays a Go member's circuit, so that the member's direct dial can finish first.
+The value is go-libp2p's ``RelayDelay``."""
 _PAUSE_S: Final = 0.5
 """The pause before the call is repeated. A Go member that has just joined does not know the members yet."""
 

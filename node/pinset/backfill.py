@@ -70,7 +70,7 @@ class Backfill:
     def __init__(self, completion: Completion, *, is_inline: bool) -> None:
         """With ``is_inline``, no thread is used."""
         self.busy: Database | None = None
-        """The database that this has open. It must not be deleted."""
+        """The database that the backfill has open. Its file must not be deleted."""
         self._completion = completion
         self._is_inline = is_inline
         self._current: Database
@@ -78,7 +78,7 @@ class Backfill:
         self._own_thread = trio.CapacityLimiter(1)
 
     def turn_to(self, database: Database) -> None:
-        """Make ``database`` the current one, and give up the one before it."""
+        """Switch to ``database``, and cancel the backfill of the previous database."""
         self._current = database
         self._report()
         if self._scope is not None:
@@ -91,7 +91,7 @@ class Backfill:
             self._completion.begin()
 
     async def run(self) -> None:
-        """Work until cancelled. Call :meth:`turn_to` first."""
+        """Complete the indexes of each new database until cancelled. Call :meth:`turn_to` first."""
         while True:
             with trio.CancelScope() as self._scope:
                 await self._complete(self._current)
@@ -217,7 +217,7 @@ def _sort(connection: sqlite3.Connection, table: str, check: Callable[[], None])
         CREATE TABLE scratch.sorted AS SELECT * FROM found_{table} ORDER BY {_ORDERS[table]};
         DROP TABLE found_{table};
     """)  # noqa: S608 - constants
-    connection.set_progress_handler(None, 0)  # It could report a commit as failed.
+    connection.set_progress_handler(None, 0)  # The handler could report a commit as failed.
 
 
 def _copy_sorted(database: Database, connection: sqlite3.Connection, table: str) -> Iterator[str]:

@@ -10,7 +10,7 @@ from raft_over_libp2p.errors import ProposalRefused, StorageError
 
 
 class IndexesUnfinished(ProposalRefused):
-    """The search was not done, because this peer still builds its indexes. It may be repeated."""
+    """The search was refused, because this peer is still building its indexes. The caller may retry."""
 
 
 class Completion:

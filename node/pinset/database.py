@@ -34,7 +34,8 @@ from raft_over_libp2p.errors import DiskFull, StorageError
 FORMAT: Final = 1
 """A file of another format is built again, so a change of the tables needs no migration."""
 UNINDEXED_FORMAT: Final = 2
-"""A file whose indexes are unfinished. Release 0.3 does not know this format, so it searches no such file."""
+"""The format of a file with unfinished indexes.
+Release 0.3 rejects this format, so it never searches them."""
 SCHEMA: Final = """
     CREATE TABLE head (json BLOB, crc INTEGER);
     CREATE TABLE pins (
@@ -103,7 +104,7 @@ class Database:
         self.damage = ""
         """Set when damage was found."""
         self.write_lock = threading.Lock()
-        """Is held during a transaction, and until :attr:`head` shows its result."""
+        """A writer holds this lock during a transaction, and until :attr:`head` shows the result."""
         self._is_closed = False
         self._idle: list[sqlite3.Connection] = []
         self._versions: list[weakref.ref[Version]] = []
@@ -246,7 +247,7 @@ class Version:
         cid, born = start
         with database.rows(_PAGE, *start) as rows:
             for cid, born, died, crc, value in rows:
-                # As ``checked``, whose call would take a tenth of the time of a scan.
+                # ``checked`` is inlined here, because calling it would take a tenth of the time of a scan.
                 if not (type(cid) is type(value) is bytes and crc32(cid + value) == crc):
                     raise database.damaged(_WRONG_CHECKSUM)
                 if type(born) is int and born <= version and (died is None or died > version):

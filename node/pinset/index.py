@@ -57,7 +57,7 @@ class DatabaseIndex:
         await self.completion.wait()
 
     async def _indexed(self) -> tuple[Version, Unwritten]:
-        """As ``written``, for a search that reads the tables ``times`` or ``terms``."""
+        """Wait until the tables ``times`` and ``terms`` are complete, and then call ``written``."""
         await self.completion.wait()
         return await self._written()
 

@@ -21,21 +21,25 @@ FIRST_SEARCH_PAGE_PINS: Final = 16
 COUNT_PAGE_PINS: Final = 16 * KIB
 """Entries of an index that are counted at once, in about a millisecond."""
 LOOKUP_LAYERS: Final = 6
-"""Versions for which a lookup is remembered. A write looks its CID up several times until it is applied."""
+"""The number of layers in the lookup cache.
+Each version of the database adds a layer. A write looks its CID up several times before it is applied."""
 LOOKUP_LAYER_BYTES: Final = 256 * KIB
-"""So many lookups count as a version. The layers together hold those of the largest batch of entries."""
+"""The size at which the lookup cache starts a new layer.
+All layers together hold the lookups of the largest batch of entries."""
 QUERY_CIDS: Final = 8
-"""Lookups in one query. Each may take a read, and the event loop may be waiting."""
+"""The maximum number of CIDs in one query. Each may need a disk read while the event loop is blocked."""
 MAX_HOLD_S: Final = 0.04
 """How long lookups may hold the event loop. A leader steps down after half a second without answers."""
 SLOW_PAUSE_RATIO: Final = 50
-"""The event loop spends at most one part in so many on finding out whether the disk is still slow."""
+"""After a slow query, lookups run in threads for this many times its duration.
+That limits the time that the event loop spends on testing whether the disk is still slow."""
 PAGE_THREADS: Final = 4
-"""Listings and searches that read at once. Each thread needs a connection, with up to 2 MB of cache."""
+"""The maximum number of threads for listings and searches.
+Each needs a connection with up to 2 MB of cache."""
 LOOKUP_THREADS: Final = 4
-"""Lookups have their own threads, so that no write waits for a listing."""
+"""The maximum number of threads for lookups. They are separate, so that no write waits for a listing."""
 PAGES_AHEAD: Final = 4
-"""Pages of a listing that share one switch to a thread, which costs a third of reading a page."""
+"""The number of pages that a listing reads per thread switch. A switch costs a third of reading a page."""
 CACHE_KIB: Final = 16 * KIB
 """SQLite's memory for a transaction, and for a sort. The operating system caches the file."""
 WAL_PAGES: Final = 4096
@@ -47,19 +51,21 @@ MAX_VERIFIED_BYTES: Final = 8 * MIB
 PROGRESS_INTERVAL_S: Final = 10.0
 """Between two lines in the log while a database is built."""
 STEPS_BETWEEN_CHECKS: Final = 1_000_000
-"""Instructions of SQLite after which a build looks whether it is cancelled. They take about 0.1 s."""
+"""The number of SQLite instructions between two cancellation checks of a build. They take about 0.1 s."""
 MAX_SMALL_PINS: Final = 10_000
 """Up to this size, a new database gets its indexes before it is used. That takes under half a second."""
 BACKFILL_READ_PINS: Final = 2048
 """The number of pins that the build of the search indexes reads in one step."""
 BACKFILL_WRITE_ENTRIES: Final = 16 * KIB
-"""Entries in one transaction of the backfill. Changes of pins wait for it, for about 20 ms."""
+"""The number of index entries in one backfill transaction, which delays changes of pins by about 20 ms."""
 BACKFILL_PAUSE_S: Final = 0.001
-"""Between two steps of the backfill. Python's locks are not fair, so the writer needs this to get a turn."""
+"""The pause between two backfill steps.
+Python's locks are not fair, so the writer would starve without it."""
 BACKFILL_RETRY_S: Final = 10.0
-"""The least pause after the backfill has failed."""
+"""The minimum pause before a failed backfill is retried."""
 BACKFILL_RETRY_FACTOR: Final = 3
-"""That pause is at least this many times as long as the attempt, which a full disk may end again."""
+"""The pause before a backfill is retried is at least this many times the duration of the failed attempt.
+A full disk may make the retry fail, too."""
 MAX_AHEAD_MS: Final = 24 * 3600 * 1000
 """A later timestamp does not count for ``created``. All pins after it would otherwise have its date."""
 CHECKPOINT_ENTRIES: Final = 128

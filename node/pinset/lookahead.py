@@ -13,7 +13,7 @@ from raft_over_libp2p.errors import StorageError
 
 
 class Lookahead:
-    """On a slow disk, the entries wait for a thread while Raft goes on.
+    """Reads the pins of committed entries. On a slow disk, a thread reads them while Raft continues.
 
     It ignores errors of the database, because applying the entries raises them again.
     """
@@ -21,7 +21,8 @@ class Lookahead:
     def __init__(self) -> None:
         self._wanted: tuple[StoredPinState, Sequence[bytes]] | None = None
         self._done: Sequence[bytes] = ()
-        """These count as ready also if the state has forgotten them, as it does with very large pins."""
+        """The CIDs of the last slow lookup.
+        They count as ready even if the cache has evicted them, as happens with very large pins."""
         self._has_work = trio.lowlevel.ParkingLot()
 
     @property

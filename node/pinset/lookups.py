@@ -26,7 +26,7 @@ _QUERIES: Final = {
 
 
 class Lookups:
-    """Any thread may use it. The methods that read raise ``StorageError``."""
+    """A cache of lookups by CID, which any thread may use. The methods that read raise ``StorageError``."""
 
     def __init__(self, version: Version, layers: tuple[_Layer, ...] = ()) -> None:
         self.version = version
@@ -51,7 +51,7 @@ class Lookups:
         return list(cids)
 
     def fetch(self, cids: Sequence[bytes]) -> None:
-        """Read and remember ``cids``. One query costs much less than one for each."""
+        """Read and cache the pins of ``cids``. A shared query costs much less than one query for each CID."""
         for start in range(0, len(cids), limits.QUERY_CIDS):
             self._read(cids[start : start + limits.QUERY_CIDS])
 

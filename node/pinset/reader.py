@@ -47,7 +47,7 @@ class Reader:
         return Pages(self, pages, 1 if self._is_inline else ahead)
 
     def look_up_here(self, fetch: Callable[[Sequence[bytes]], None], cids: Sequence[bytes]) -> int:
-        """Pass ``cids`` to ``fetch`` in parts, while the disk is fast. Return how many it got."""
+        """Pass ``cids`` to ``fetch`` in parts, while the disk is fast. Return the number of CIDs passed."""
         if self._is_inline:
             fetch(cids)
             return len(cids)

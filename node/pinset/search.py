@@ -119,7 +119,10 @@ class PinIndex(Protocol):
         ...
 
     async def wait_until_complete(self) -> None:
-        """Wait as a search would. Call this before collecting facts that must not age during that wait."""
+        """Wait until the indexes are complete.
+
+        Call this before reading data that could go stale meanwhile.
+        """
         ...
 
     def find(self, search: PinSearch, after: Place | None = None) -> AsyncGenerator[list[Hit]]:

@@ -140,7 +140,7 @@ class StoredPinState(PinState):
 
 
 def reader_of(state: PinState) -> Reader:
-    """Return what runs the reads of ``state``. A pinset in memory needs no thread."""
+    """Return the ``Reader`` for ``state``. A pinset in memory needs no thread."""
     return state.reader if isinstance(state, StoredPinState) else Reader(is_inline=True)
 
 
@@ -150,14 +150,17 @@ def pages_of(state: PinState) -> Pages[Sequence[tuple[bytes, bytes]]]:
 
 
 def reading(state: PinState, batches: Iterable[_T]) -> Pages[_T]:
-    """As :func:`pages_of`, for ``batches`` that read ``state``, and nothing that other tasks change."""
+    """Wrap ``batches`` for ``async for``, as :func:`pages_of` does.
+
+    The iterator may run in a thread. It may read ``state``, but nothing that other tasks change.
+    """
     return reader_of(state).each(batches)
 
 
 async def look_up(state: PinState, cids: Iterable[bytes]) -> None:
-    """Read the pins of up to a page of ``cids``, so that ``get`` needs no disk for them in the next moment.
+    """Cache the pins of ``cids`` (at most a page), so that a ``get`` soon afterwards needs no disk read.
 
-    That also holds for the states that follow ``state``. Other tasks run only if the disk is slow.
+    The cache also serves the states that follow ``state``. Other tasks run only if the disk is slow.
     """
     if isinstance(state, StoredPinState) and (unknown := state.unknown(cids)):
         await state.reader.look_up(state.lookups.fetch, unknown)

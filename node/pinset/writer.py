@@ -81,7 +81,7 @@ class Writer:
     """The queue of changes for a database. One thread adds them, and any thread writes them."""
 
     def __init__(self, database: Database, before_write: Callable[[], None] = lambda: None) -> None:
-        """``before_write`` is called before each transaction with steps, when those are chosen."""
+        """``before_write`` is called after the steps of a transaction are chosen, before they are written."""
         self.database = database
         self._before_write = before_write
         position, digest = database.head.position, database.head.digest

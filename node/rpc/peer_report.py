@@ -97,7 +97,7 @@ class ContentReport:
     space: SpaceReport | None = None
     """None from 0.3 and older releases."""
     ipfs_error: str = ""
-    """Why the latest check of its IPFS daemon has failed. Empty from 0.3 and older releases."""
+    """Why the latest check of the member's IPFS daemon failed. Releases up to 0.3 leave this empty."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -15,7 +15,7 @@ from pinstate.cid import check_cid_bytes
 from raft_over_libp2p.errors import MalformedMessage
 
 MAX_STATUS_PINS: Final = 128
-"""In one call. So many of the longest CIDs fit into ``MAX_RPC_MESSAGE_BYTES``."""
+"""The maximum number of CIDs in one call. Even the longest CIDs then fit into ``MAX_RPC_MESSAGE_BYTES``."""
 
 _Time: TypeAlias = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 

@@ -165,7 +165,7 @@ class SwarmAddresses:
         self._peerstore = self._saved = peerstore
         self._is_saving = threading.Lock()
         self._is_changed: trio.Event | None = None
-        """None unless :meth:`keep_saving` runs."""
+        """Wakes :meth:`keep_saving` after a change. None while that method is not running."""
         if peerstore.cluster_names:
             swarm.book.cluster_names = tuple(map(Multiaddr, peerstore.cluster_names))
         for peer in peerstore.addresses:

@@ -39,11 +39,13 @@ MAX_SEEN_PER_MEMBER: Final = 512
 """Remembered messages of each member: those of 25 minutes (Go: 30 minutes), or of 5 s at the highest
 rate. A message crosses a cluster in less time, so it does not circulate."""
 PUBSUB_OVERDUE_S: Final = 20.0
-"""By default, a member that has published nothing directly for this time is received through the voters."""
+"""The default timeout for a member's next direct message.
+After it, the voters forward that member's messages."""
 MAX_DIRECT_TOPICS: Final = 1024
-"""Publishers that one member says it receives directly. The messages of further ones are passed on to it."""
+"""The maximum number of publishers that a member can declare as directly received.
+The messages of further publishers are still forwarded to the member."""
 MAX_TOPIC_CHARS: Final = 256
-"""The name of a topic that names a publisher. A peer ID has about 50 characters."""
+"""The maximum length of a topic that names a publisher. A peer ID has about 50 characters."""
 MAX_PUBSUB_QUEUE: Final = 128
 """Messages that wait to be written to one member, as in IPFS Cluster. Further ones are dropped."""
 PUBSUB_WRITE_S: Final = 10.0

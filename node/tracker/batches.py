@@ -7,7 +7,7 @@ Each new pin passes through here. What no batch confirms goes on to the workers,
   or a missing block. The content that has arrived by then gets a second batch that pins.
 - A pin that arrives alone skips the batches. In a burst, pins wait up to ``GATHER_S`` for each other, but
   not while somebody polls a status, as each upload does.
-- The backlog on disk moves on only when no pin waits for a fetch. So it buries no new pin.
+- The backlog on disk moves on only when no pin waits for a fetch. So new pins do not queue behind it.
 """
 
 from __future__ import annotations
@@ -140,7 +140,7 @@ class Batches:
         return batch
 
     def _pass_on(self, operations: Iterable[Operation], queue: OperationQueue | None) -> None:
-        """Put ``operations`` into ``queue``. Those that were interrupted end, and all do without a queue."""
+        """Put ``operations`` into ``queue``, but end the interrupted ones. If ``queue`` is None, end all."""
         for operation in operations:
             operation.is_running = False
             self._running_pins -= 1

@@ -150,7 +150,7 @@ class Custody:
     async def pin_small_for_holders(
         self, pins: Sequence[Pin], stored: Callable[[bytes], None]
     ) -> None:
-        """Do as :meth:`pin_for_holders` with the one call of :meth:`pin_present`."""
+        """Pin small content like :meth:`pin_for_holders`, but in one call of :meth:`pin_present`."""
         try:
             await self.pin_present(pins, stored)
         finally:

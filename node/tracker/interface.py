@@ -106,5 +106,5 @@ class TellsStatuses(Protocol):
         ...
 
     def hurry(self, cids: Sequence[bytes]) -> bool:
-        """Tell whether a pin of ``cids`` waits or runs. If so, it no longer waits for further pins."""
+        """Tell whether a pin of ``cids`` is queued or running. If so, stop waiting for batches to fill."""
         ...

@@ -17,17 +17,17 @@ SORTED_BLOCK_PINS: Final = 64
 STATUS_PAUSE_S: Final = 0.5
 """The longest pause between two batches of statuses while the IPFS daemon lists its pins."""
 BATCH_PINS: Final = 64
-"""The most CIDs in one ``pin/add`` or ``pin/rm``."""
+"""The maximum number of CIDs in one ``pin/add`` or ``pin/rm``."""
 USUAL_BATCH_S: Final = 0.5
 """Batches get smaller if they take longer, for example because the IPFS daemon has a slow disk."""
 BATCH_S: Final = 2.0
 """After this time a batch is given up, and its pins go to the workers that make one pin at a time."""
 FETCHED_TOGETHER_PINS: Final = 4
-"""Fewer pins are fetched one by one, because a shared fetch would save no call."""
+"""The minimum number of pins in a shared fetch. With fewer pins, sharing would save no call."""
 CONCURRENT_FETCHES: Final = 2
-"""Batches that fetch at the same time. While one waits for a missing block, the other goes on."""
+"""The number of batches that fetch concurrently. While one waits for a missing block, the other continues."""
 FETCH_S: Final = 1.0
-"""After this time, the pins whose content a batch has not fetched go to the workers."""
+"""The timeout for a batch to fetch its content. The pins that it has not fetched go to the workers."""
 BURST_S: Final = 0.1
 """A pin that arrives within this time after a batch waits for more pins."""
 GATHER_PAUSE_S: Final = 0.04
@@ -37,4 +37,4 @@ HURRY_S: Final = 0.5
 """No pin waits for others during this time after somebody has asked about an unfinished pin."""
 BURST_MOVED_PINS: Final = 16
 BURST_RELEASE_S: Final = 5.0
-"""While that many moved pins wait, the holders are asked about a further one only after this time."""
+"""The delay before the holders are asked about a moved pin, if at least ``BURST_MOVED_PINS`` already wait."""

@@ -24,7 +24,7 @@ _SCHEMA: Final = "CREATE TABLE blocks (number INTEGER PRIMARY KEY, entries BLOB)
 
 
 class ListedPins:
-    """First add all pins, and then take them in the order of their CIDs. Both raise ``ScratchFailed``."""
+    """Sorts the daemon's pins by CID. Add all pins before taking any. Both steps raise ``ScratchFailed``."""
 
     def __init__(self, folder: Path) -> None:
         self._scratch = ScratchTables(_SCHEMA, folder)

@@ -110,7 +110,7 @@ class Removals:
 
 
 def _parts(batch: Sequence[Operation]) -> list[list[Operation]]:
-    """Return the operations that share each call. A single one is left to the workers."""
+    """Split ``batch`` into one group for each call. A group of one operation is left to the workers."""
     moved, size = [operation for operation in batch if operation.moved], limits.CONCURRENT_UNPINS
     parts = [[operation for operation in batch if not operation.moved]]
     parts += [moved[start : start + size] for start in range(0, len(moved), size)]

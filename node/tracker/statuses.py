@@ -42,7 +42,8 @@ _LISTED: Final = ~TrackerStatus.UNPINNED
 _SCAN_PINS: Final = 64
 """Statuses that are created at once, in a millisecond or two."""
 _AT_ONCE_S: Final = 2.0
-"""For the daemon to answer about many CIDs. A caller on another member waits for 5 s or more."""
+"""The timeout for the IPFS daemon to report on a page of CIDs.
+A caller on another member waits 5 s or more."""
 
 
 class _Asked(NamedTuple):
@@ -52,14 +53,17 @@ class _Asked(NamedTuple):
     pin: Pin | None
     operation: Operation | None
     since: int | None
-    """That of ``operation``, which changes it when it goes on."""
+    """A copy of ``operation.since``, which changes when the operation advances."""
 
     @classmethod
     def of(cls, cid: bytes, pin: Pin | None, operation: Operation | None) -> _Asked:
         return cls(cid, pin, operation, operation.since if operation else None)
 
     def is_current(self, after: Operation | None) -> bool:
-        """Tell whether no operation began or ended since. Otherwise the answer may be out of date."""
+        """Tell whether no operation began or ended during the request.
+
+        If one did, the response may be stale.
+        """
         return (after and after.since) == self.since
 
 
@@ -120,7 +124,7 @@ class Statuses:
         return self._checked(await self._status(cid))
 
     def _checked(self, info: PinInfo) -> PinInfo:
-        """Return ``info``, unless the copy is or may be damaged."""
+        """Return ``info``, with a changed status if the copy is or may be damaged."""
         if info.status == TrackerStatus.PINNED and not self._custody.damage.is_open:
             error = "the record of pins is not open"
             return replace(info, status=TrackerStatus.CLUSTER_ERROR, error=error)
@@ -171,7 +175,7 @@ class Statuses:
     def _concluded(
         self, asked: _Asked, after: Operation | None, mode: PinMode | None, outage: str
     ) -> PinInfo:
-        """Return the status for the ``mode`` of the daemon's pin, and the operation ``after`` its answer."""
+        """Derive the status from the daemon's pin ``mode``. ``after`` is the operation after the response."""
         cid, pin, before, _ = asked
         if operation := after or before:
             pin = self._share.state.get(cid)
@@ -203,7 +207,7 @@ class Statuses:
     # -- many CIDs
 
     async def at_once(self, cids: Sequence[bytes]) -> list[PinInfo]:
-        """Return :meth:`status` for each of a page of ``cids``, after few questions to the daemon.
+        """Return :meth:`status` for each of a page of ``cids``, with few requests to the daemon.
 
         Return nothing if the daemon fails or is slow, and for a store. ``status`` then finds the reason.
         """
@@ -216,7 +220,7 @@ class Statuses:
         return []
 
     async def _at_once(self, cids: Sequence[bytes]) -> tuple[dict[bytes, PinInfo], list[bytes]]:
-        """Return the statuses, and the CIDs whose operation began or ended during the questions."""
+        """Return the statuses, and the CIDs whose operation began or ended during the requests."""
         await look_up(self._share.state, cids)
         state, outage = self._share.catch_up(), self.outage
         before = self._operations.among(cids)
@@ -236,7 +240,7 @@ class Statuses:
         return infos, changed
 
     async def _modes(self, page: Sequence[_Asked]) -> dict[bytes, PinMode]:
-        """Return the daemon's pins among ``page``. Those that it should have cost one call together."""
+        """Return the modes of the daemon's pins in ``page``. One call checks all expected recursive pins."""
         usual = [a.cid for a in page if a.pin and a.pin.max_depth and a.operation is None]
         are_pinned = usual and await self._ipfs.are_pinned(usual)
         modes = dict.fromkeys(usual if are_pinned else (), PinMode.RECURSIVE)

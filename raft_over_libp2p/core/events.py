@@ -103,7 +103,8 @@ class SnapshotStored:
 
     call: CallID
     is_decoded: bool = True
-    """If not, and the core adopts the snapshot, :class:`SnapshotRestored` follows."""
+    """Whether the snapshot is already decoded.
+    If the core adopts an undecoded snapshot, :class:`SnapshotRestored` follows."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -741,7 +741,7 @@ class Driver:
         self._announce_change()
 
     def _apply_some(self, batch: list[LogEntry], commands: list[LogEntry], now: float) -> Index:
-        """Apply ``batch``, the next committed entries, which has ``commands``. Return the last index."""
+        """Apply the committed ``batch``, whose command entries are ``commands``. Return the last index."""
         for _ in batch:
             self._to_apply.popleft()
         results: Sequence[Any] = ()

@@ -301,7 +301,7 @@ class SnapshotManager:
         try:
             with spool.preparation:
                 await spool.copy_to(create)
-                if self._restoring is not None:  # It was adopted while this snapshot arrived.
+                if self._restoring is not None:  # Another snapshot was adopted meanwhile.
                     await self._restoring.removed.wait()
                 await self._decode(call, spool)
                 return SnapshotStored(call)
