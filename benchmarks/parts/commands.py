@@ -8,6 +8,7 @@ import statistics
 import subprocess
 import sys
 from collections.abc import Sequence
+from itertools import product
 from typing import Final
 
 from benchmarks.content_cluster import RAFT_NODE, content_cluster
@@ -18,7 +19,16 @@ from benchmarks.validity import InvalidRun
 from tests.interop.go_build import build_cluster_ctl
 
 _CTL: Final = "ipfs-cluster-ctl"
-_BARE: Final = "python -c pass"
+_BARE: Final = "the libraries alone"
+_IMPORTS: Final = """
+import gc
+gc.disable()
+from node.cli import startup
+startup.skip_httpx_command_line()
+startup.import_blocking_httpcore()
+import click, httpx, msgspec
+gc.freeze()
+"""
 _GOAL: Final = Goal("<=", 0.225)
 _RUNS: Final = 3
 """Of each command in a round."""
@@ -41,18 +51,23 @@ def _measure(plan: Plan, results: Results) -> None:
     with content_cluster(OURS) as cluster:
         host = f"/ip4/127.0.0.1/tcp/{port_of(cluster.peers[0].url)}"
 
-        def run(series: str, name: str) -> float:
+        def run(series: str, name: str, *, has_host: bool) -> float:
             if series == _BARE:
-                return _processor_s([sys.executable, "-c", "pass"])
+                return _processor_s([sys.executable, "-c", _IMPORTS])
             files = [os.urandom(16)] if name == "pin add" else []
             cids = {cid for holder in cluster.holders if files for cid in holder.store(files)}
-            return _processor_s([programs[series], "--host", host, *name.split(), *cids])
+            has_folder = series == OURS and not has_host
+            where = ["-c", str(cluster.peers[0].folder)] if has_folder else ["--host", host]
+            return _processor_s([programs[series], *where, *name.split(), *cids])
 
         for series in plan.turns([*programs, _BARE]):
-            for name in ("status", "pin add"):
+            for has_host, name in product((True, False), ("status", "pin add")):
                 # The median leaves out a first run that compiles modules.
-                used_s = statistics.median(run(series, name) for _ in range(_RUNS))
-                results.add(Metric(f"`{name}`", "processor s", (_GOAL,)), series, used_s)
+                used_s = statistics.median(
+                    run(series, name, has_host=has_host) for _ in range(_RUNS)
+                )
+                title = f"`{name}`" if has_host else f"`{name}` with a folder"
+                results.add(Metric(title, "processor s", (_GOAL,)), series, used_s)
 
 
 PART: Final = Part("commands", "The processor time of a command", _measure)

@@ -1,8 +1,8 @@
-"""A peer's configuration: its folder, service.json and environment variables."""
+"""A peer's configuration: its folder, service.json and environment variables.
 
-from node.config.folder import Folder
-from node.config.loading import load_config
-from node.config.service_json import ServiceJSON
-from node.config.settings import NodeConfig
+The names in ``__init__.pyi`` are imported when they are first used. A command with ``--host`` uses none.
+"""
 
-__all__ = ["Folder", "NodeConfig", "ServiceJSON", "load_config"]
+import lazy_loader
+
+__getattr__, __dir__, __all__ = lazy_loader.attach_stub(__name__, __file__)

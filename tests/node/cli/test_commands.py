@@ -83,6 +83,8 @@ def test_short_commands_leave_out_the_large_libraries(command, tmp_path):
 
     assert {"httpcore", "node.config.loading"} <= imported
     assert not imported & {"trio", "anyio", "rich", "multiaddr", "google.protobuf"}
+    with_host = imports_of("--host", f"/unix{tmp_path}/api.sock", *command.split())
+    assert "node.config.loading" not in with_host
 
 
 @pytest.mark.parametrize(
