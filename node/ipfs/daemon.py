@@ -62,8 +62,6 @@ _USUAL_CID: Final = re.compile(r"baf(?:kr|yb)ei[a-h][a-z2-7]{51}")
 """Raw or dag-pb, with sha2-256."""
 LIST_PAGE_PINS: Final = 256
 """Pins in one page of a list."""
-_LIST_PAUSE_S: Final = 0.002
-"""Before more of a list is read that arrives slowly. The daemon sends each pin in a packet of its own."""
 _LISTED_PER_QUESTION: Final = 20
 """The daemon lists about this many pins in the time in which it answers a question about one."""
 _SMALL_DAG_BLOCKS: Final = 16
@@ -402,8 +400,6 @@ class IPFSDaemon(IntegrityCommands):
                         cids = _parse_cids([pin["Cid"] for pin in page])
                     yield [(cid, pin.get("Name", "")) for cid, pin in zip(cids, page, strict=True)]
                     await trio.lowlevel.checkpoint()
-                if len(answers) < LIST_PAGE_PINS < count:
-                    await trio.sleep(_LIST_PAUSE_S)
         self._pin_counts[mode] = self.activity.pins[mode] = count
 
     # -- the daemon itself

@@ -41,6 +41,9 @@ _PIECE_BYTES: Final = 256 * 1024
 _LONG_READ_BYTES: Final = 1024 * 1024
 _GATHER_S: Final = 0.005
 """The pause between reads of pipelined responses. Reading several at once saves processor time."""
+_TRICKLE_READS: Final = 8
+_TRICKLE_PAUSE_S: Final = 0.002
+"""After that many short reads in a row, each read waits this long. Kubo sends a packet for each answer."""
 _OK: Final = 200
 _REFUSED: Final = frozenset({401, 403})
 _SECRET_SETTING: Final = "ipfs_connector.ipfshttp.auth_secret"  # noqa: S105 - the name of a setting
@@ -234,6 +237,7 @@ class Exchange:
         self._pieces: list[bytes] = []
         """The successful body that :meth:`bodies` is reading. A growing buffer would copy it often."""
         self._keep_bytes = sys.maxsize
+        self._short_reads = 0
         self._status = 0
         self._refusal_status = 0
         self._keeps_alive = True
@@ -359,7 +363,11 @@ class Exchange:
             await self._receive(_PIECE_BYTES)
 
     async def _receive(self, most_bytes: int = _READ_BYTES) -> None:
-        self._unparsed += await self._next_data(most_bytes)
+        if self._short_reads >= _TRICKLE_READS:
+            await trio.sleep(_TRICKLE_PAUSE_S)
+        data = await self._next_data(most_bytes)
+        self._short_reads = self._short_reads + 1 if len(data) < _READ_BYTES // 2 else 0
+        self._unparsed += data
 
     async def _next_data(self, most_bytes: int) -> bytes | bytearray:
         with _reported(), trio.fail_after(self._timeout_s):

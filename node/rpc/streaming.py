@@ -6,8 +6,10 @@ replies. Replies that wait for it are written together, because a write takes as
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
+from itertools import islice
 from typing import Final, TypeAlias
 
 import trio
@@ -32,6 +34,8 @@ StreamingMethod: TypeAlias = Callable[[PeerID, AsyncIterator[bytes]], AsyncItera
 It is an async generator function, and may raise ``ANSWERED_ERRORS``. It is cancelled when the caller
 goes away."""
 
+_MORE_ARGUMENTS: Final = 31
+"""Up to this many buffered arguments go to the method with the first one, which saves task switches."""
 _LOOK_EVERY_S: Final = 1.0
 """How often a call without further arguments is checked for its caller."""
 
@@ -50,7 +54,7 @@ async def serve_streaming_call(
             caller is gone, broke the protocol, or sent no argument for too long.
 
     """
-    to_method, arguments = trio.open_memory_channel[bytes](0)
+    to_method, arguments = trio.open_memory_channel[list[bytes]](0)
     replies, to_caller = trio.open_memory_channel[bytes](limits.MAX_REPLIES_TOGETHER)
     async with trio.open_nursery() as reading:
         reading.start_soon(_read_arguments, stream, begun, to_method)
@@ -63,24 +67,27 @@ async def serve_streaming_call(
 class _Arguments:
     """Limits the time for which a method waits for its next argument."""
 
-    def __init__(self, arguments: trio.MemoryReceiveChannel[bytes]) -> None:
+    def __init__(self, arguments: trio.MemoryReceiveChannel[list[bytes]]) -> None:
         self._arguments = arguments
+        self._arrived: deque[bytes] = deque()
 
     def __aiter__(self) -> AsyncIterator[bytes]:
         return self
 
     async def __anext__(self) -> bytes:
-        with trio.fail_after(limits.STREAM_IDLE_S):
-            return await anext(self._arguments)
+        if not self._arrived:
+            with trio.fail_after(limits.STREAM_IDLE_S):
+                self._arrived += await anext(self._arguments)
+        return self._arrived.popleft()
 
 
 async def _read_arguments(
-    stream: RaftStream, begun: bytes, to_method: trio.MemorySendChannel[bytes]
+    stream: RaftStream, begun: bytes, to_method: trio.MemorySendChannel[list[bytes]]
 ) -> None:
     reader = ObjectReader(limits.MAX_STREAM_MESSAGE_BYTES)
     reader.feed(begun)
     while (argument := await next_object(stream, reader)) is not None:
-        await to_method.send(argument)
+        await to_method.send([argument, *islice(iter(reader.take, None), _MORE_ARGUMENTS)])
     # Not after an error: the method must not take the arguments that arrived for all of them.
     to_method.close()
     while True:
