@@ -29,6 +29,7 @@ from node.content.copies import distinct, is_copy, is_verified, needed_everywher
 from node.content.member_trackers import lacks_method
 from node.content.pin_survey import CALL_FAILED, reason_of
 from node.content.settling import Settled
+from node.content.shared_read import Batches, SharedRead
 from node.content.upload_content import AlteredBlock, UploadContent
 from node.errors import IPFSError
 from node.ipfs.repo_info import decode_repo_stat
@@ -39,6 +40,7 @@ from node.rpc.wire import EMPTY_STRUCT
 from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
 from node.tracker.verification import DAMAGED, Finding, Verification
 from pinstate.pin import Pin
+from raft_over_libp2p.raft.single_error import single_error
 
 if TYPE_CHECKING:
     from node.content.cluster_pins import ClusterPins
@@ -46,9 +48,9 @@ if TYPE_CHECKING:
     from node.peers.directory import Directory
 
 SPARE_HOLDER_S: Final = 5.0
-"""Replaces ``BLOCK_S`` for a holder that has not taken a batch yet, when enough others have the content."""
+"""The timeout of a holder's first batch when enough other holders have the content."""
 FAILED_SPARE_HOLDER_S: Final = 0.25
-"""The same if that holder has not responded, and was last known to have no working IPFS daemon."""
+"""That timeout for a holder that has not responded, and whose IPFS daemon was down at the last check."""
 REPORT_WAITS_S: Final = (2.0, 4.0, 8.0, 16.0, 32.0)
 """For a holder to report the pin. Between two waits it gets the blocks again. Each wait is longer by
 the time that the content took to arrive, because the holder reads all blocks to pin them."""
@@ -65,7 +67,7 @@ _FIRST_RETRY_S: Final = 0.1
 _PROBE_PAUSES_S: Final = (0.0, 0.05, 0.15)
 """Before each attempt to reach a member. One broken connection does not show that it is down."""
 _HEAD_START_S: Final = 0.05
-"""For the holders that are enough to report small content, before the others are asked, too."""
+"""The spare holders of small content are polled only after this time."""
 _SHARED_POLLS_S: Final = 2.0
 """An upload polls its holders alone after this time, because a shared poll waits for its slowest pin."""
 _MIN_POLL_S: Final = 0.005
@@ -103,12 +105,17 @@ class _Holder:
     may_fetch: bool = False
     can_wait: bool = True
     """False if it lacks ``PinTracker.Settled``, as a Go member does."""
+    shares_polls_until: float = 0.0
     transfer_s: float = 0.0
     active_at: float | None = None
     """The time of the last progress, while blocks are sent to it."""
     reported: PinInfo | None = None
     verification: Verification | None = None
     """The latest answer, if it was asked to verify."""
+
+    @property
+    def seems_down(self) -> bool:
+        return self.patience_s < SPARE_HOLDER_S
 
     @property
     def is_verified(self) -> bool:
@@ -163,18 +170,27 @@ class Delivery:
             with suppress(IPFSError):  # The daemon may run with --offline.
                 connected = set(map(str, await self._ipfs.swarm_peers()))
 
+        fetching = {peer for peer in peers if self._directory.latest(peer).ipfs.id in connected}
+        takers = [self._holder(p) for p in peers if p != self._own and p not in fetching]
+        sharing = [h.peer for h in takers if not (h.has_blocks or h.seems_down)]
+        read = SharedRead(self.content.batches, () if self.content.small else sharing)
+
         async def offer(holder: _Holder) -> None:
             if holder.peer == self._own:
                 return
-            if self._directory.latest(holder.peer).ipfs.id in connected:
+            if holder.peer in fetching:
                 holder.may_fetch = True
                 await self._probe(holder)
             elif not holder.has_blocks:
                 with suppress(_TakesNoBlocks) if is_pinned else nullcontext():
-                    await self._send_blocks(holder)
+                    await self._send_blocks(holder, read.batches(holder.peer))
 
         try:
-            await self._gather(peers, needed, offer)
+            with single_error():
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(read.run)
+                    await self._gather(peers, needed, offer)
+                    nursery.cancel_scope.cancel()
         except TooFewCopies:
             if not self.content.altered:
                 raise
@@ -282,7 +298,7 @@ class Delivery:
     # -- the report of one holder
 
     async def _wait_until_stored(self, pin: Pin, holder: _Holder) -> None:
-        pause_s = _MIN_POLL_S
+        pause_s, holder.shares_polls_until = _MIN_POLL_S, trio.current_time() + _SHARED_POLLS_S
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._supply, holder)
             while not await self._is_stored(pin, holder):
@@ -312,7 +328,7 @@ class Delivery:
             if not holder.can_wait:
                 return Settled(await trackers.status(peer, self._cid))
             found = None
-            if self._shares(holder) and trio.current_time() - self._began < _SHARED_POLLS_S:
+            if self._shares(holder) and trio.current_time() < holder.shares_polls_until:
                 ask = partial(self._pins.holders.settled, peer)
                 found = await self._groups.join((PIN_TRACKER_STATUSES, peer), ask, self._cid)
             return found or await trackers.settled(peer, self._cid)
@@ -361,7 +377,7 @@ class Delivery:
             await self._probe(holder)
             if not (holder.has_blocks and holder.reports(QUEUED)):
                 with suppress(_TakesNoBlocks):
-                    await self._send_blocks(holder)
+                    await self._send_blocks(holder, self.content.batches())
         with suppress(*CALL_FAILED):
             await self._pins.trackers.recover(holder.peer, self._cid)
 
@@ -393,12 +409,12 @@ class Delivery:
 
     # -- the blocks for one holder
 
-    async def _send_blocks(self, holder: _Holder) -> None:
+    async def _send_blocks(self, holder: _Holder, batches: Batches) -> None:
         began = holder.active_at = trio.current_time()
         try:
-            if holder.patience_s < SPARE_HOLDER_S:
+            if holder.seems_down:
                 await self._probe(holder)
-            async with aclosing(self.content.batches()) as batches:
+            async with aclosing(batches):
                 async for batch in batches:
                     # A Go holder uses the hash function of a stream's first block for all of its blocks.
                     for _, alike in groupby(sorted(batch, key=_HASH), key=_HASH):

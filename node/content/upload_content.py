@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 
 BATCH_BYTES: Final = 2 * 1024 * 1024
 BATCH_BLOCKS: Final = 256
-"""A batch of blocks ends when it reaches one of these sizes. A holder acknowledges each batch, and only
-one for each holder is in memory. Content that does not fill a batch is small."""
+"""A batch of blocks ends when it reaches one of these sizes. A holder acknowledges each batch, and at most
+three for each holder are in memory. Content that does not fill a batch is small."""
 LARGE_BLOCK_BYTES: Final = 32 * 1024
 """From this mean size on, a holder's IPFS daemon fetches blocks faster than this peer sends them."""
 TINY_BLOCKS: Final = 16
@@ -35,8 +35,11 @@ MAX_REMOVED_BLOCKS: Final = 65_536
 class BlockSource(Protocol):
     """Supplies the blocks to deliver for a root CID. ``IPFSDaemon`` supplies the root's DAG."""
 
-    def blocks(self, root: bytes, /) -> AsyncGenerator[tuple[bytes, bytes]]:
-        """Yield the CID and data of each block, or raise ``IPFSError``."""
+    def blocks(self, root: bytes, count: int = 0, /) -> AsyncGenerator[tuple[bytes, bytes]]:
+        """Yield the CID and data of each block, or raise ``IPFSError``.
+
+        ``count`` is an earlier result of :meth:`check_complete`, or 0.
+        """
 
     async def check_complete(self, root: bytes, /) -> int:
         """Return the number of blocks, or raise ``IPFSError`` if one is missing."""
@@ -63,8 +66,9 @@ class AlteredBlock(IPFSError):
 
 
 class Block(NamedTuple):
-    """An argument of ``IPFSConnector.BlockStream``, with the hash function of its CID."""
+    """An argument of ``IPFSConnector.BlockStream``, with its CID and the hash function of that CID."""
 
+    cid: bytes
     hash: tuple[int, int]
     encoded: bytes
 
@@ -80,6 +84,7 @@ class UploadContent:
         """A block that had a wrong hash."""
         self._ipfs = ipfs
         self._source = source
+        self._count = 0
         self.small: list[Block] = []
         """All blocks, if :meth:`read` has put them into memory."""
         self.small_bytes = 0
@@ -108,12 +113,14 @@ class UploadContent:
                         self.small, self.small_bytes = batch, read_bytes
                     if not (verifies or self.small):
                         break
-            return count if verifies or self.small else await self._source.check_complete(self.cid)
+            if not (verifies or self.small):
+                count = self._count = await self._source.check_complete(self.cid)
         except (IPFSUnavailable, AlteredBlock):
             raise
         except IPFSError as error:
             await self._look_for_altered()
             raise MissingBlocks(error) from error
+        return count
 
     async def _look_for_altered(self) -> None:
         """Raise ``AlteredBlock`` if a read failed because a block has wrong links, or cannot be decoded."""
@@ -156,12 +163,12 @@ class UploadContent:
             return
         batch: list[Block] = []
         size_bytes = 0
-        async with aclosing(self._source.blocks(self.cid)) as blocks:
+        async with aclosing(self._source.blocks(self.cid, self._count)) as blocks:
             async for cid, data in blocks:
                 if not (self.is_verified or await self._ipfs.is_intact(cid, data)):
                     self.altered = cid
                     raise AlteredBlock(cid)
-                batch.append(Block(hash_of(cid), encode_block(cid, data)))
+                batch.append(Block(cid, hash_of(cid), encode_block(cid, data)))
                 size_bytes += len(batch[-1].encoded)
                 if _is_full(len(batch), size_bytes):
                     yield batch

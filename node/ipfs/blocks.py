@@ -153,11 +153,15 @@ class BlockCommands(Commands):
         query = {"arg": cid_text(cid), "offline": str(is_offline).lower()}
         return await self._ask("dag/get", query, lambda a: [parse_cid(v["/"]) for v in a.values()])
 
-    async def blocks(self, root: bytes) -> AsyncGenerator[tuple[bytes, bytes]]:
+    async def blocks(
+        self, root: bytes, known_count: int = 0
+    ) -> AsyncGenerator[tuple[bytes, bytes]]:
         """Yield the CID and data of ``root`` and of each block below it. A missing one is an error.
 
         The caller must check the hashes. An export stops at an altered block, and may not yield it. After
         a failed export, the blocks are therefore read one by one, so some are yielded twice.
+
+        ``known_count`` is an earlier result of :meth:`check_complete`, and saves a walk of the DAG.
         """
         data = await self.get_block(root)
         yield root, data
@@ -170,7 +174,8 @@ class BlockCommands(Commands):
                     if block.cid != root:
                         count += 1
                         yield block
-            if count == await self.check_complete(root):  # A proxy may drop the export's error.
+            # A proxy may drop the export's error.
+            if count == known_count or count == await self.check_complete(root):
                 return
         except IPFSUnavailable:
             raise

@@ -51,7 +51,7 @@ _QUESTION_S: Final = 60.0
 """After this time, a question that the IPFS daemon has not answered is asked again."""
 _ASKED_TOGETHER: Final = 256
 _PINNED_TOGETHER: Final = 16
-"""The maximum number of pins in a shared call. The call reports no progress, and times out after ``BATCH_S``."""
+"""The maximum number of pins in a shared call, which must end within ``BATCH_S``."""
 _SMALL_BLOCKS: Final = 16
 """The pins of a shared call have at most this many blocks on average. Larger content is pinned alone."""
 _CONCURRENT_PINS: Final = 16

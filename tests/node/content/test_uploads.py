@@ -322,7 +322,7 @@ async def test_upload_waits_for_a_long_verification_of_a_holder_that_had_the_pin
     await store(cluster, 1, OTHER)
 
     assert trio.current_time() >= 200
-    assert [PIN_TRACKER_VERIFY, PIN_TRACKER_STATUSES] == holder.calls[-2:]
+    assert [PIN_TRACKER_VERIFY, PIN_TRACKER_SETTLED] == holder.calls[-2:]
 
 
 @pytest.mark.parametrize("finding", [Finding.DAMAGED, Finding.NOT_CHECKED])

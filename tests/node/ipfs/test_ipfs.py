@@ -125,6 +125,7 @@ async def test_export_that_ends_early_without_an_error_is_not_taken_for_the_whol
     ipfs.get_block, ipfs._export, ipfs._refs = get_block, export, _refs_to_other
 
     assert [root, OTHER] == [cid async for cid, _ in ipfs.blocks(root)]
+    assert [root, OTHER] == [cid async for cid, _ in ipfs.blocks(root, known_count=2)]
 
 
 async def test_block_is_freed_without_the_cycle_collector() -> None:
