@@ -363,7 +363,8 @@ class Exchange:
             await self._receive(_PIECE_BYTES)
 
     async def _receive(self, most_bytes: int = _READ_BYTES) -> None:
-        if self._short_reads >= _TRICKLE_READS:
+        # TLS returns one record for each read, so its reads are short even if more data waits.
+        if self._short_reads >= _TRICKLE_READS and isinstance(self._stream, trio.SocketStream):
             await trio.sleep(_TRICKLE_PAUSE_S)
         data = await self._next_data(most_bytes)
         self._short_reads = self._short_reads + 1 if len(data) < _READ_BYTES // 2 else 0
