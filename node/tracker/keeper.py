@@ -19,7 +19,6 @@ import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -29,6 +28,7 @@ from node.consensus.interface import pinset_of
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import codec_and_multihash
 from node.tracker.backlog import Backlog
+from node.tracker.batch_size import BatchSize
 from node.tracker.limits import BATCH_S
 from node.tracker.turns import Turns
 from pinstate.pin import Pin, PinMode, PinType
@@ -185,28 +185,32 @@ class Keeper:
 
     async def _pin_lists(self, nursery: trio.Nursery) -> None:
         """Pin small content in shared calls, one at a time. Each other job gets a task of its own."""
+        size = BatchSize()
         while True:
-            jobs = [self._jobs[cid] for cid in await self._present.take(_PINNED_TOGETHER)]
+            cids = await self._present.take(min(size.pins, _PINNED_TOGETHER))
+            jobs = [self._jobs[cid] for cid in cids]
             if not self._custody.histories.has_entered.is_set():
                 with self._pins.running():
                     await self._custody.histories.has_entered.wait()
-            pins = [self._pin_of(job) for job in jobs]
+            pins = filter(None, map(self._pin_of, jobs))
             whole, stored = set[bytes](), set[bytes]()
-            if len(batch := [pin for pin in pins if pin and self._custody.may_batch(pin)]) > 1:
-                with suppress(IPFSError, RaftError), trio.move_on_after(BATCH_S) as shared:
+            if len(batch := list(filter(self._custody.may_batch, pins))) > 1:
+                with (
+                    size.adapting(len(batch)),
+                    suppress(IPFSError, RaftError),
+                    trio.move_on_after(BATCH_S) as shared,
+                ):
                     await self._find_whole(batch, whole)
                     with self._pins.running():
                         small = [pin for pin in batch if pin.cid in whole]
                         await self._custody.pin_small_for_holders(small, stored.add)
-                if shared.cancelled_caught:  # Blocks may be gone, also those of the queued jobs.
-                    whole.clear()
+                if shared.cancelled_caught:  # The next shared calls may stall, too.
                     jobs += [self._jobs[cid] for cid in self._present.take_all()]
-                    pins = [self._pin_of(job) for job in jobs]
-            for job, pin in zip(jobs, pins, strict=True):
-                if pin is None or pin.cid in stored:
+            for job in jobs:
+                if job.pin.cid in stored or (pin := self._pin_of(job)) is None:
                     self._end(job, is_done=True)
                 else:
-                    nursery.start_soon(partial(self._pin, job, pin, is_checked=pin.cid in whole))
+                    nursery.start_soon(self._pin, job, pin)
 
     def _pin_of(self, job: _Job) -> Pin | None:
         """Return the pin that ``job`` has to keep, if it still has one."""
@@ -232,22 +236,19 @@ class Keeper:
                 if root not in whole:
                     nursery.start_soon(check, [root])
 
-    async def _pin(self, job: _Job, pin: Pin, *, is_checked: bool) -> None:
+    async def _pin(self, job: _Job, pin: Pin) -> None:
         async with self._places:
             try:
                 with self._pins.running() as progress:
-                    await self._pin_if_whole(pin, progress, is_checked=is_checked)
+                    await self._pin_if_whole(pin, progress)
             except (IPFSUnavailable, RaftError):
                 return self._end(job, is_done=False)
             except IPFSError as error:
                 logger.info("%s is not kept for its holders: %s", pin.cid_text, error)
             return self._end(job, is_done=True)
 
-    async def _pin_if_whole(
-        self, pin: Pin, progress: Callable[[int], None], *, is_checked: bool
-    ) -> None:
-        needs_check = not (is_checked or is_one_block(pin))
-        if needs_check and await self._ipfs.pin_mode(pin.cid) is not PinMode.RECURSIVE:
+    async def _pin_if_whole(self, pin: Pin, progress: Callable[[int], None]) -> None:
+        if not is_one_block(pin) and await self._ipfs.pin_mode(pin.cid) is not PinMode.RECURSIVE:
             await self._ipfs.check_complete(pin.cid, progress)  # A pin would fetch missing blocks.
         await self._custody.pin_for_holders(pin, progress)
 
