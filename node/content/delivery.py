@@ -416,6 +416,7 @@ class Delivery:
                 await self._probe(holder)
             async with aclosing(batches):
                 async for batch in batches:
+                    holder.active_at = trio.current_time()
                     # A Go holder uses the hash function of a stream's first block for all of its blocks.
                     for _, alike in groupby(sorted(batch, key=_HASH), key=_HASH):
                         await self._send_batch(holder, [block.encoded for block in alike])

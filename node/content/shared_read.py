@@ -4,13 +4,15 @@ Invariants:
 
 1. A reader that ends without an error has yielded every block.
 2. A reader that is ``MAX_LAG_S`` late for a batch leaves the shared read, and reads the content by itself.
-   So a holder that hangs delays the others only once.
+   So a holder that hangs delays the others only once. The last reader may take any time.
 3. After an error of the shared read, each reader reads by itself, and meets any lasting error there.
 4. A reader skips only the batches that it has yielded before. It does not rely on their order.
+   It yields an empty list for each skipped batch, so its caller sees the progress.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncGenerator, Callable, Hashable, Iterable
 from contextlib import aclosing, suppress
 from hashlib import sha256
@@ -42,7 +44,8 @@ class SharedRead:
             async with aclosing(self._read()) as batches:
                 while senders and (batch := await anext(batches, None)):
                     for reader, send in list(senders.items()):
-                        with suppress(trio.BrokenResourceError), trio.move_on_after(MAX_LAG_S):
+                        lag_s = MAX_LAG_S if len(senders) > 1 else math.inf
+                        with suppress(trio.BrokenResourceError), trio.move_on_after(lag_s):
                             await send.send(batch)
                             continue
                         senders.pop(reader).close()
@@ -61,8 +64,7 @@ class SharedRead:
         if reader not in self._is_complete_for:
             async with aclosing(self._read()) as batches:
                 async for batch in batches:
-                    if _digest(batch) not in yielded:
-                        yield batch
+                    yield [] if _digest(batch) in yielded else batch
 
 
 def _digest(batch: list[Block]) -> bytes:

@@ -35,6 +35,8 @@ async def read_with_pauses(source, pauses):
         blocks = []
         async with aclosing(shared.batches(reader)) as batches:
             async for batch in batches:
+                if not batch:
+                    continue
                 if (pause_s := pauses[reader].get(len(blocks), 0)) is None:
                     return
                 await trio.sleep(pause_s)
@@ -56,6 +58,22 @@ async def test_only_a_late_reader_reads_again_and_it_delays_the_others_once(auto
 
     assert finished == {0: (BLOCKS, 200), 1: (BLOCKS, MAX_LAG_S), 2: (BLOCKS, MAX_LAG_S)}
     assert source.reads == 2
+
+
+async def test_only_reader_may_take_any_time(autojump_clock):
+    source = Source()
+
+    assert await read_with_pauses(source, [{2: 100}]) == {0: (BLOCKS, 100)}
+    assert source.reads == 1
+
+
+async def test_reader_shows_its_progress_while_it_skips_batches():
+    shared = SharedRead(Source(fails_at=5).read, ["holder"])
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(shared.run)
+        sizes = [len(batch) async for batch in shared.batches("holder")]
+
+    assert sizes == [1] * 5 + [0] * 5 + [1] * 7
 
 
 @pytest.mark.parametrize("seed", range(40))
