@@ -264,14 +264,18 @@ def _run(names: list[str], metrics: Mapping[str, Metric], plan: Plan, results: R
 
 
 def _measure_tenfold(plan: Plan, results: Results) -> None:
-    """Measure our daemons with ten times the pins, beside their latest figures of ``PART``."""
-    _run([OURS], _TENFOLD, replace(plan, pins=10 * plan.pins), results)
-    by_name = {str(metric): metric for metric in _TENFOLD.values()}
-    if plan.selected(OURS) and (earlier := earlier_results(PART, plan, OURS)):
-        for metric, values in earlier.values.items():
-            if str(metric) in by_name and OURS in values:
-                results.add(by_name[str(metric)], _TENTH, statistics.median(values[OURS]))
-        results.notes.append(f"The figures for a tenth of the pins are of commit {earlier.commit}.")
+    """Measure our daemons with a tenth of the pins, beside their latest figures of ``PART``."""
+    if not (earlier := earlier_results(PART, plan, OURS)):
+        raise LeftOut(f"it needs a run of {PART.name} with all steps and {plan.pins} pins")
+    tenth = Results()
+    _run([OURS], _TENFOLD, replace(plan, pins=max(1, plan.pins // 10)), tenth)
+    if reasons := list(tenth.failures.values()):
+        raise InvalidRun(reasons[0])
+    for key, metric in _TENFOLD.items():
+        if (large := earlier.values.get(_BESIDE_GO[key], {}).get(OURS)) and metric in tenth.values:
+            results.values[metric] = {OURS: large, _TENTH: tenth.values[metric][OURS]}
+    results.values |= {m: {_TENTH: v[OURS]} for m, v in tenth.values.items() if m.is_detail}
+    results.notes.append(f"The figures for all pins are of commit {earlier.commit}.")
 
 
 PART: Final = Part(
@@ -284,7 +288,7 @@ PART: Final = Part(
 )
 TENFOLD: Final = Part(
     "tenfold",
-    "Three Python daemons with {plan.pins}0 pins",
+    "Three Python daemons with {plan.pins} pins, and with a tenth of them",
     _measure_tenfold,
     beside=_TENTH,
     steps=_STEPS,
