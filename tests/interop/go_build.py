@@ -88,9 +88,13 @@ def build_promtool() -> Path:
 
 
 def build_go_program(
-    module: str, package: str = ".", *, module_file: str = "go.mod", flags: Sequence[str] = ()
+    module: str | Path,
+    package: str = ".",
+    *,
+    module_file: str = "go.mod",
+    flags: Sequence[str] = (),
 ) -> Path:
-    """Return the binary of ``package``, built in the module ``go/<module>``.
+    """Return the binary of ``package``, built in the module ``go/<module>`` or at an absolute path.
 
     Builds only if the sources or the Go release changed. Blocks until the build ends. Concurrent
     callers wait for one build.
@@ -104,7 +108,7 @@ def build_go_program(
         raise GoBuildError("go is not installed (https://go.dev/dl, 1.26 or later)")
     folder = _MODULES / module
     flags = ["-buildvcs=false", "-trimpath", *_NO_DEBUG_INFO, f"-modfile={module_file}", *flags]
-    name = module if package == "." else package.rpartition("/")[2]
+    name = folder.name if package == "." else package.rpartition("/")[2]
     binary = _CACHE / _content_hash(go, folder, module_file, [*flags, package]) / name
     _CACHE.mkdir(parents=True, exist_ok=True)
     with (_CACHE / "lock").open("w") as lock:
