@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 SPARE_HOLDER_S: Final = 5.0
 """The timeout of a holder's first batch when enough other holders have the content."""
 FAILED_SPARE_HOLDER_S: Final = 0.25
-"""That timeout for a holder that has not responded, and whose IPFS daemon was down at the last check."""
+"""How long to wait for a spare holder's first response if it or its IPFS daemon was last seen down."""
 REPORT_WAITS_S: Final = (2.0, 4.0, 8.0, 16.0, 32.0)
 """For a holder to report the pin. Between two waits it gets the blocks again. Each wait is longer by
 the time that the content took to arrive, because the holder reads all blocks to pin them."""

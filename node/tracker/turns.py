@@ -1,4 +1,4 @@
-"""A queue and a signal for the tasks of the tracker. Their owners limit their size."""
+"""A work queue, and completion events by CID. Both are unbounded, so their callers must set limits."""
 
 from __future__ import annotations
 
