@@ -7,7 +7,7 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-all test-versions docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean
+.PHONY: run test test-all test-long test-versions docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean
 
 run: $(VENV)/.run $(VENV)/.demo
 	@$(BIN)/python examples/demo $(ARGS)
@@ -15,13 +15,17 @@ run: $(VENV)/.run $(VENV)/.demo
 # The quick tests that need only Python. The markers are explained in pyproject.toml.
 NOT_QUICK := slow or go or root or tlc or ipfs_cluster
 test: $(VENV)/.dev
-	@$(BIN)/python -m pytest -n 2 --dist worksteal -m "not ($(NOT_QUICK))" $(ARGS)
+	@$(BIN)/python -m pytest -n 2 --dist worksteal -m "not ($(NOT_QUICK) or long)" $(ARGS)
 
-# All other tests but those of interop-cluster: slow ones, Go peers, real daemons, faults, crash images, the model
-# checker.
+# All other tests but those of interop-cluster and test-long: slow ones, Go peers, real daemons, faults, crash images,
+# the model checker.
 test-all: $(VENV)/.dev
 	@$(if $(ARGS),:,$(BIN)/python -m pytest -m alone tests/hostile)
-	@$(BIN)/python -m pytest -n 3 --dist worksteal -m "($(NOT_QUICK)) and not (ipfs_cluster or alone)" $(ARGS)
+	@$(BIN)/python -m pytest -n 3 --dist worksteal -m "($(NOT_QUICK)) and not (ipfs_cluster or alone or long)" $(ARGS)
+
+# Further seeds and further combinations of the tests above and of interop-cluster. It runs every night.
+test-long: $(VENV)/.dev
+	@$(BIN)/python -m pytest -n 2 --dist loadfile -m long $(ARGS)
 
 # The quick tests on Python 3.12 and 3.13, and the contract with Kubo on old and new releases. Downloads them, and
 # needs go. ARGS=--help lists the runs.
@@ -100,7 +104,7 @@ interop: $(VENV)/.dev
 # Clusters of IPFS Cluster's daemons and ours, each with an IPFS daemon; the last line counts the cases.
 # Needs root and go.
 interop-cluster: $(VENV)/.dev
-	@$(BIN)/python -m tests.interop_cluster -n 2 --dist loadfile $(ARGS)
+	@$(BIN)/python -m tests.interop_cluster -n 2 --dist loadfile -m "not long" $(ARGS)
 
 # Clusters of real peers under faults, judged by porcupine. Needs root, network namespaces and go.
 MINUTES ?= 10
