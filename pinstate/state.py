@@ -56,16 +56,15 @@ class PinState:
                 pins = pins.discard(cid)
         return _state_of(pins)
 
-    def get(self, cid: bytes | str) -> Pin | None:
-        """Return the pin of ``cid``, or None. Like ``in``, this takes the bytes or the text of a CID.
+    def get(self, cid: bytes | str | Pin | None) -> Pin | None:
+        """Return the pin of ``cid``, or None.
 
-        Raises:
-            TypeError, InvalidCid: ``cid`` has another type, or is a text that is not a CID.
-
+        Like ``in``, this takes the bytes or the text of a CID, or a ``Pin`` for its CID. A value that
+        names no CID, such as None, is not pinned.
         """
-        cid = cid_bytes(cid)
-        value = self._value(cid)
-        return None if value is None else decode_pin(value, cid)
+        key = _key_of(cid)
+        value = None if key is None else self._value(key)
+        return None if key is None or value is None else decode_pin(value, key)
 
     # A subclass that keeps its pins elsewhere overrides these two, pages, __len__, apply and merge.
 
@@ -150,7 +149,8 @@ class PinState:
         return _state_of(HashTrieMap(read_records(chunks)))
 
     def __contains__(self, cid: object) -> bool:
-        return self._value(cid_bytes(cid)) is not None
+        key = _key_of(cid)
+        return key is not None and self._value(key) is not None
 
     def __len__(self) -> int:
         return len(self._pins)
@@ -166,6 +166,16 @@ class PinState:
 
     def __repr__(self) -> str:
         return f"PinState({len(self)} pins)"
+
+
+def _key_of(value: object) -> bytes | None:
+    """Return the CID that ``value`` names, or None. CIDs of other libraries count by their text."""
+    if isinstance(value, Pin):
+        value = value.cid
+    try:
+        return cid_bytes(value if isinstance(value, bytes | bytearray | memoryview) else str(value))
+    except ValueError:
+        return None
 
 
 def _state_of(pins: HashTrieMap[bytes, bytes]) -> PinState:

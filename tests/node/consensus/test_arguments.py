@@ -149,13 +149,17 @@ async def test_state_answers_for_the_text_of_a_cid(
         state = one.state()
 
         assert has_database == (type(state) is not PinState)
-        for form in (kept.cid_text, kept.cid_text.encode(), bytearray(kept.cid)):
+        for form in (
+            kept.cid_text,
+            kept.cid_text.encode(),
+            bytearray(kept.cid),
+            kept,
+            Path(kept.cid_text),
+        ):
             assert (kept.cid, True) == (state.get(form).cid, form in state)
         assert (None, False) == (state.get(absent.cid_text), absent.cid_text in state)
-        for value in (kept, None, 5, "kept"):
-            for look_up in (state.get, state.__contains__):
-                with pytest.raises((TypeError, ValueError)):
-                    look_up(value)
+        for value in (absent, kept.reference, 5, "", "kept", object()):
+            assert (None, False) == (state.get(value), value in state)
 
 
 def test_allocations_of_a_pin_are_peers_in_any_form() -> None:
