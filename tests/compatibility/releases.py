@@ -11,14 +11,20 @@ import tarfile
 from pathlib import Path
 from typing import Final
 
-RELEASES: Final = ("1bc56ef", "0725d88", "aa3958b")
-"""The commits of the releases 0.1, 0.2 and 0.3."""
+RELEASES: Final = ("1bc56ef", "0725d88", "aa3958b", "6ca4be5")
+"""The commits of the releases 0.1 to 0.4."""
+VERSIONS: Final = dict.fromkeys(RELEASES[:3], "0.1.0") | {"6ca4be5": "0.4.0"}
+"""What each release calls itself."""
 
 FIXTURES: Final = Path(__file__).parents[1] / "vectors" / "fixtures" / "raft-node"
 
 
 def extract_release(release: str, target: Path) -> Path:
     """Put the four packages and ``examples/`` of ``release`` into ``target``, and return it."""
+    # The code reads its version from the first installed distribution on Python's path.
+    installed = target / f"raft_over_libp2p-{VERSIONS[release]}.dist-info"
+    installed.mkdir(parents=True, exist_ok=True)
+    (installed / "METADATA").write_text(f"Name: raft-over-libp2p\nVersion: {VERSIONS[release]}\n")
     return extract_fixture(f"source-of-{release}", target)
 
 
@@ -42,3 +48,8 @@ def extract_archive(path: Path, target: Path) -> Path:
 def python_of(source: Path) -> tuple[str, ...]:
     """Return the command of a Python that imports the packages in ``source``, not today's."""
     return ("env", f"PYTHONPATH={source}", sys.executable, "-P")
+
+
+def program_of(release: str, target: Path) -> tuple[str, ...]:
+    """Extract ``release`` into ``target``, and return its command ``raft-node``, for ``Daemon.program``."""
+    return (*python_of(extract_release(release, target)), "-m", "node.cli.main")

@@ -20,8 +20,10 @@ import pytest
 import trio
 
 from node import ClusterPeer
+from pinstate import cid_text, raw_sha256_cid
 from tests.compatibility.releases import RELEASES, extract_fixture, extract_release
 from tests.compatibility.write_data import cid_of, serve_ipfs
+from tests.examples.rattler_stand_in import write_stand_in
 from tests.examples.test_documents import blocks, run, started
 from tests.node.embedding.peers import ANY_PORT, SETTINGS, local
 from tests.node.fake_ipfs import PEER_IDS, Answer, FakeIPFS, Query
@@ -29,6 +31,8 @@ from tests.system.daemons import free_ports, made_peers
 
 pytestmark = pytest.mark.slow
 
+UNTIL_0_3 = RELEASES[:3]
+"""Release 0.4 changed only the archive, the demo, and the programs on two pages."""
 CHANGED_PAGES = ("forwarding", "leases", "members", "recovering", "upgrading", "watches")
 """The pages whose programs differ between 0.2 and 0.3, and need nothing else to run."""
 
@@ -70,14 +74,14 @@ def serving(module: str, cwd: Path, variables: str = "") -> Iterator[httpx.Clien
             yield client
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", UNTIL_0_3)
 def test_released_embed_example_pins_a_cid(examples: Path, release: str) -> None:
     out = run("python", "embed.py", cwd=examples / release)
 
     assert out.startswith("QmY7Yh4UquoXHLPFo2XbhXkhBvFoPwmQUSa92pxnxjQuPU is ")
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", UNTIL_0_3)
 def test_released_example_with_three_peers_reads_the_pin_from_all(
     examples: Path, release: str
 ) -> None:
@@ -88,7 +92,7 @@ def test_released_http_examples_pin_a_file(examples: Path, tmp_path: Path) -> No
     with made_peers(tmp_path) as [daemon]:
         daemon.start()
         daemon.wait_for("leader: ")
-        for release in RELEASES:
+        for release in UNTIL_0_3:
             file = tmp_path / release
             file.write_text(release)
             out = run("python", "pin_over_http.py", file, daemon.url, cwd=examples / release)
@@ -106,7 +110,7 @@ def test_tests_of_the_counters_of_1bc56ef_pass(examples: Path) -> None:
     assert "3 passed" in run("pytest", "-o", "trio_mode=true", cwd=examples / "1bc56ef")
 
 
-@pytest.mark.parametrize("release", RELEASES[1:])
+@pytest.mark.parametrize("release", UNTIL_0_3[1:])
 def test_released_store_keeps_a_value_over_a_restart(
     examples: Path, tmp_path: Path, release: str
 ) -> None:
@@ -125,11 +129,22 @@ def test_demo_of_0725d88_ends_with_equal_pinsets(examples: Path, tmp_path: Path)
     )
 
 
+@pytest.mark.long
+@pytest.mark.timeout(180)
+def test_demo_of_0_4_ends_with_equal_pinsets(examples: Path, tmp_path: Path) -> None:
+    stand_in = write_stand_in(tmp_path)["PYTHONPATH"]
+    (tmp_path / "fail").touch()  # The demo cannot install Kubo, and goes on without content.
+    offline = ("env", "PATH=", f"TMPDIR={tmp_path}", f"PYTHONPATH={stand_in}", sys.executable)
+
+    assert "pinsets are equal" in run(*offline, "demo", "--files", "60", cwd=examples / "6ca4be5")
+
+
 @pytest.mark.parametrize(
     ("release", "name"),
     [
         *(("0725d88", name) for name in (*CHANGED_PAGES, "host")),
         *(("aa3958b", name) for name in (*CHANGED_PAGES, "store")),
+        *(("6ca4be5", name) for name in ("bulk", "recovering")),
     ],
 )
 def test_program_on_a_released_page_prints_what_the_page_shows(
@@ -146,7 +161,7 @@ def test_tests_on_the_page_of_0725d88_pass(tmp_path: Path) -> None:
     assert "3 passed" in run("pytest", cwd=tmp_path)
 
 
-@pytest.mark.parametrize("release", RELEASES[1:])
+@pytest.mark.parametrize("release", UNTIL_0_3[1:])
 def test_released_fastapi_application_counts(tmp_path: Path, release: str) -> None:
     save_program(release, "asyncio", tmp_path / "app.py")
     with serving("app", tmp_path) as client:
@@ -216,3 +231,25 @@ async def test_archive_of_0_3_joins_and_stores_a_car_file(examples: Path, tmp_pa
 
     assert 2 == answer.text.count(" pinned"), answer.text
     assert f"dag export {cid_of(0)}\n" == (tmp_path / f"cars/{cid_of(0)}.car").read_text()
+
+
+async def test_archive_of_0_4_joins_and_downloads_a_car_file(
+    examples: Path, tmp_path: Path, nursery: trio.Nursery
+) -> None:
+    (tmp_path / "archive.py").write_text((examples / "6ca4be5/archive.py").read_text())
+    keep_on_loopback(tmp_path / "archive.py")
+    ipfs = await serve_ipfs(_OneBlockIPFS(nursery, data={raw_sha256_cid(b"text"): b"text"}))
+    cid = cid_text(raw_sha256_cid(b"text"))
+
+    async with ClusterPeer.open(
+        tmp_path / "first", listen=ANY_PORT, settings=SETTINGS, ipfs=ipfs
+    ) as first:
+        variables = (
+            f"LISTEN={ANY_PORT} JOIN={first.addresses[0]} "
+            f"CLUSTER_SECRET={first.secret.reveal_hex()}"
+        )
+        with serving("archive", tmp_path, variables) as client:
+            answer = await trio.to_thread.run_sync(client.post, f"/pins/{cid}")
+
+    assert 2 == answer.text.count(" pinned"), answer.text
+    assert (tmp_path / f"cars/{cid}.car").read_bytes().endswith(b"text")

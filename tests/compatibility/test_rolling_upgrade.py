@@ -1,4 +1,4 @@
-"""A running cluster of the last release is upgraded peer by peer."""
+"""A running cluster of an earlier release is upgraded peer by peer."""
 
 from __future__ import annotations
 
@@ -14,29 +14,12 @@ from threading import Event
 import httpx
 import pytest
 
-from node.config import Folder, load_config
 from pinstate import cid_text, raw_sha256_cid
-from tests.compatibility.releases import RELEASES, extract_release, python_of
-from tests.compatibility.write_data import pinset_of
+from tests.compatibility.releases import RELEASES, VERSIONS, extract_release, program_of, python_of
+from tests.compatibility.write_data import init_again, pinset_of
 from tests.system.daemons import PATIENCE_S, Daemon, made_peers
 
 pytestmark = pytest.mark.slow
-
-
-def _init_again(daemon: Daemon, *membership: str) -> None:
-    """Let the daemon's own program create its folder, with the same key, secret and addresses."""
-    config = load_config(Folder(daemon.folder), {})
-    for file in set(daemon.folder.iterdir()) - {config.folder.identity_json}:
-        file.unlink()
-    options = (
-        "--force", "--custom-secret", "--ipfs", "none", *membership,
-        "--listen", *config.cluster.listen_multiaddrs, "--api-listen", *config.api.listen_multiaddrs,
-    )  # fmt: skip
-    subprocess.run(
-        [*daemon.program, "-c", str(daemon.folder), "init", *options],
-        env=os.environ | {"CLUSTER_SECRET": config.cluster.secret_hex},
-        check=True,
-    )
 
 
 @contextmanager
@@ -78,9 +61,21 @@ def _make_leader(daemon: Daemon) -> None:
         assert {"leader": daemon.peer_id} == answer.json()
 
 
+def _wait_for_equal_digests(daemon: Daemon) -> None:
+    deadline = time.monotonic() + PATIENCE_S
+    while True:
+        with daemon.http() as http:
+            members = http.get("/raft/overview").json()["members"]
+        if all((member["pinset"] or {}).get("verdict") == "equal" for member in members):
+            return
+        assert time.monotonic() < deadline, members
+        time.sleep(0.5)
+
+
 @pytest.mark.timeout(240)
-def test_upgrade_peer_by_peer_loses_no_acknowledged_write(tmp_path: Path) -> None:
-    source = extract_release(RELEASES[-1], tmp_path / "release")
+@pytest.mark.parametrize("release", [pytest.param("aa3958b", marks=pytest.mark.long), RELEASES[-1]])
+def test_upgrade_peer_by_peer_loses_no_acknowledged_write(tmp_path: Path, release: str) -> None:
+    old = program_of(release, tmp_path / "release")
     with made_peers(tmp_path, 3) as daemons:
         first, joined, last = daemons
         today = first.program
@@ -89,8 +84,8 @@ def test_upgrade_peer_by_peer_loses_no_acknowledged_write(tmp_path: Path) -> Non
             (last, ("--peers", first.multiaddr)),
             (joined, ("--join", first.multiaddr)),
         ):
-            daemon.program = (*python_of(source), "-m", "node.cli.main")
-            _init_again(daemon, *membership)
+            daemon.program = old
+            init_again(daemon, *membership)
             daemon.start()
 
         with _writing_through_restarts(daemons) as acknowledged:
@@ -103,6 +98,8 @@ def test_upgrade_peer_by_peer_loses_no_acknowledged_write(tmp_path: Path) -> Non
                 for leader in (daemon, last):  # Each version leads the other.
                     _make_leader(leader)
                     _wait_for_more_writes(daemons, acknowledged)
+                if daemon is first and release == RELEASES[-1]:
+                    _wait_for_equal_digests(daemon)
 
         pinsets = [pinset_of(daemon) for daemon in daemons]
     assert set() == set().union(*acknowledged) - set(pinsets[0])
@@ -118,3 +115,9 @@ def test_python_of_a_release_imports_its_code_and_not_todays(tmp_path: Path, rel
     )
 
     assert 4 == said.count(str(tmp_path))
+
+
+def test_program_of_the_last_release_reports_its_own_version(tmp_path: Path) -> None:
+    said = subprocess.check_output([*program_of(RELEASES[-1], tmp_path), "--version"], text=True)
+
+    assert VERSIONS[RELEASES[-1]] in said

@@ -6,6 +6,7 @@ import json
 import shutil
 import sqlite3
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -17,19 +18,28 @@ import trio
 from keys import Identity
 from node import ClusterPeer, open_host
 from node.config import Folder, load_config
+from node.peers.places import Places
 from node.tracker.record import PinRecord
+from node.tracker.scrub_record import ScrubRecord
 from pinstate import PinMode, cid_text, parse_cid, raw_sha256_cid
 from raft_over_libp2p import DataFolder, Raft, RaftConfig, RequestID, ServerID, StateLost
 from raft_over_libp2p.replicated import Add, Store
+from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.types import LogPosition
 from tests.compatibility.releases import RELEASES, extract_fixture, extract_release, python_of
 from tests.compatibility.write_data import (
+    ADOPTED,
     ANY_PORT,
+    DAMAGED,
+    REMOVED,
+    UPKEEP_TABLES,
     Shelf,
     cid_of,
     hits_of,
     leftovers_of,
+    listed_ipfs,
     pinset_of,
+    rows_of,
     serve_ipfs,
     state_of,
     wait_for_content,
@@ -52,6 +62,11 @@ def data(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 
 @pytest.fixture(params=RELEASES[2:])
 def data_since_0_3(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
+
+
+@pytest.fixture(params=RELEASES[3:])
+def data_since_0_4(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
 
 
@@ -205,6 +220,78 @@ async def test_member_file_of_a_release_reveals_a_lost_folder(data_since_0_3: Pa
     with pytest.raises(StateLost, match=r"raft\.member says"):
         async with Raft.serve(open_host(folder / "key", ANY_PORT), folder / "raft", Store()):
             pass
+
+
+async def test_damage_adoption_removals_and_scrub_of_a_release_are_read(
+    data_since_0_4: Path, tmp_path: Path
+) -> None:
+    path = Folder(data_since_0_4 / "listed").ipfs_pins
+    untouched = shutil.copytree(path.parent, tmp_path / "copy") / path.name
+    written = {table: rows_of(untouched, table) for table in UPKEEP_TABLES}
+    [(cursor, *_)], ranges = written["scrub"], dict(written["scrub_ranges"])
+    assert all(written.values())
+    assert cursor
+
+    with PinRecord.open(path) as record:
+        scrub = ScrubRecord(record, time.time_ns)
+        assert written == {table: rows_of(path, table) for table in UPKEEP_TABLES}
+        assert "of the operator" == record.get(parse_cid(cid_of(ADOPTED))).adopted_name
+        assert (cursor, ranges[cursor]) == (scrub.cursor, scrub.latest_range_at)
+        assert {row[0] for row in written["scrub_due"]} == set(scrub.due(100))
+
+
+def test_founders_of_a_release_are_read(data_since_0_4: Path) -> None:
+    founders = _expected(data_since_0_4, "listed")["founders"]
+
+    places = Places(RealFileSystem(), data_since_0_4 / "listed/raft", tuple(sorted(founders)))
+
+    assert founders == {entry: holder.peer for entry, holder in places.holders.items()}
+    assert [founders[entry] for entry in places.entries] == [s.server_id for s in places.seats]
+
+
+def _digest_in(folder: Path) -> str:
+    [database] = folder.glob("raft/pinset/*.sqlite")
+    [(head, _)] = rows_of(database, "head")
+    return json.loads(head)["digest"]
+
+
+def _check_listed(daemon: Daemon, ipfs: FakeIPFS, expected: dict[str, Any]) -> None:
+    # The stored entries have ports that other programs may use by now.
+    (daemon.folder / "peerstore").unlink()
+    own = daemon.multiaddr.partition("/p2p/")[0]
+    daemon.environment |= {
+        "CLUSTER_LISTENMULTIADDRESS": own,
+        "CLUSTER_RAFTNODE_FOUNDERS": f"{own},{own.replace('/ip4/127.0.0.1', '/dns4/localhost')}",
+        "CLUSTER_RAFTNODE_SCRUBINTERVAL": "0s",  # So only the record knows of the damage.
+    }
+    daemon.start()
+    status = daemon.wait_until(lambda status: status["leader"])
+    assert expected["cluster_id"] == status["cluster_id"]
+    assert (11, expected["pins"]) == (len(expected["pins"]), pinset_of(daemon))
+    # A database that does not match its digest is built again, with other values of ``created``.
+    assert expected["hits"] == hits_of(daemon)
+
+    with daemon.http() as http:
+        http.delete(f"/pins/{cid_of(ADOPTED)}").raise_for_status()
+        wait_for_content(ipfs, {*expected["pins"], cid_of(REMOVED)} - {cid_of(ADOPTED)})
+        [copy] = http.get(f"/pins/{cid_of(DAMAGED)}").json()["peer_map"].values()
+    assert ("pin_error", True) == (copy["status"], "damaged" in copy["error"])
+    daemon.wait_until(lambda _: {cid_of(REMOVED)} == set(leftovers_of(daemon)))
+
+
+@pytest.mark.timeout(120)
+async def test_daemon_of_a_release_remembers_damaged_adopted_and_removed_copies(
+    data_since_0_4: Path, tmp_path: Path, nursery: trio.Nursery
+) -> None:
+    expected, ipfs = _expected(data_since_0_4, "listed"), listed_ipfs(nursery)
+    ipfs.torn.add(parse_cid(cid_of(DAMAGED)))
+    # The removed pin is back, as after a restore of the IPFS repository.
+    for cid, name in (expected["ipfs"] | expected["removed"]).items():
+        ipfs.pinned[parse_cid(cid)], ipfs.names[parse_cid(cid)] = PinMode.RECURSIVE, name
+    assert _digest_in(shutil.copytree(data_since_0_4 / "listed", tmp_path / "copy"))
+
+    with _daemon_in(data_since_0_4 / "listed", tmp_path, await serve_ipfs(ipfs)) as daemon:
+        await trio.to_thread.run_sync(_check_listed, daemon, ipfs, expected)
 
 
 @pytest.mark.parametrize("release", RELEASES)

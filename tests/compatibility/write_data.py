@@ -15,18 +15,27 @@ those of peers have ``raft/pinset/``, and there are two more::
     embedded/, embedded.json    a ``ClusterPeer`` with a store, so with ``store/pins.sqlite``. It was
                                 closed after its store had refused an unpin.
 
+Since 0.4, each database of a pinset has a digest, and there is one more::
+
+    listed/, listed.json  the remaining one of two peers with a list of founders, so with ``raft/FOUNDERS``.
+                          Each of its ``UPKEEP_TABLES`` has rows. It was killed in a round of its scrub.
+
 The keys and the secret in these files protect nothing.
 """
 
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import signal
+import sqlite3
+import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Iterable
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
@@ -34,7 +43,8 @@ import msgspec
 import trio
 
 from node import AsyncContentStore, ClusterPeer, open_host
-from pinstate import cid_text, raw_sha256_cid
+from node.config import Folder, load_config
+from pinstate import PinMode, cid_text, parse_cid, raw_sha256_cid
 from raft_over_libp2p import Raft
 from raft_over_libp2p.replicated import Acquire, Add, CompareAndSet, Delete, Put, Store
 from tests.node.fake_ipfs import FakeIPFS
@@ -43,6 +53,12 @@ from tests.system.daemons import PATIENCE_S, Daemon, made_peers
 ANY_PORT: Final = "/ip4/127.0.0.1/tcp/0"
 SEARCHES: Final = ("", "name=renamed", "name-prefix=Z", "meta-owner=ann")
 """Queries that use the indexes of the database."""
+UPKEEP_TABLES: Final = (
+    "damaged", "adopted", "forgotten", "scrub", "scrub_ranges", "scrub_stored", "scrub_due",
+)  # fmt: skip
+"""The tables that 0.4 added to ``ipfs-pins.sqlite``."""
+DAMAGED, UNREADABLE, REMOVED, ADOPTED = range(4)
+"""The numbers of the special pins in ``listed/``."""
 
 
 class Shelf(AsyncContentStore):
@@ -85,6 +101,28 @@ def wait_for_content(ipfs: FakeIPFS, cids: Iterable[str]) -> None:
     while differing := set(map(cid_text, ipfs.pinned.copy())) ^ wanted:
         assert time.monotonic() < deadline, differing
         time.sleep(0.05)
+
+
+def init_again(daemon: Daemon, *membership: str, ipfs: str = "none") -> None:
+    """Let the daemon's own program create its folder, with the same key, secret and addresses."""
+    config = load_config(Folder(daemon.folder), {})
+    for file in set(daemon.folder.iterdir()) - {config.folder.identity_json}:
+        file.unlink()
+    options = (
+        "--force", "--custom-secret", "--ipfs", ipfs, *membership,
+        "--listen", *config.cluster.listen_multiaddrs, "--api-listen", *config.api.listen_multiaddrs,
+    )  # fmt: skip
+    subprocess.run(
+        [*daemon.program, "-c", str(daemon.folder), "init", *options],
+        env=os.environ | {"CLUSTER_SECRET": config.cluster.secret_hex},
+        check=True,
+    )
+
+
+def rows_of(database: Path, table: str) -> list[Any]:
+    """Return all rows of a table."""
+    with closing(sqlite3.connect(database)) as connection:
+        return connection.execute(f"SELECT * FROM {table}").fetchall()  # noqa: S608
 
 
 def leftovers_of(daemon: Daemon) -> dict[str, str]:
@@ -196,6 +234,58 @@ async def _write_daemon(scratch: Path, target: Path) -> None:
         nursery.cancel_scope.cancel()
 
 
+def listed_ipfs(nursery: trio.Nursery) -> FakeIPFS:
+    """Return the IPFS daemon of ``listed/``, without its pins."""
+    data = {parse_cid(cid_of(n)): bytes([n]) for n in range(12) if n != UNREADABLE}
+    return FakeIPFS(nursery, data=data)
+
+
+def _use_listed(daemon: Daemon, other: Daemon, ipfs: FakeIPFS, address: str, target: Path) -> None:
+    entries = {each.multiaddr.partition("/p2p/")[0]: each.peer_id for each in (daemon, other)}
+    init_again(daemon, "--founders", ",".join(entries), ipfs=address)
+    init_again(other, "--founders", ",".join(entries))
+    daemon.environment = {"CLUSTER_RAFTNODE_SCRUBINTERVAL": "1m"}
+    adopted = parse_cid(cid_of(ADOPTED))
+    ipfs.pinned[adopted], ipfs.names[adopted] = PinMode.RECURSIVE, "of the operator"
+    daemon.start()
+    other.start()
+    daemon.wait_until(lambda status: status["leader"] and status["cluster_id"])
+    daemon.command("peers", "rm", other.peer_id).check_returncode()
+    other.stop()
+    daemon.wait_until(lambda status: status["leader"] == daemon.peer_id)
+    with daemon.http() as http:
+        for number in set(range(12)) - {ADOPTED}:
+            http.post(f"/pins/{cid_of(number)}").raise_for_status()
+        wait_for_content(ipfs, map(cid_of, range(12)))
+        http.post(f"/raft/adopt/{cid_of(ADOPTED)}").raise_for_status()
+        removed = {cid_of(REMOVED): ipfs.names[parse_cid(cid_of(REMOVED))]}
+        http.delete(f"/pins/{cid_of(REMOVED)}").raise_for_status()
+    ipfs.torn.add(parse_cid(cid_of(DAMAGED)))
+    assert 1 == daemon.command("pin", "verify", "--dry-run", cid_of(DAMAGED)).returncode
+    record, deadline = Folder(daemon.folder).ipfs_pins, time.monotonic() + 60
+    while not (all(rows_of(record, t) for t in UPKEEP_TABLES) and rows_of(record, "scrub")[0][0]):
+        assert time.monotonic() < deadline, daemon.said()
+        time.sleep(0.1)
+    expected = {
+        "founders": entries,
+        "cluster_id": daemon.status()["cluster_id"],
+        "pins": pinset_of(daemon),
+        "hits": hits_of(daemon),
+        "ipfs": {cid_text(cid): name for cid, name in ipfs.names.items()},
+        "removed": removed,
+    }
+    _kill_and_keep(daemon, target / "listed", expected)
+
+
+async def _write_listed(scratch: Path, target: Path) -> None:
+    async with trio.open_nursery() as nursery:
+        ipfs = listed_ipfs(nursery)
+        address = await serve_ipfs(ipfs)
+        with made_peers(scratch, 2) as daemons:
+            await trio.to_thread.run_sync(_use_listed, *daemons, ipfs, address, target)
+        nursery.cancel_scope.cancel()
+
+
 async def _write_library(folder: Path, target: Path) -> None:
     store = Store()
     host = open_host(folder / "key", ANY_PORT)
@@ -239,6 +329,6 @@ def state_of(store: Store) -> Any:
 
 if __name__ == "__main__":
     Path(sys.argv[1]).mkdir()
-    for write in (_write_daemon, _write_library, _write_embedded):
+    for write in (_write_daemon, _write_listed, _write_library, _write_embedded):
         with tempfile.TemporaryDirectory() as temporary:
             trio.run(write, Path(temporary), Path(sys.argv[1]))
