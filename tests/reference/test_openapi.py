@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import re
+import tomllib
 from collections.abc import Iterator
 from functools import cache
-from importlib.metadata import version
 from pathlib import Path
 from unittest.mock import MagicMock
 
@@ -26,9 +26,10 @@ _read = cache(OpenAPI.read)
 @pytest.mark.parametrize("path", [REST, PINNING], ids=lambda path: path.name)
 def test_file_is_valid_openapi_for_this_version(path: Path) -> None:
     document = _read(path).document
+    project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
 
     assert [] == [error.message for error in OpenAPIV31SpecValidator(document).iter_errors()]
-    assert version("raft-over-libp2p") == document["info"]["version"]
+    assert project["version"] == document["info"]["version"]
 
 
 def test_files_have_exactly_the_routes_of_the_applications() -> None:
