@@ -80,6 +80,8 @@ MAX_CLIENT_ANSWER_BYTES: Final = 512 * KIB * KIB
 """One JSON value from a daemon. The answer to an upload has about 300 bytes for each file."""
 MAX_CLIENT_ITEM_BYTES: Final = 4 * KIB * KIB
 """One pin, status, member, event or error from a daemon. A status has about 1 KiB for each member."""
+CALLER_THREADS: Final = 40
+"""Threads in which one client or embedded peer reads and writes the files and iterators of its callers."""
 CLIENT_SLACK_S: Final = 0.1
 """For a timeout of httpx to fire before the client cancels the request, and to close a response."""
 WATCH_SILENCE_S: Final = 45.0

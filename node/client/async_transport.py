@@ -5,14 +5,17 @@ from __future__ import annotations
 import ssl
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from typing import TypeVar
 
 import anyio
 import httpx
 
 from node import limits
+from node.client.async_connection import AsyncConnection
 from node.client.connections import Connections, Queue
 from node.client.transport import Exchange
+from raft_over_libp2p.host.resolver import Resolver
 
 _T = TypeVar("_T")
 
@@ -21,7 +24,10 @@ class AsyncTransport:
     """A transport for the event loop in which it is first used."""
 
     def __init__(self, *, verify: ssl.SSLContext | bool) -> None:
-        self._connections = Connections(httpx.AsyncHTTPTransport, anyio.Semaphore, verify=verify)
+        self._connections: Connections[httpx.AsyncHTTPTransport, anyio.Semaphore] = Connections(
+            partial(AsyncConnection, Resolver()), anyio.Semaphore, verify=verify
+        )
+        self._threads = anyio.CapacityLimiter(limits.CALLER_THREADS)
 
     async def take_place(self, queue: Queue, wait_s: float) -> Callable[[], None] | None:
         places = self._connections.places(queue)
@@ -58,7 +64,7 @@ class AsyncTransport:
         await anyio.sleep(seconds)
 
     async def run_blocking(self, call: Callable[[], _T]) -> _T:
-        return await anyio.to_thread.run_sync(call, abandon_on_cancel=True)
+        return await anyio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=self._threads)
 
     async def aclose(self) -> None:
         for connection in self._connections.all():

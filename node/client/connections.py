@@ -61,12 +61,12 @@ class Connections(Generic[_ConnectionT, _SemaphoreT]):
 
     def __init__(
         self,
-        kind: type[_ConnectionT],
+        kind: Callable[..., _ConnectionT],
         semaphore: Callable[[int], _SemaphoreT],
         *,
         verify: ssl.SSLContext | bool,
     ) -> None:
-        self._kind: type[_ConnectionT] = kind
+        self._kind: Callable[..., _ConnectionT] = kind
         self._semaphore = semaphore
         self._trust = httpx.create_ssl_context(verify=verify, trust_env=False)
         self._processes: dict[int, _Process[_ConnectionT, _SemaphoreT]] = {}

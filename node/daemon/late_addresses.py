@@ -25,6 +25,7 @@ from node.errors import NodeError
 from node.http.services import SERVICES
 from raft_over_libp2p.host.endpoint import endpoint_of
 from raft_over_libp2p.host.errors import ListenFailed
+from raft_over_libp2p.host.resolver import Resolver
 
 logger = logging.getLogger(__name__)
 
@@ -133,22 +134,25 @@ async def _why_missing(host: str, family: socket.AddressFamily) -> str:
     (``AF_UNSPEC``) binds all of them, except those of a family that the kernel does not support.
     """
     try:
-        found = await trio.socket.getaddrinfo(host, 0, family, socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
+        found = await Resolver().addresses(host, family)
+    except OSError:
         return "the name cannot be resolved"
     needed = found if family == socket.AF_UNSPEC else found[:1]
-    faults = {str(address[0]): _errno_of_bind(kind, address) for kind, *_, address in needed}
+    faults = {address: _errno_of_bind(address) for address in needed}
     is_unsupported = set(faults.values()) == {errno.EAFNOSUPPORT}
     for address, fault in faults.items():
-        if is_unsupported or fault == errno.EADDRNOTAVAIL:
+        # EAI_NONAME means that the interface in the address's zone does not exist.
+        if is_unsupported or fault in {errno.EADDRNOTAVAIL, socket.EAI_NONAME}:
             return f"this machine has no address {address}"
     return ""
 
 
-def _errno_of_bind(family: socket.AddressFamily, address: tuple[object, ...]) -> int | None:
+def _errno_of_bind(address: str) -> int | None:
     try:
+        # A tuple of host and port would lose the zone of an IPv6 address.
+        family, *_, target = socket.getaddrinfo(address, 0, flags=socket.AI_NUMERICHOST)[0]
         with socket.socket(family) as probe:
-            probe.bind(address)
+            probe.bind(target)
     except OSError as error:
         return error.errno
     return None

@@ -14,6 +14,7 @@ from node.config.settings import APIConfig
 from node.errors import ConfigError, NodeError
 from node.http.server.server import APIServer
 from node.monitoring.events import Events, Level
+from raft_over_libp2p.threads import run_in_thread
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +57,7 @@ class Reloader:
         """Take over the changed settings. Return whether that worked, and the lines that it has logged."""
         async with self._one_at_a_time:
             try:
-                is_done, report = True, self._apply(await trio.to_thread.run_sync(self._read))
+                is_done, report = True, self._apply(await run_in_thread(self._read))
             except (NodeError, OSError) as error:
                 is_done, report = False, [("error", f"nothing was reloaded: {error}")]
         for level, text in report:

@@ -29,7 +29,7 @@ from node.daemon.systemd import ask_systemd_for_time, is_under_systemd, notifyin
 from node.embedding.running_peer import RunningPeer, run_peer
 from node.embedding.stored_peer import StoredPeer
 from node.errors import ConfigError, ExitCode, FolderError, NodeError
-from node.http.services import Service, bind_servers
+from node.http.services import Service, bind_servers, hosts_of_servers
 from node.maintenance.old_identity import extract_old_identity
 from node.monitoring.log_levels import LogLevels
 from node.monitoring.log_output import LogOutput
@@ -179,7 +179,8 @@ async def _run_once(
         while await wait_for_addresses(peer.config, os.environ):
             peer = _read_peer(daemon)  # The folder was not locked during the wait.
         config, missing = await without_missing_addresses(peer.config)
-        with bind_servers(config, max_connections=connections.api) as servers:
+        hosts = await hosts_of_servers(config)
+        with bind_servers(config, hosts, max_connections=connections.api) as servers:
             async with (
                 run_peer(
                     replace(peer, config=config), servers, max_connections=connections.swarm

@@ -8,9 +8,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 from typing import ParamSpec, TypeVar
+from weakref import WeakKeyDictionary
 
 import anyio.to_thread
 
+from node import limits
 from node.api.store import AsyncContentStore, check_store
 from node.embedding.asyncio_store import AsyncioStore, run_in_loop
 from node.embedding.cluster_peer import ClusterPeer
@@ -70,6 +72,8 @@ class AsyncioClusterPeer(PeerHandle, ThreadedCluster):
     def __init__(self, thread: PeerThread) -> None:
         super().__init__(thread)
         self._caller = AsyncioCaller(thread)
+        self._threads = WeakKeyDictionary[asyncio.AbstractEventLoop, anyio.CapacityLimiter]()
+        """Any event loop may call the peer, but a limiter works in only one."""
 
     def _bridge(self) -> _LoopBridge:
         return _LoopBridge(self._caller, asyncio.get_running_loop())
@@ -81,4 +85,6 @@ class AsyncioClusterPeer(PeerHandle, ThreadedCluster):
         await asyncio.sleep(seconds)
 
     async def _run_blocking(self, call: Callable[[], T]) -> T:
-        return await anyio.to_thread.run_sync(call, abandon_on_cancel=True)
+        loop = asyncio.get_running_loop()
+        limiter = self._threads.setdefault(loop, anyio.CapacityLimiter(limits.CALLER_THREADS))
+        return await anyio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=limiter)

@@ -24,10 +24,11 @@ from node.embedding.peer_folder import PeerArguments, open_folder
 from node.embedding.queued_cluster import QueuedCluster
 from node.embedding.running_peer import RunningPeer, run_peer
 from node.errors import FolderError
-from node.http.services import REST_API, bind_servers
+from node.http.services import REST_API, bind_servers, hosts_of_servers
 from node.peers.returning import HistoryUnproven
 from raft_over_libp2p.errors import RaftError
 from raft_over_libp2p.host.host import libp2p_off_stderr
+from raft_over_libp2p.threads import run_in_thread
 from raft_over_libp2p.types import Suffrage
 
 logger = logging.getLogger(__name__)
@@ -118,11 +119,12 @@ class ClusterPeer(QueuedCluster):
             settings=settings or {},
             has_store=store is not None,
         )
-        stored = await trio.to_thread.run_sync(open_folder, Folder.find(Path(folder)), arguments)
+        stored = await run_in_thread(open_folder, Folder.find(Path(folder)), arguments)
 
         @asynccontextmanager
         async def joined() -> AsyncIterator[RunningPeer]:
-            with libp2p_off_stderr(), bind_servers(stored.config) as servers:
+            hosts = await hosts_of_servers(stored.config)
+            with libp2p_off_stderr(), bind_servers(stored.config, hosts) as servers:
                 async with run_peer(stored, servers, store=store, allocator=allocator) as running:
                     if join:
                         _check_same_cluster(running)

@@ -11,6 +11,7 @@ import trio
 from starlette.datastructures import QueryParams
 
 from keys.peer_id import PeerID
+from node import limits
 from node.api.cluster import Cluster
 from node.api.errors import ClusterError, NotFound, Unavailable
 from node.api.events import Event
@@ -63,6 +64,7 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
         self._paths = PinHandlers(backend)
         self._adoptions = AdoptHandlers(backend)
         self._searches = SearchHandlers(backend)
+        self._threads = trio.CapacityLimiter(limits.CALLER_THREADS)
         self._metrics_due: dict[PeerID, float] = {}
         """The time by which the first metrics of each member must have arrived."""
 
@@ -234,4 +236,4 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
         await trio.sleep(seconds)
 
     async def _run_blocking(self, call: Callable[[], T]) -> T:
-        return await trio.to_thread.run_sync(call, abandon_on_cancel=True)
+        return await trio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=self._threads)

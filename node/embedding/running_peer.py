@@ -39,6 +39,7 @@ from raft_over_libp2p.host import PeerSwarm, open_swarm
 from raft_over_libp2p.host.limits import MAX_CONNECTIONS
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.storage.filesystem import RealFileSystem
+from raft_over_libp2p.threads import run_in_thread
 from raft_over_libp2p.types import ServerID
 
 
@@ -138,7 +139,7 @@ async def _replacing_unproven_log(peer: StoredPeer) -> AsyncIterator[None]:
             yield
     except HistoryUnproven as error:
         if error.peer_id == peer.identity.peer_id:  # The caller's block may run other peers.
-            await trio.to_thread.run_sync(replace_log, peer.config, error.peer_id)
+            await run_in_thread(replace_log, peer.config, error.peer_id)
         raise
 
 

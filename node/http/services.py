@@ -16,6 +16,7 @@ from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
 from node.http.proxy.app import build_proxy
 from node.http.rest.app import build_app
+from node.http.server.binding import Hosts, look_up_hosts
 from node.http.server.server import APIServer
 
 
@@ -57,15 +58,25 @@ SERVICES: Final = (
 Servers: TypeAlias = Mapping[Service, APIServer]
 
 
+async def hosts_of_servers(config: NodeConfig) -> Hosts:
+    """Look up the hosts on which the services listen. An event loop passes them to :func:`bind_servers`."""
+    return await look_up_hosts(
+        address for service in SERVICES for address in service.config_in(config).listen_multiaddrs
+    )
+
+
 @contextmanager
 def bind_servers(
-    config: NodeConfig, *, max_connections: int = limits.MAX_API_CONNECTIONS
+    config: NodeConfig,
+    hosts: Hosts | None = None,
+    *,
+    max_connections: int = limits.MAX_API_CONNECTIONS,
 ) -> Iterator[Servers]:
     """Listen for each service until the block ends. Raises the errors of :meth:`APIServer.bind`."""
     with ExitStack() as stack:
         servers = {}
         for service in SERVICES:
             most = min(max_connections, service.max_connections)
-            server = APIServer.bind(service.config_in(config), max_connections=most)
+            server = APIServer.bind(service.config_in(config), max_connections=most, hosts=hosts)
             servers[service] = stack.enter_context(closing(server))
         yield servers

@@ -11,6 +11,7 @@ import trio
 
 from node.config.endpoint import Endpoint, UnixEndpoint
 from node.errors import IPFSUnavailable
+from raft_over_libp2p.host.resolver import Resolver
 
 DaemonStream: TypeAlias = "trio.SocketStream | trio.SSLStream[trio.SocketStream]"
 
@@ -22,6 +23,7 @@ class Dialer:
         """``setting`` is the name of the address in service.json, for error messages."""
         self._endpoint = endpoint
         self._setting = setting
+        self._resolver = Resolver()
 
     async def connect(self) -> DaemonStream:
         """Open a connection. The caller limits the time.
@@ -34,7 +36,7 @@ class Dialer:
         try:
             if isinstance(endpoint, UnixEndpoint):
                 return await trio.open_unix_socket(endpoint.path)
-            stream = await trio.open_tcp_stream(endpoint.host, endpoint.port)
+            stream = await self._resolver.connect(endpoint.host, endpoint.port)
         except PermissionError as error:
             raise IPFSUnavailable(
                 f"the user of this peer (ID {os.getuid()}) may not connect to the IPFS daemon at "

@@ -52,11 +52,15 @@ class DiskSpace:
 
     async def run(self) -> None:
         """Measure until cancelled."""
+        one_thread = trio.CapacityLimiter(1)
         while True:
             database = self._consensus.database
             # A disk that hangs must not stop the heartbeats.
             self._measured = await trio.to_thread.run_sync(
-                self._measure, database.path if database else None, abandon_on_cancel=True
+                self._measure,
+                database.path if database else None,
+                abandon_on_cancel=True,
+                limiter=one_thread,
             )
             await trio.sleep(CHECK_S)
 

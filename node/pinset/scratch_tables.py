@@ -15,6 +15,7 @@ import trio
 
 from node.pinset.connections import connect
 from raft_over_libp2p.errors import StorageError
+from raft_over_libp2p.threads import run_in_thread
 
 MAX_MEMORY_BYTES: Final = 512 * 1024
 """A larger database moves to disk."""
@@ -50,7 +51,7 @@ class ScratchTables:
         """Drop all rows, also if cancelled. A thread frees the file, which may be large."""
         if self._is_on_disk:
             with trio.CancelScope(shield=True):
-                await trio.to_thread.run_sync(self._close)
+                await run_in_thread(self._close)
         self._close()
 
     def close(self) -> None:

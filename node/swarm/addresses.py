@@ -31,6 +31,7 @@ from node.errors import ConfigError
 from pinstate.multiaddr_check import parse_multiaddr
 from raft_over_libp2p.host.endpoint import without_peer_id
 from raft_over_libp2p.host.errors import DialFailed
+from raft_over_libp2p.threads import run_in_thread
 
 if TYPE_CHECKING:
     from node.swarm.plain_host import PlainHost
@@ -297,11 +298,11 @@ class SwarmAddresses:
             while True:
                 await self._is_changed.wait()
                 self._is_changed = trio.Event()
-                await trio.to_thread.run_sync(self.save)
+                await run_in_thread(self.save)
         finally:
             self._is_changed = None
             with trio.CancelScope(shield=True):
-                await trio.to_thread.run_sync(self.save)
+                await run_in_thread(self.save)
 
     def _update_swarm(self, peer: str) -> None:
         if peer != self._own_id:

@@ -20,6 +20,7 @@ from zeroconf import ServiceBrowser, ServiceInfo, ServiceStateChange, Zeroconf
 
 from node.swarm import limits
 from raft_over_libp2p.host.limits import MAX_ADDRESSES_PER_PEER
+from raft_over_libp2p.threads import run_in_thread
 
 SERVICE: Final = "_ipfs-cluster-discovery._udp.local."
 _PREFIX: Final = b"dnsaddr="
@@ -41,7 +42,7 @@ async def discover(own: Sequence[str], listening: Sequence[str], found: Found) -
     """
     hosts = list(dict.fromkeys(line.split("/")[2] for line in listening if line.startswith("/ip")))
     try:
-        await trio.to_thread.run_sync(_run, own, hosts, found)
+        await run_in_thread(_run, own, hosts, found)
     except (OSError, RuntimeError, ZeroconfError) as error:
         logger.warning("cannot find peers on the local network: %r", error)
 

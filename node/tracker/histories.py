@@ -25,6 +25,7 @@ from node.tracker.record import Entry, PinRecord, marks
 from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoState, StorageError
+from raft_over_libp2p.threads import run_in_thread
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -81,7 +82,7 @@ class Histories:
         opening = PinRecord.open(record, lambda: raft.applied_index, inline=inline)
         with ExitStack() as stack:
             enter = partial(stack.enter_context, opening)
-            self._open_record = enter() if inline else await trio.to_thread.run_sync(enter)
+            self._open_record = enter() if inline else await run_in_thread(enter)
             try:
                 yield
             finally:

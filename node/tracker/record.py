@@ -23,6 +23,7 @@ from node.pinset.database import is_disk_full
 from pinstate.cid import parse_cid
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import DiskFull, StorageError
+from raft_over_libp2p.threads import run_in_thread
 
 logger = logging.getLogger(__name__)
 
@@ -394,7 +395,7 @@ class PinRecord:
                     if self._is_inline:
                         self._commit(transaction, index)
                     else:
-                        await trio.to_thread.run_sync(self._commit, transaction, index)
+                        await run_in_thread(self._commit, transaction, index)
         if transaction.error is not None:
             raise storage_error(f"cannot write {self._path}", transaction.error)
 

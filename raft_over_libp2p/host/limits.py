@@ -18,6 +18,10 @@ DIAL_STAGGER_S: Final = 0.1
 IDENTIFY_PUSH_S: Final = 5.0
 """For one identify push to all peers, so that a stuck peer does not delay the next push."""
 
+MAX_LOOKUPS: Final = 256
+"""Host names that one resolver looks up at the same time. Each has a thread."""
+NEXT_IP_ADDRESS_S: Final = 0.25
+"""If an IP address of a name has not answered after this time, the next one is dialled (RFC 8305)."""
 DNSADDR_S: Final = 5.0
 """Timeout for resolving one ``/dnsaddr``, including nested names, as in IPFS Cluster."""
 MAX_DNSADDR_DEPTH: Final = 4

@@ -44,6 +44,7 @@ from raft_over_libp2p.host.private_network import (
     PrivateConnection,
     Verdict,
 )
+from raft_over_libp2p.host.resolver import Resolver
 from raft_over_libp2p.host.secret_warnings import SecretWarnings
 from raft_over_libp2p.host.websocket import WebSocketConnection
 
@@ -129,6 +130,7 @@ class TCPTransport(ITransport):
         self._secret = secret
         self._previous_secret = previous_secret
         self._connections: set[TCPConnection] = set()
+        self.resolver = Resolver()
         self.secret_warnings = SecretWarnings()
         self.listen_failure = ""
         """Why the last attempt to listen failed. py-libp2p does not pass this on."""
@@ -167,7 +169,7 @@ class TCPTransport(ITransport):
     async def _connect(self, endpoint: SwarmEndpoint) -> ReadWriteCloser:
         """Connect to ``endpoint``. Raises ``CannotConnect``."""
         try:
-            stream = await trio.open_tcp_stream(endpoint.host, endpoint.port)
+            stream = await self.resolver.connect(endpoint.host, endpoint.port)
         except OSError as error:
             raise CannotConnect(_reason(error)) from error
         tcp = TCPConnection(stream, self._connections.discard)
@@ -237,8 +239,8 @@ class TCPListener(IListener):
         endpoint = _endpoint(maddr)
         self._is_websocket = endpoint.is_websocket
         try:
-            sockets = await trio.open_tcp_listeners(
-                endpoint.port, host=endpoint.host, backlog=_BACKLOG
+            sockets = await self._transport.resolver.listen(
+                endpoint.host, endpoint.port, backlog=_BACKLOG
             )
         except OSError as error:
             self._transport.listen_failure = _reason(error)

@@ -23,6 +23,7 @@ from raft_over_libp2p.limits import (
     SMALL_SNAPSHOT_BYTES,
     SNAPSHOT_CHUNK_BYTES,
 )
+from raft_over_libp2p.threads import run_in_thread
 from raft_over_libp2p.transport.interface import Deliver, SnapshotExchange, SnapshotSource
 from raft_over_libp2p.transport.streams import PeerUnreachable, RaftStream, StreamBroken
 from raft_over_libp2p.types import CallID
@@ -147,7 +148,7 @@ class SnapshotSender:
 
     async def _next_block(self, source: SnapshotSource) -> bytes:
         if self.bytes_total > SMALL_SNAPSHOT_BYTES:
-            chunk = await trio.to_thread.run_sync(source.read, _READ_IN_THREAD_BYTES)
+            chunk = await run_in_thread(source.read, _READ_IN_THREAD_BYTES)
         else:
             chunk = source.read(
                 SNAPSHOT_CHUNK_BYTES

@@ -164,11 +164,11 @@ def replaced(rng: Random, profile: Profile, journal: Journal) -> Iterator[None]:
     def open_folder(path, server_id):
         return open_data_folder(CURRENT_HOST.get().files, path, server_id, rng)
 
-    async def run_sync(work, *, limiter=None, abandon_on_cancel=False):
+    async def run_sync(work, *arguments, limiter=None, abandon_on_cancel=False):
         async with limiter or nullcontext():
             with trio.CancelScope(shield=not abandon_on_cancel):
                 await trio.sleep(disk_s())
-                result = work()
+                result = work(*arguments)
                 await trio.sleep(disk_s())
         return result
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from contextlib import closing, suppress
 from functools import partial
 
-import trio
 from starlette.requests import Request
 from starlette.routing import Route
 from starlette.types import Receive, Scope, Send
@@ -17,6 +16,7 @@ from node.http.pin_options import timeout_of
 from node.maintenance.snapshot_file import archive_parts
 from raft_over_libp2p.errors import NoState
 from raft_over_libp2p.storage.interface import SnapshotReader
+from raft_over_libp2p.threads import run_in_thread
 
 
 class SnapshotHandlers:
@@ -61,6 +61,6 @@ class _SnapshotResponse:
             await send({"type": "http.response.start", "status": 200, "headers": headers})
             await send({"type": "http.response.body", "body": self._head, "more_body": True})
             read = partial(reader.read, limits.SNAPSHOT_CHUNK_BYTES)
-            while chunk := await trio.to_thread.run_sync(read):
+            while chunk := await run_in_thread(read):
                 await send({"type": "http.response.body", "body": chunk, "more_body": True})
             await send({"type": "http.response.body", "body": self._tail})

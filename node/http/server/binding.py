@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import ipaddress
 import socket
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self, TypeAlias
 
-from node.config.endpoint import Endpoint, UnixEndpoint
+from node.config.endpoint import Endpoint, TCPEndpoint, UnixEndpoint, parse_endpoint
 from node.http.server import unix_socket
+from raft_over_libp2p.host.resolver import Resolver
 
 Address: TypeAlias = tuple[str, int | None]
 """An IP address and a port, or a path and None, as ``server`` in ASGI's scope."""
+Hosts: TypeAlias = Mapping[str, str | OSError]
+"""The IP address of each multiaddr, or the error of its lookup."""
 
 _BACKLOG: Final = 256
 
@@ -25,8 +30,13 @@ class Binding:
     address: Address
 
     @classmethod
-    def listen(cls, endpoint: Endpoint) -> Self:
-        """Listen at ``endpoint``, or raise OSError. Port 0 means any free port."""
+    def listen(cls, endpoint: Endpoint, host: str | OSError | None = None) -> Self:
+        """Listen at ``endpoint``, or raise OSError. Port 0 means any free port.
+
+        ``host`` is the result of :func:`look_up_hosts` for ``endpoint``.
+        """
+        if isinstance(host, OSError):
+            raise host
         if isinstance(endpoint, UnixEndpoint):
             family = socket.AF_UNIX
         else:
@@ -38,7 +48,7 @@ class Binding:
                 return cls(bound, (endpoint.path, None))
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             # A tuple of host and port would lose the zone of an IPv6 address.
-            bound.bind(socket.getaddrinfo(endpoint.host, endpoint.port, family)[0][4])
+            bound.bind(socket.getaddrinfo(host or endpoint.host, endpoint.port, family)[0][4])
             bound.listen(_BACKLOG)
         except OSError:
             bound.close()
@@ -58,6 +68,21 @@ class Binding:
         path, port = self.address
         if port is None:
             unix_socket.remove_closed(Path(path))
+
+
+async def look_up_hosts(multiaddrs: Iterable[str]) -> Hosts:
+    """Look up the hosts in ``multiaddrs``, so that binding them does not block the event loop."""
+    resolver = Resolver()
+    hosts: dict[str, str | OSError] = {}
+    for multiaddr in multiaddrs:
+        with suppress(ValueError):  # The server reports a malformed address when it binds.
+            if isinstance(endpoint := parse_endpoint(multiaddr), TCPEndpoint):
+                family = socket.AF_INET6 if endpoint.is_ipv6 else socket.AF_INET
+                try:
+                    hosts[multiaddr] = (await resolver.addresses(endpoint.host, family))[0]
+                except OSError as error:
+                    hosts[multiaddr] = error
+    return hosts
 
 
 def is_local(address: Address) -> bool:

@@ -23,7 +23,7 @@ from node.config.endpoint import TCPEndpoint, parse_endpoint
 from node.config.settings import APIConfig
 from node.errors import ConfigError, ExitCode, NodeError
 from node.http.errors import RETRY_SOON, APIError, Failure
-from node.http.server.binding import Address, Binding, is_local
+from node.http.server.binding import Address, Binding, Hosts, is_local
 from node.http.server.connection import ClientStream, Connection, Scheme
 from node.http.server.listener import BatchListener
 
@@ -47,8 +47,14 @@ class APIServer:
     """Serves a libp2p stream while the server runs."""
 
     @classmethod
-    def bind(cls, config: APIConfig, *, max_connections: int = limits.MAX_API_CONNECTIONS) -> Self:
-        """Listen on every address of ``config``.
+    def bind(
+        cls,
+        config: APIConfig,
+        *,
+        max_connections: int = limits.MAX_API_CONNECTIONS,
+        hosts: Hosts | None = None,
+    ) -> Self:
+        """Listen on every address of ``config``. The lookup of a name that is not in ``hosts`` blocks.
 
         Raises:
             NodeError: an address is taken, or not one of this machine.
@@ -60,7 +66,7 @@ class APIServer:
         with ExitStack() as undo:
             bound = []
             for multiaddr in config.listen_multiaddrs:
-                bound.append(_listen(multiaddr, config))
+                bound.append(_listen(multiaddr, config, hosts or {}))
                 undo.callback(bound[-1].close)
                 _check_access(config, multiaddr, bound[-1])
             undo.pop_all()
@@ -211,13 +217,13 @@ def _tls_context(config: APIConfig) -> ssl.SSLContext | None:
     return context
 
 
-def _listen(multiaddr: str, config: APIConfig) -> Binding:
+def _listen(multiaddr: str, config: APIConfig, hosts: Hosts) -> Binding:
     try:
         endpoint = parse_endpoint(multiaddr)
     except ValueError as error:
         raise ConfigError(config.section, config.listen_key, str(error)) from error
     try:
-        return Binding.listen(endpoint)
+        return Binding.listen(endpoint, hosts.get(multiaddr))
     except OSError as error:
         remedy = (
             "Stop the program that uses it, or choose" if error.errno == EADDRINUSE else "Choose"

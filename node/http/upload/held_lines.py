@@ -17,6 +17,7 @@ from typing import IO, Final, Generic, TypeVar
 import trio
 
 from node.http.errors import APIError
+from raft_over_libp2p.threads import run_in_thread
 
 T = TypeVar("T")
 
@@ -46,7 +47,7 @@ class HeldLines(Generic[T]):
                 413, f"the list of files or blocks is longer than {MAX_HELD_BYTES} bytes"
             )
         try:
-            await trio.to_thread.run_sync(self._write)
+            await run_in_thread(self._write)
         except OSError as error:
             raise APIError(
                 507, f"cannot write the list of files or blocks to {self._folder}: {error}"
@@ -64,7 +65,7 @@ class HeldLines(Generic[T]):
         if self._file is not None:
             for start in range(0, self._written_bytes, MAX_MEMORY_BYTES):
                 read = partial(os.pread, self._file.fileno(), MAX_MEMORY_BYTES, start)
-                *lines, rest = (rest + await trio.to_thread.run_sync(read)).split(b"\n")
+                *lines, rest = (rest + await run_in_thread(read)).split(b"\n")
                 if lines:
                     yield list(map(json.loads, lines))
         if self._newest:
@@ -75,4 +76,4 @@ class HeldLines(Generic[T]):
         if self._file is not None:
             # After a failed write, close() flushes the buffer and fails again.
             with trio.CancelScope(shield=True), suppress(OSError):
-                await trio.to_thread.run_sync(self._file.close)
+                await run_in_thread(self._file.close)

@@ -20,6 +20,7 @@ from node.daemon.late_addresses import (
 )
 from node.errors import ExitCode, NodeError
 from raft_over_libp2p.host.errors import ListenFailed
+from raft_over_libp2p.host.resolver import Resolver
 
 LATE = "/ip4/192.0.2.1/tcp/9000"
 PRESENT = "/ip4/127.0.0.1/tcp/0"
@@ -92,12 +93,11 @@ async def test_start_waits_for_each_address_of_a_name_that_will_be_bound(
     monkeypatch: pytest.MonkeyPatch,
     autojump_clock: MockClock,
 ) -> None:
-    async def resolve(host: str, *_: int) -> list[tuple[object, ...]]:
-        hosts = found if host == "peer.example" else ["127.0.0.1"]
-        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (each, 0)) for each in hosts]
+    async def resolve(_: Resolver, host: str, *_family: int) -> list[str]:
+        return found if host == "peer.example" else ["127.0.0.1"]
 
     config = _config(tmp_path, **{setting: "/dns4/peer.example/tcp/9000"})
-    monkeypatch.setattr(trio.socket, "getaddrinfo", resolve)
+    monkeypatch.setattr(Resolver, "addresses", resolve)
     _appear_after(monkeypatch, 3)
 
     assert is_missing == await wait_for_addresses(config, {})
