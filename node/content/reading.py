@@ -40,7 +40,6 @@ _MAX_READS: Final = 128
 _TURN_S: Final = 60.0
 """A further read waits this long for another one to end."""
 _SYNC_S: Final = 5.0
-_KEPT_FREE_BYTES: Final = 16 * 1024 * 1024
 
 
 class NotCovered(NotPinned):
@@ -73,7 +72,6 @@ class HeldBlocks:
 
     async def run(self) -> None:
         """Run the tasks of all reads until cancelled."""
-        _keep_freed_buffers()
         async with trio.open_nursery() as self._tasks:
             self._reports = DamageReports(self._trackers, self._tasks)
             self._is_running.set()
@@ -153,15 +151,6 @@ class HeldBlocks:
                 find = pinset_of(self._consensus).get
                 shards = list(filter(None, map(find, links)))
         return shards or [meta.replace(type=PinType.SHARD, replication_factor_min=-1)]
-
-
-def _keep_freed_buffers() -> None:
-    """Have glibc reuse the memory of batches, which it would unmap and fault in again for each batch.
-
-    glibc keeps free memory of twice the largest buffer that was freed so far (mallopt(3),
-    ``M_MMAP_THRESHOLD``). The pages of this buffer are never touched.
-    """
-    bytes(_KEPT_FREE_BYTES // 2)
 
 
 def _is_direct(pin: Pin) -> bool:
