@@ -15,7 +15,6 @@ from typing import Final, cast
 
 import trio
 from libp2p.abc import IRawConnection, ITransport
-from libp2p.exceptions import BaseLibp2pError
 from libp2p.network.swarm import Swarm
 from libp2p.peer.id import ID
 from libp2p.peer.peerstore import PeerStoreError
@@ -28,9 +27,12 @@ from raft_over_libp2p.host.endpoint import dnsaddr_name, why_cannot_dial, withou
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.host.private_network import NotInThisNetwork
 from raft_over_libp2p.host.tcp import CannotConnect
+from raft_over_libp2p.transport.boundary import Boundary, causes_of
 
 _ACTUAL_PEER: Final = re.compile(r"(?:remote_peer_id_from_pubkey=|got )(\w+)")
 """py-libp2p gives the peer ID that answered only in the messages of its Noise and TLS errors."""
+DIALLING: Final = Boundary(lambda error: DialFailed(root_cause(error)))
+"""Raises every error of a dial or a handshake as ``DialFailed``."""
 
 
 class AddressBook:
@@ -179,14 +181,11 @@ class Dialler:
             DialFailed: no peer of this network answers there.
 
         """
-        with trio.move_on_after(timeout_s):
-            try:
-                async with self._raw_connection(address) as raw:
-                    # py-libp2p's upgrader needs the ID in advance, but its Noise handshake does not.
-                    security = self._swarm.upgrader.security_multistream
-                    return (await security.secure_outbound(raw, cast("ID", None))).get_remote_peer()
-            except (BaseLibp2pError, ValueError) as error:
-                raise DialFailed(root_cause(error)) from error
+        with trio.move_on_after(timeout_s), DIALLING:
+            async with self._raw_connection(address) as raw:
+                # py-libp2p's upgrader needs the ID in advance, but its Noise handshake does not.
+                security = self._swarm.upgrader.security_multistream
+                return (await security.secure_outbound(raw, cast("ID", None))).get_remote_peer()
         raise DialFailed(f"no answer within {timeout_s:g} s")
 
     async def resolve(self, name: str, peer: ID | None = None) -> list[str]:
@@ -257,14 +256,12 @@ class Dialler:
         failures[text] = "no answer in time"
         try:
             if (name := dnsaddr_name(text)) is None:
-                await attempt(peer, address)
+                with DIALLING:
+                    await attempt(peer, address)
                 return True
             found = (await self.resolve(name, peer))[: limits.MAX_ADDRESSES_PER_PEER]
         except DialFailed as error:
             failures[text] = str(error)
-            return False
-        except (BaseLibp2pError, ValueError) as error:  # TLS reports another peer by ValueError
-            failures[text] = root_cause(error)
             return False
         failures.pop(text, None)
         resolved = [Multiaddr(without_peer_id(line)) for line in found]
@@ -295,9 +292,7 @@ def _dial_failed(failures: dict[str, str]) -> DialFailed:
 
 def root_cause(error: BaseException) -> str:
     """Return the first cause of ``error`` as a text for an operator."""
-    causes = [error]
-    while causes[-1].__cause__ is not None:
-        causes.append(causes[-1].__cause__)
+    causes = causes_of(error)
     for cause in causes:
         if isinstance(cause, NotInThisNetwork | CannotConnect):
             return str(cause)

@@ -12,7 +12,7 @@ from typing import Any, cast
 import libp2p.network.connection.swarm_connection as swarm_connection_module
 import trio
 from libp2p import new_swarm
-from libp2p.abc import IHost, INetStream
+from libp2p.abc import IHost
 from libp2p.crypto.x25519 import create_new_key_pair as create_new_x25519_key_pair
 from libp2p.custom_types import StreamHandlerFn, TProtocol
 from libp2p.host.basic_host import BasicHost
@@ -39,6 +39,7 @@ from raft_over_libp2p.host.record_layer import NoiseSecurity, TLSSecurity
 from raft_over_libp2p.host.relay import Relay
 from raft_over_libp2p.host.tcp import TCPTransport
 from raft_over_libp2p.host.yamux import BareHandler, BareProtocols, YamuxMuxer, YamuxStream
+from raft_over_libp2p.transport.host_checks import StreamGuard
 from raft_over_libp2p.transport.streams import PeerUnreachable
 from raft_over_libp2p.types import ServerID
 
@@ -416,26 +417,8 @@ def _new_host(
     bare = BareProtocols()
     swarm.upgrader.muxer_multistream = YamuxMuxer(bare)
     host = AnnouncingHost(swarm, bare, disable_identify_address_discovery=True)
-    swarm.set_stream_handler(_guarded(host._swarm_stream_handler))  # noqa: SLF001
+    swarm.set_stream_handler(StreamGuard(swarm.common_stream_handler, guards_program=True))
     return host, swarm
-
-
-def _guarded(handler: StreamHandlerFn) -> StreamHandlerFn:
-    """Return a handler that resets the stream when ``handler`` fails.
-
-    An exception that leaves a stream handler ends the whole host (upstream fault 1). py-libp2p's own
-    negotiation raises on an empty protocol name and on one that is not UTF-8, so without this
-    any peer could end the host with a dozen bytes.
-    """
-
-    async def serve(stream: INetStream) -> None:
-        try:
-            await handler(stream)
-        except Exception as error:  # noqa: BLE001 - one stream must not end the host
-            _log.warning("a stream of %s failed: %r", stream.muxed_conn.peer_id, error)
-            await stream.reset()
-
-    return serve
 
 
 async def _listen(swarm: Swarm, transport: TCPTransport, address: Multiaddr) -> None:

@@ -43,6 +43,10 @@ class Libp2pTransport:
 
         ``dial`` replaces the host's own way to connect to a peer. Without ``until_ready``, peers
         must always be able to apply entries.
+
+        Raises:
+            LocalProtocolError: the host prefers mplex.
+
         """
         self._host = HostAdapter(host, dial)
         self.greeting_key = hmac.digest(host.get_private_key().to_bytes(), b"cluster ID", "sha256")
@@ -76,7 +80,7 @@ class Libp2pTransport:
             self._nursery, self._deliver, self._snapshots = nursery, deliver, snapshots
             try:
                 self._inbound.open(deliver, snapshots)
-                self._host.open_to(nursery, self._connection_changed)
+                self._host.open_to(self._connection_changed)
                 for protocol in PROTOCOLS:
                     serve = partial(self._inbound.serve, protocol)
                     self._host.serve(serve, protocol.protocol_id)

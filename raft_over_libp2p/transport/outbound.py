@@ -250,22 +250,21 @@ class OutboundPeer:
         """Check the connection after a call timed out.
 
         py-libp2p does not detect a frozen peer or a network partition (upstream fault 8). If the peer has
-        sent nothing for some time, our muxer pings it. A peer that only waits for its disk responds
+        sent nothing for some time, it is pinged. A peer that only waits for its disk responds
         to the ping.
         """
         silence_s = trio.current_time() - self.last_data_at
         if silence_s < self.timing.silence_s or self._nursery is None or self._is_pinging:
             return
-        if self._host.can_ping(self.peer):
-            self._is_pinging = True
-            self._nursery.start_soon(self._ping)
-        elif silence_s >= self.timing.network_timeout_s:
-            self.last_error = f"disconnected after {silence_s:.1f} s without data from the peer"
-            self._host.disconnect_soon(self.peer)
+        self._is_pinging = True
+        self._nursery.start_soon(self._ping)
 
     async def _ping(self) -> None:
+        # With py-libp2p's muxers, the ping may wait behind much data of the program.
+        can_ping = self._host.can_ping(self.peer)
+        within_s = self.timing.silence_s if can_ping else self.timing.network_timeout_s
         try:
-            if await self._host.close_dead_connections(self.peer, self.timing.silence_s):
+            if await self._host.close_dead_connections(self.peer, within_s):
                 silence_s = trio.current_time() - self.last_data_at
                 self.last_error = f"disconnected after {silence_s:.1f} s without data from the peer"
         finally:
@@ -357,7 +356,6 @@ class _LaneStream:
                 self._direct = None
                 # Fail the calls before the reset, which may take time.
                 self._fail_all(reason, is_hung_up=is_hung_up)
-                # A blocked write may be shielded from cancellation. Resetting the stream ends it.
                 await stream.reset()
                 nursery.cancel_scope.cancel()
         finally:

@@ -3,51 +3,50 @@
 Most py-libp2p types are used only in this module. Errors of a stream are raised as
 :class:`StreamBroken`, and failures to connect or to open a stream as :class:`PeerUnreachable`.
 
-The numbers of faults are those in docs/upstream.md. With py-libp2p's own muxer, a
-cancelled write can leave half an encrypted record on the connection, which breaks or blocks all of
-its streams (fault 2). Such writes are shielded from cancellation. If one exceeds its deadline, the
-connection is closed.
+The numbers of faults are those in docs/upstream.md. Every call may be cancelled, and no other stream of
+the connection notices that. For py-libp2p's own muxers, ``transport.stock_streams`` sees to this.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import lru_cache, partial
 from typing import Any, Final, Protocol, TypeAlias, cast
 
 import trio
-from libp2p.abc import IHost, IMuxedStream, INetConn, INetStream, INetwork, INotifee
+from libp2p.abc import IHost, IMuxedConn, IMuxedStream, INetConn, INetStream, INetwork, INotifee
 from libp2p.connection_types import ConnectionType
-from libp2p.custom_types import StreamHandlerFn, TProtocol
+from libp2p.custom_types import TProtocol
 from libp2p.exceptions import BaseLibp2pError
-from libp2p.network.exceptions import SwarmException
 from libp2p.network.swarm import Swarm
 from libp2p.peer.id import ID
 from libp2p.peer.peerinfo import PeerInfo
 from libp2p.peer.peerstore import PeerStoreError
-from libp2p.stream_muxer.exceptions import MuxedConnUnavailable, MuxedStreamEOF
+from libp2p.stream_muxer.exceptions import MuxedStreamEOF
+from libp2p.stream_muxer.mplex.mplex import Mplex
 from multiaddr import Multiaddr
 
+from raft_over_libp2p.transport.boundary import Boundary, describe
+from raft_over_libp2p.transport.host_checks import NO_MPLEX, prepare_host
 from raft_over_libp2p.transport.negotiation import Negotiation, NegotiationFailed
+from raft_over_libp2p.transport.stock_streams import (
+    StockStream,
+    close_stock_connection,
+    open_stock_stream,
+    stock_shows_life,
+)
 from raft_over_libp2p.types import ServerID
 
 RAFT_PROTOCOL: Final = TProtocol("/raft/1.0.0/rpc")
 """go-libp2p-raft's protocol ID."""
 
-_NOT_SERVED: Final = "protocols not supported"
-"""Part of py-libp2p's error if the peer supports none of the protocols."""
 _READ_BYTES: Final = 256 * 1024
-_MAX_REASONS: Final = 4
-_BROKEN_CHECKS: Final = 10
-_BROKEN_LISTED_S: Final = 0.2
-"""How long py-libp2p lists a broken connection. We measured 105 to 125 ms."""
+_OPEN_AGAIN_S: Final = 0.05
 _CLOSE_TIMEOUT_S: Final = 1.0
 """Timeout to reset a stream or to close a connection."""
-
-_ERRORS: Final = (BaseLibp2pError, OSError, trio.BrokenResourceError)
-"""What py-libp2p raises when a stream or a connection fails."""
 
 _log = logging.getLogger(__name__)
 
@@ -67,6 +66,8 @@ class PeerUnreachable(Exception):
 class NotServed(PeerUnreachable):
     """The peer does not support the protocol, so no stream was opened."""
 
+
+_UNREACHABLE: Final = Boundary(lambda error: PeerUnreachable(describe(error)))
 
 Host: TypeAlias = IHost | AbstractAsyncContextManager[IHost]
 """A running host, or a context manager that runs one."""
@@ -106,23 +107,28 @@ class RaftStream:
         With ``negotiation``, the protocol is negotiated together with the first message, and the
         first ``read`` processes the response. Otherwise it is negotiated already.
         """
-        self._stream = stream
+        self._stream: INetStream | IMuxedStream | StockStream = stream
         self._negotiation = negotiation
-        self._muxed = cast("IMuxedStream", getattr(stream, "muxed_stream", stream))
+        self._early = b""
+        """Data that came with the response to the negotiation."""
+        self._muxed: Any = getattr(stream, "muxed_stream", stream)
+        self._is_stock = _is_stock(stream.muxed_conn)
+        if self._is_stock:
+            self._stream = self._muxed = StockStream(cast("INetStream", stream), host.swarm)
         self._host = host
         self._is_closed = False
         self.peer = _server_id(stream.muxed_conn.peer_id)
+        self._boundary = _boundary_of(self.peer)
         # Only the muxer in raft_over_libp2p.host.yamux has these.
         self._write_nowait: Callable[[bytes], bool] | None = getattr(
             self._muxed, "write_nowait", None
         )
         self._stop_reading: Callable[[], None] | None = getattr(self._muxed, "stop_reading", None)
-        self._is_write_cancel_safe = bool(getattr(stream.muxed_conn, "is_write_cancel_safe", False))
 
     def of_protocol(self, protocol: str) -> RaftStream:
         """Tell the muxer in ``raft_over_libp2p.host`` the protocol of this stream, and return the stream."""
         if self._stop_reading is not None:
-            cast("Any", self._muxed).protocol = protocol
+            self._muxed.protocol = protocol
         return self
 
     async def read(self) -> bytes:
@@ -136,18 +142,39 @@ class RaftStream:
             StreamBroken: the stream was reset, or its connection ended.
 
         """
+        if self._negotiation is not None:
+            await self._until_negotiated()
+        if self._early:
+            data, self._early = self._early, b""
+            return data
+        return await self._receive()
+
+    async def negotiate(self) -> None:
+        """Propose the protocol now, and wait until the peer accepts it. Otherwise reset the stream.
+
+        Errors are those of :meth:`read`.
+        """
         try:
-            while self._negotiation is not None:
-                beyond = self._agreed(self._negotiation, await self._muxed.read(_READ_BYTES))
-                if beyond is not None:
-                    self._negotiation = None
-                if beyond:
-                    return beyond
-            return await self._muxed.read(_READ_BYTES)
-        except (MuxedStreamEOF, EOFError):
-            return b""
-        except _ERRORS as error:
-            raise StreamBroken(f"stream to {self.peer} lost: {_describe(error)}") from error
+            await self.write(cast("Negotiation", self._negotiation).opening, math.inf)
+            await self._until_negotiated()
+        finally:
+            if self._negotiation is not None:
+                await self.reset()
+        if self._negotiation is not None:
+            raise StreamBroken("the stream ended before the peer accepted the protocol")
+
+    async def _until_negotiated(self) -> None:
+        while self._negotiation is not None and (data := await self._receive()):
+            if (beyond := self._agreed(self._negotiation, data)) is not None:
+                self._negotiation, self._early = None, beyond
+
+    async def _receive(self) -> bytes:
+        with self._boundary:
+            try:
+                data: bytes = await self._muxed.read(_READ_BYTES)
+            except (MuxedStreamEOF, EOFError):
+                return b""
+        return data
 
     def _agreed(self, negotiation: Negotiation, data: bytes) -> bytes | None:
         try:
@@ -163,21 +190,13 @@ class RaftStream:
 
         Raises:
             StreamBroken: the stream ended, or the write took longer than ``timeout_s``. Then the
-                stream is unusable, and the connection may be closed.
+                stream is unusable.
 
         """
-        shield = not self._is_write_cancel_safe
-        with trio.move_on_after(timeout_s, shield=shield) as scope:
-            try:
-                await self._muxed.write(data)
-            except _ERRORS as error:
-                raise StreamBroken(f"stream to {self.peer} lost: {_describe(error)}") from error
-        if scope.cancelled_caught:
-            if shield:
-                # The peer may have received a part of an encrypted record, so the connection is
-                # unusable.
-                self._host.disconnect_soon(self.peer)
-            raise StreamBroken(f"{self.peer} accepted no data for {timeout_s:g} s")
+        with trio.move_on_after(timeout_s), self._boundary:
+            await self._muxed.write(data)
+            return
+        raise StreamBroken(f"{self.peer} accepted no data for {timeout_s:g} s")
 
     def write_nowait(self, data: bytes) -> bool:
         """Write all of ``data`` if that is possible without waiting, else return False.
@@ -192,11 +211,11 @@ class RaftStream:
         Does nothing after :meth:`close`, so that the written data arrives.
         """
         if not self._is_closed:
-            await _close(self._stream.reset, self.peer, shield=True)
+            await _close(self._stream.reset, self.peer, shield=not self._is_stock)
 
     async def close_write(self) -> None:
         """Tell the peer that no more data follows. Its data can still be read."""
-        await _close(self._muxed.close, self.peer)
+        await _close(self._muxed.close_write, self.peer)
 
     async def close(self) -> None:
         """Close this side of the stream, and discard further data from the peer.
@@ -206,31 +225,23 @@ class RaftStream:
         self._is_closed = True
         if self._stop_reading is not None:
             self._stop_reading()
-        await _close(self._stream.close, self.peer, shield=True)
-
-
-class _Handlers(dict[TProtocol | None, StreamHandlerFn | None]):
-    """A host's stream handlers, from which one can be removed at any time.
-
-    py-libp2p first accepts a protocol, and then looks up its handler. If the handler was removed in
-    between, the ``KeyError`` of a plain dictionary would stop the whole host.
-    """
-
-    def __missing__(self, protocol: TProtocol | None) -> StreamHandlerFn:
-        async def reset(stream: INetStream) -> None:
-            await _close(stream.reset, _server_id(stream.muxed_conn.peer_id))
-
-        return reset
+        await _close(self._stream.close, self.peer, shield=not self._is_stock)
 
 
 class HostAdapter:
     """Adapts a py-libp2p host to the transport. Peers are identified by server ID."""
 
     def __init__(self, host: IHost, dial: Dial | None = None) -> None:
-        """Create an adapter. ``dial`` replaces the host's own way to connect to a peer."""
+        """Create an adapter. ``dial`` replaces the host's own way to connect to a peer.
+
+        Raises:
+            LocalProtocolError: the host prefers mplex.
+
+        """
+        self.swarm = cast("Swarm", host.get_network())
+        prepare_host(self.swarm)
         self._host = host
         self._dial = dial or self._dial_by_host
-        self._nursery: trio.Nursery | None = None
         self._notifee: _Notifee | None = None
 
     @property
@@ -255,7 +266,7 @@ class HostAdapter:
         # The host in raft_over_libp2p.host has a faster dialler.
         await getattr(self._host, "dial", self._dial_by_host)(peer, timeout_s, addresses)
 
-    def open_to(self, nursery: trio.Nursery, changed: Changed) -> None:
+    def open_to(self, changed: Changed) -> None:
         """Start, and call ``changed`` for each connection that is opened or closed."""
 
         def on_change(peer: ServerID, came: bool) -> None:  # noqa: FBT001
@@ -264,17 +275,13 @@ class HostAdapter:
                 self._host.get_peerstore().clear_protocol_data(_peer_id(peer))
             changed(peer, came)
 
-        self._nursery = nursery
         self._notifee = _Notifee(on_change)
-        self._host.get_network().register_notifee(self._notifee)
+        self.swarm.register_notifee(self._notifee)
 
     def close(self) -> None:
         """Stop. This does not close the host."""
-        self._nursery = None
         if self._notifee is not None:
-            network = self._host.get_network()
-            if isinstance(network, Swarm):
-                network.remove_notifee(self._notifee)
+            self.swarm.remove_notifee(self._notifee)
             self._notifee.changed = _nobody
             self._notifee = None
 
@@ -311,8 +318,6 @@ class HostAdapter:
 
     def stop_serving(self, protocol: str = RAFT_PROTOCOL) -> None:
         """Reject new inbound streams of ``protocol``."""
-        mux = self._host.get_mux()
-        mux.handlers = _Handlers(mux.handlers)
         self._host.remove_stream_handler(TProtocol(protocol))
 
     def protocols(self, peer: ServerID) -> Collection[str]:
@@ -366,27 +371,45 @@ class HostAdapter:
         failure = f"timed out opening a {what} after {timeout_s:g} s"
         while (left_s := deadline - trio.current_time()) > 0:
             await self.connect(peer, left_s)
-            with trio.move_on_at(deadline) as scope:
+            with trio.move_on_at(deadline):
+                stream = await self._open_lazily(peer, protocol) if is_lazy else None
+                if stream is not None:
+                    return stream
                 try:
-                    stream = await self._open_lazily(peer, protocol) if is_lazy else None
-                    if stream is not None:
-                        return stream
-                    negotiated = await self._host.new_stream(_peer_id(peer), [TProtocol(protocol)])
-                    return RaftStream(negotiated, self).of_protocol(protocol)
-                except SwarmException as error:
-                    # The connection is broken, but still listed (fault 16). Connect again when it is
-                    # not.
-                    failure = f"no {what}: {_describe(error)}"
-                    await self._until_disconnected(peer)
-                except _ERRORS as error:
-                    if _NOT_SERVED in str(error.__cause__):
-                        self.does_not_serve(peer, protocol)
-                        raise NotServed(f"no {what}: {_describe(error)}") from error
-                    raise PeerUnreachable(f"no {what}: {_describe(error)}") from error
-            if scope.cancelled_caught and not self._is_write_cancel_safe(peer):
-                # A write of the negotiation may have been cancelled (fault 2).
-                self.disconnect_soon(peer)
+                    stream = await self._open_newest(peer, protocol)
+                except StreamBroken as error:
+                    # The connection is full, or broken and still listed (fault 16).
+                    failure = f"no {what}: {error}"
+                    await trio.sleep(_OPEN_AGAIN_S)
+                    continue
+                try:
+                    await stream.negotiate()
+                except StreamBroken as error:
+                    kind = NotServed if isinstance(error, StreamRefused) else PeerUnreachable
+                    raise kind(f"no {what}: {error}") from error
+                return stream
         raise PeerUnreachable(failure)
+
+    async def _open_newest(self, peer: ServerID, protocol: str) -> RaftStream:
+        """Open a stream on the newest connection. An older one may be dead without a sign of it.
+
+        The host's ``new_stream`` must not be cancelled, and logs an error for each refused protocol.
+        """
+        connections = [each for each in self._connections(peer) if not each.is_closed]
+        if not connections:
+            raise StreamBroken("the connection was closed")
+        usable = [each for each in reversed(connections) if not isinstance(each.muxed_conn, Mplex)]
+        if not usable:
+            raise PeerUnreachable(f"the peer connected with mplex, and {NO_MPLEX}")
+        connection = min(usable, key=_is_relayed)
+        opened: INetStream | IMuxedStream
+        with _boundary_of(peer):
+            if _is_stock(connection.muxed_conn):
+                opened = await open_stock_stream(connection, self.swarm)
+                opened.set_protocol(TProtocol(protocol))
+            else:
+                opened = await connection.muxed_conn.open_stream()
+        return RaftStream(opened, self, Negotiation(protocol)).of_protocol(protocol)
 
     async def _open_lazily(self, peer: ServerID, protocol: str) -> RaftStream | None:
         peer_id = _peer_id(peer)
@@ -397,8 +420,9 @@ class HostAdapter:
             if not self._host.get_peerstore().supports_protocols(peer_id, [protocol]):
                 return None
             try:
-                muxed = await muxed_conn.open_stream()
-            except MuxedConnUnavailable:
+                with _UNREACHABLE:
+                    muxed = await muxed_conn.open_stream()
+            except PeerUnreachable:
                 continue
             negotiation = Negotiation(protocol)
             cast("Any", muxed).prepend(negotiation.opening)
@@ -410,19 +434,8 @@ class HostAdapter:
         with suppress(PeerStoreError):
             self._host.get_peerstore().remove_protocols(_peer_id(peer), [protocol])
 
-    def _is_write_cancel_safe(self, peer: ServerID) -> bool:
-        return all(
-            getattr(c.muxed_conn, "is_write_cancel_safe", False) for c in self._connections(peer)
-        )
-
-    async def _until_disconnected(self, peer: ServerID) -> None:
-        for _ in range(_BROKEN_CHECKS):
-            if not self.is_connected(peer):
-                return
-            await trio.sleep(_BROKEN_LISTED_S / _BROKEN_CHECKS)
-
     def can_ping(self, peer: ServerID) -> bool:
-        """Tell whether all connections to ``peer`` support :meth:`close_dead_connections`."""
+        """Tell whether all connections to ``peer`` have a muxer that can ping."""
         return all(hasattr(c.muxed_conn, "shows_life") for c in self._connections(peer))
 
     async def close_dead_connections(self, peer: ServerID, within_s: float) -> bool:
@@ -433,10 +446,14 @@ class HostAdapter:
         closed: list[INetConn] = []
 
         async def ask(connection: INetConn) -> None:
-            shows_life = getattr(connection.muxed_conn, "shows_life")  # noqa: B009 - ours only
+            shows_life = getattr(connection.muxed_conn, "shows_life", None)
+            close: Callable[[], Awaitable[None]] = connection.close
+            if shows_life is None:
+                shows_life = partial(stock_shows_life, connection, self.swarm)
+                close = partial(close_stock_connection, connection, self.swarm)
             if not await shows_life(within_s) and not connection.is_closed:
                 closed.append(connection)
-                await _close(connection.close, peer)
+                await _close(close, peer)
 
         async with trio.open_nursery() as nursery:
             for connection in self._connections(peer):
@@ -445,31 +462,22 @@ class HostAdapter:
 
     def _connections(self, peer: ServerID) -> list[INetConn]:
         """Return the connections to ``peer``, with those through a relay last."""
-        connections = list(self._host.get_network().get_connections(_peer_id(peer)))
-        if len(connections) > 1:
-            connections.sort(key=lambda each: each.get_connection_type() is ConnectionType.RELAYED)
-        return connections
-
-    def disconnect_soon(self, peer: ServerID) -> None:
-        """Close all connections to ``peer`` in the background."""
-        if self._nursery is not None:
-            self._nursery.start_soon(_close, partial(self._host.disconnect, _peer_id(peer)), peer)
+        return sorted(self.swarm.get_connections(_peer_id(peer)), key=_is_relayed)
 
     async def _dial_by_host(
         self, peer: ServerID, timeout_s: float, addresses: Sequence[Multiaddr] = ()
     ) -> None:
         peer_id = _peer_id(peer)
-        network = self._host.get_network()
-        if isinstance(network, Swarm):
-            # After a failed attempt, py-libp2p blocks the peer for 60 s (fault 3).
-            network.unblock_peer(peer_id)
-        # py-libp2p's own timeouts do not work (fault 4).
-        with trio.move_on_after(timeout_s):
-            try:
-                await self._host.connect(PeerInfo(peer_id, addresses or self._addresses(peer_id)))
-            except _ERRORS as error:
-                raise PeerUnreachable(_describe(error)) from error
-            return
+        info = PeerInfo(peer_id, addresses or self._addresses(peer_id))
+        # After a failed attempt, py-libp2p blocks the peer for 60 s (fault 3), also for the program.
+        self.swarm.unblock_peer(peer_id)
+        try:
+            # py-libp2p's own timeouts do not work (fault 4).
+            with trio.move_on_after(timeout_s), _UNREACHABLE:
+                await self._host.connect(info)
+                return
+        finally:
+            self.swarm.unblock_peer(peer_id)
         raise PeerUnreachable(f"timed out connecting after {timeout_s:g} s")
 
     def _addresses(self, peer_id: ID) -> list[Multiaddr]:
@@ -514,9 +522,24 @@ async def _close(
     """Call ``close`` for a stream or a connection to ``peer``, for at most a second."""
     with trio.move_on_after(_CLOSE_TIMEOUT_S, shield=shield):
         try:
-            await close()
-        except _ERRORS as error:
-            _log.debug("closing a stream or connection to %s: %s", peer, error)
+            with _boundary_of(peer):
+                await close()
+        except StreamBroken as error:
+            _log.debug("while closing: %s", error)
+
+
+def _is_stock(connection: IMuxedConn) -> bool:
+    """Tell whether ``connection`` has a muxer of py-libp2p, and not that of ``raft_over_libp2p.host``."""
+    return not getattr(connection, "is_write_cancel_safe", False)
+
+
+def _is_relayed(connection: INetConn) -> bool:
+    return connection.get_connection_type() is ConnectionType.RELAYED
+
+
+@lru_cache(maxsize=1024)
+def _boundary_of(peer: ServerID) -> Boundary:
+    return Boundary(lambda error: StreamBroken(f"stream to {peer} lost: {describe(error)}"))
 
 
 @lru_cache(maxsize=1024)
@@ -530,15 +553,3 @@ def _peer_id(peer: ServerID) -> ID:
         return ID.from_base58(peer)
     except (ValueError, KeyError, BaseLibp2pError) as error:
         raise PeerUnreachable(f"{peer!r} is not a peer ID") from error
-
-
-def _describe(error: BaseException) -> str:
-    """Return the messages of ``error`` and its causes in one line."""
-    reasons: list[str] = []
-    seen: BaseException | None = error
-    while seen is not None and len(reasons) < _MAX_REASONS:
-        text = str(seen) or type(seen).__name__
-        if text not in reasons:
-            reasons.append(text)
-        seen = seen.__cause__
-    return ": ".join(reasons)

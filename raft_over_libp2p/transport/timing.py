@@ -35,9 +35,9 @@ class TransportTiming:
     """Delay after the first failed attempt to connect. It doubles with each failure."""
     redial_max_s: float = 1.0
     silence_s: float = 2.0
-    """If calls are pending and a peer sends nothing for this time, the muxer pings it. The peer is
-    disconnected if it does not respond within the same time. If the muxer does not support this, as
-    in py-libp2p's own host, the peer is disconnected after ``network_timeout_s``."""
+    """If calls are pending and a peer sends nothing for this time, the transport pings it. The peer is
+    disconnected if it does not respond within the same time; on py-libp2p's own host, within
+    ``network_timeout_s``."""
 
     def __post_init__(self) -> None:
         for field in fields(self):

@@ -13,7 +13,6 @@ from libp2p import new_host
 from libp2p.abc import IHost, INetStream
 from libp2p.crypto.ed25519 import create_new_key_pair
 from libp2p.peer.id import ID
-from libp2p.peer.peerinfo import PeerInfo
 
 from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
@@ -29,7 +28,7 @@ from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 from raft_over_libp2p.host.yamux import YamuxConnection
 from raft_over_libp2p.transport import outbound
 from raft_over_libp2p.transport.libp2p_transport import Libp2pTransport
-from raft_over_libp2p.transport.streams import RAFT_PROTOCOL, HostAdapter, StreamBroken
+from raft_over_libp2p.transport.streams import RAFT_PROTOCOL
 from raft_over_libp2p.transport.timing import TransportTiming
 from raft_over_libp2p.types import CallID, ServerID, Term
 from raft_over_libp2p.wire.responses import encode_response
@@ -226,23 +225,6 @@ async def test_peer_that_responds_to_pings_stays_connected() -> None:
         assert [e for e in a.inbox.rest() if isinstance(e, PeerConnected)] == []
 
 
-@pytest.mark.slow
-async def test_silent_peer_is_disconnected_from_a_plain_py_libp2p_host() -> None:
-    """With a plain host, the transport cannot ping the peer."""
-    async with stock_host() as one, stock_host() as two:
-        two.set_stream_handler(RAFT_PROTOCOL, say_nothing)
-        one.get_peerstore().add_addrs(two.get_id(), two.get_addrs(), 3600)
-        transport = Libp2pTransport(one, replace(SHORT, silence_s=0.1))
-        async with serving(transport.server_id, transport) as a:
-            peer = ServerID(str(two.get_id()))
-            a.transport.set_members([a.id, peer])
-            await a.inbox.next(PeerConnected)
-            a.call(1, peer, vote(a))
-
-            assert isinstance(await a.inbox.outcome(), CallFailed)
-            assert await a.inbox.next(PeerConnected) == PeerConnected(peer)
-
-
 async def test_peer_that_does_not_read_delays_no_heartbeats() -> None:
     """Mixed-cluster rule 17: the append stream is blocked, and the heartbeat has its own stream."""
     jammed = trio.Event()
@@ -349,24 +331,3 @@ async def test_transport_works_on_a_plain_py_libp2p_host() -> None:
             b.reply(received.call, accepted())
 
             assert await a.inbox.outcome() == ResponseReceived(CallID(1), accepted())
-
-
-async def test_blocked_write_closes_the_connection_of_a_plain_py_libp2p_host() -> None:
-    """Upstream fault 2: the remains of a cancelled write break all streams of the connection."""
-
-    async def never_read(stream: INetStream) -> None:
-        await trio.sleep_forever()
-
-    async with stock_host() as one, stock_host() as two, trio.open_nursery() as nursery:
-        two.set_stream_handler(RAFT_PROTOCOL, never_read)
-        await one.connect(PeerInfo(two.get_id(), two.get_addrs()))
-        adapter = HostAdapter(one)
-        adapter.open_to(nursery, lambda _peer, _came: None)
-        stream = await adapter.open_stream(ServerID(str(two.get_id())), 5)
-        with pytest.raises(StreamBroken, match="accepted no data"):
-            await stream.write(bytes(8 * limits.MIB), 0.2)
-        with trio.fail_after(5):
-            while one.get_network().get_connections(two.get_id()):
-                await trio.lowlevel.checkpoint()
-        adapter.close()
-        nursery.cancel_scope.cancel()

@@ -41,15 +41,14 @@ def know(host: IHost, peer: ServerID, *addresses: Multiaddr) -> None:
 
 @asynccontextmanager
 async def adapter_pair() -> AsyncIterator[tuple[HostAdapter, HostAdapter, IHost, IHost]]:
-    async with stock_host() as one, stock_host() as two, trio.open_nursery() as nursery:
+    async with stock_host() as one, stock_host() as two:
         adapters = HostAdapter(one), HostAdapter(two)
         for adapter in adapters:
-            adapter.open_to(nursery, lambda _peer, _came: None)
+            adapter.open_to(lambda _peer, _came: None)
         know(one, id_of(two), *two.get_transport_addrs())
         yield *adapters, one, two
         for adapter in adapters:
             adapter.close()
-        nursery.cancel_scope.cancel()
 
 
 @pytest.fixture
@@ -97,11 +96,9 @@ async def test_handler_that_is_removed_during_a_negotiation_does_not_end_the_hos
 
     async def remove_when_accepted(self: MultiselectCommunicator, text: str) -> None:
         await write(self, text)
-        # The first write of the name proposes the protocol, and the second one accepts it.
-        if text == RAFT_PROTOCOL and len(removals) < 2:
+        if text == RAFT_PROTOCOL:
             removals.append(text)
-            if len(removals) == 2:
-                far.stop_serving()
+            far.stop_serving()
 
     async with adapter_pair() as (near, far, _, two):
         far.serve(RaftStream.close)
@@ -110,7 +107,7 @@ async def test_handler_that_is_removed_during_a_negotiation_does_not_end_the_hos
             await (await near.open_stream(id_of(two), 5)).read()
         far.serve(RaftStream.close, "/other")
 
-        assert 2 == len(removals)
+        assert 1 == len(removals)
         assert b"" == await (await near.open_stream(id_of(two), 5, "/other")).read()
 
 

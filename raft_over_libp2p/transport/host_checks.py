@@ -1,0 +1,68 @@
+"""Checks a host before its first use, and keeps the errors of its inbound streams from ending it."""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+from libp2p.abc import INetStream
+from libp2p.custom_types import StreamHandlerFn
+from libp2p.network.swarm import Swarm
+from libp2p.security.insecure.transport import PLAINTEXT_PROTOCOL_ID
+from libp2p.stream_muxer.mplex.mplex import MPLEX_PROTOCOL_ID
+
+from raft_over_libp2p.errors import LocalProtocolError
+
+NO_MPLEX: Final = "py-libp2p's mplex cannot write to a stream while a read waits"
+_BUILT_IN: Final = ("/ipfs/id/", "/ipfs/ping/")
+"""The protocols that py-libp2p serves by itself."""
+
+_log = logging.getLogger(__name__)
+
+
+class StreamGuard:
+    """A swarm's stream handler that resets the stream when ``handler`` fails.
+
+    An exception that leaves a stream handler ends the whole host (upstream fault 1). py-libp2p's own
+    negotiation raises on a protocol name that is not UTF-8, on a handler that was just removed, and on
+    some errors of the connection.
+    """
+
+    def __init__(self, handler: StreamHandlerFn, *, guards_program: bool) -> None:
+        """Without ``guards_program``, the errors of the program's own handlers pass."""
+        self._handler = handler
+        self._guards_program = guards_program
+
+    async def __call__(self, stream: INetStream) -> None:
+        try:
+            await self._handler(stream)
+        except Exception as error:
+            protocol = stream.get_protocol()
+            if protocol and not protocol.startswith(_BUILT_IN) and not self._guards_program:
+                raise
+            _log.warning("a stream of %s failed: %r", stream.muxed_conn.peer_id, error)
+            await stream.reset()
+
+
+def prepare_host(swarm: Swarm) -> None:
+    """Check the host of ``swarm``, and give it a :class:`StreamGuard`. A second call does nothing.
+
+    Raises:
+        LocalProtocolError: the host prefers mplex.
+
+    """
+    if isinstance(swarm.common_stream_handler, StreamGuard):
+        return
+    # QUIC brings its own encryption and muxer.
+    if not all(each.provides_native_muxing for each in swarm.transport_manager.get_transports()):
+        if next(iter(swarm.upgrader.muxer_multistream.transports), None) == MPLEX_PROTOCOL_ID:
+            raise LocalProtocolError(
+                f"the host prefers mplex, and {NO_MPLEX}; "
+                'create it with new_host(muxer_preference="YAMUX")'
+            )
+        if PLAINTEXT_PROTOCOL_ID in swarm.upgrader.security_multistream.transports:
+            _log.warning(
+                "the host accepts unencrypted connections, in which a peer can claim any ID; "
+                "pass new_host a sec_opt with only Noise or TLS"
+            )
+    swarm.set_stream_handler(StreamGuard(swarm.common_stream_handler, guards_program=False))
