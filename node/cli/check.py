@@ -9,11 +9,12 @@ An entry replaces its pin on all members. So writing each pin that differs once 
 
 from __future__ import annotations
 
+import json
 import math
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import chain, islice
+from itertools import chain, filterfalse, islice
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import click
@@ -49,8 +50,9 @@ def check_command(options: Options, *, repair: bool, merge: bool) -> None:
     A Go peer may give a pin the name, the metadata or the expiry of another pin. --repair removes such
     values where members disagree about them. It skips pins that change meanwhile.
 
-    --merge writes each pin that differs between Python members again, in its newest version. It removes no
-    pin, so a removed pin that one member has kept returns.
+    --merge writes each pin that differs between Python members again, in its newest version. Among versions
+    with the same timestamp, the majority decides. It removes no pin, so a removed pin that one member has
+    kept returns.
 
     Go peers do not tell all fields of their pins. Exit code 1 if pinsets differ, or if a member could
     not be compared.
@@ -122,13 +124,37 @@ def _merged(found: Differences, members: _Members, leader: str = "") -> Iterator
     for lines in found.by_pin():
         if there := _of_python_members(lines, members):
             here = lines[0]["here"]
-            pin = max(filter(None, (here, *there.values())), key=_precedence)
+            equal = sum(
+                peer not in there and not member["error"] and _is_python(member)
+                for peer, member in members.items()
+            )
+            copies = [*[here] * (1 + equal), *there.values()]
+            pin = _best_version([each for each in copies if each])
             yield pin | {"expected": there.get(leader, here), "is_exact": True}
 
 
 def _of_python_members(lines: Sequence[Mapping[str, Any]], members: _Members) -> dict[str, Any]:
     """Return the pins in ``lines`` by member. Those of Go members are incomplete, and are left out."""
     return {line["peer"]: line["there"] for line in lines if _is_python(members[line["peer"]])}
+
+
+def _best_version(copies: Sequence[PinFields]) -> PinFields:
+    """Return the version to keep. ``copies`` has the pin of each Python member that has one.
+
+    A version drops out if most copies with its timestamp agree on another one that has not expired.
+    """
+
+    def is_outvoted(pin: PinFields) -> bool:
+        rivals = [each for each in copies if each.get("timestamp") == pin.get("timestamp")]
+        most = max(rivals, key=rivals.count)
+        return pin != most and 2 * rivals.count(most) > len(rivals) and _precedence(most)[0]
+
+    def rank(pin: PinFields) -> tuple[object, ...]:
+        # Go's fault only adds values, so the shorter version wins the last tie, at any contacted peer.
+        text = json.dumps(pin, sort_keys=True)
+        return *_precedence(pin), copies.count(pin), -len(text), text
+
+    return max(filterfalse(is_outvoted, copies), key=rank)
 
 
 def _precedence(pin: Mapping[str, Any]) -> tuple[bool, bool, int, float, int]:

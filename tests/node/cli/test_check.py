@@ -172,7 +172,8 @@ def test_repair_expects_the_pin_as_the_leader_has_it(
     assert [pin(CID_V0, name=name)] == [found["expected"] for found in written(daemon)]
 
 
-OLD, NEW = (pin(CID_V0, timestamp=f"{year}-01-01T00:00:00Z") for year in (2025, 2026))
+NEVER = "0001-01-01T00:00:00Z"
+OLD, NEW = (pin(CID_V0, timestamp=f"{y}-01-01T00:00:00Z", expire_at=NEVER) for y in (2025, 2026))
 
 
 @pytest.mark.parametrize(
@@ -200,6 +201,39 @@ def test_merge_writes_the_version_that_loses_no_content(
 
     expected = here if leader == A else there
     assert (0, [kept | {"expected": expected, "is_exact": True}]) == (code, written(daemon))
+
+
+MIXED_UP, DIRECT = OLD | {"metadata": {"owner": "ann"}}, OLD | {"max_depth": 0}
+EXPIRING, EXPIRED = (OLD | {"expire_at": f"{year}-01-02T00:00:00Z"} for year in (2200, 2025))
+
+
+@pytest.mark.parametrize(
+    ("copies", "kept"),
+    [
+        ((MIXED_UP, OLD, OLD), OLD),
+        ((OLD, MIXED_UP, MIXED_UP), MIXED_UP),
+        ((OLD, DIRECT, DIRECT), DIRECT),
+        ((OLD, EXPIRING, EXPIRING), EXPIRING),
+        ((OLD, EXPIRED, EXPIRED), OLD),
+        ((NEW, OLD, OLD), NEW),
+        ((OLD, None, None), OLD),
+        ((MIXED_UP, OLD, None), OLD),
+        ((MIXED_UP, DIRECT, EXPIRING), MIXED_UP),
+        ((OLD, OLD, DIRECT, DIRECT), OLD),
+        ((MIXED_UP, MIXED_UP, OLD, DIRECT), MIXED_UP),
+    ],
+)
+def test_merge_breaks_ties_of_timestamps_by_the_majority_at_any_contacted_peer(
+    run: Run, daemon: FakeDaemon, copies: tuple[Any, ...], kept: Any
+) -> None:
+    for place, here in enumerate(copies):
+        others = {f"peer-{n}": there for n, there in enumerate(copies) if n != place}
+        lines = [member(peer, ALL) for peer in others]
+        lines += [differing(peer, here, there) for peer, there in others.items() if there != here]
+        # These two have no differences either, but they do not confirm the contacted peer's version.
+        repair(run, daemon, *lines, member(B, OF_GO), member(C, [], "it lags"), flag="--merge")
+
+        assert kept | {"expected": here, "is_exact": True} == written(daemon)[place]
 
 
 def test_merge_writes_no_pin_of_a_go_member(run: Run, daemon: FakeDaemon) -> None:
