@@ -77,6 +77,7 @@ def decode_report(data: bytes) -> Report:
         or len(founding.seats) > MAX_FOUNDERS
         or len(founding.refusal) > _MAX_REFUSAL_CHARS
         or not re.match(cluster_id.PATTERN, founding.cluster_id)
+        or not re.match(cluster_id.PATTERN, founding.current_id)
     ):
         raise MalformedMessage("invalid Report: a field cannot be used")
     return report

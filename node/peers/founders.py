@@ -104,7 +104,12 @@ class Founders:
         }
 
     def members(self) -> list[str]:
-        """Return the full multiaddrs of the other listed peers that belong to a cluster."""
+        """Return the full multiaddrs of the other listed peers that belong to a cluster.
+
+        There are none while the list leads to several clusters, so that this peer joins neither.
+        """
+        if self.conflict:
+            return []
         return [f"{entry}/p2p/{peer}" for entry, peer in self._active().items()]
 
     async def run(self) -> None:
@@ -128,7 +133,7 @@ class Founders:
             if self._own_entries():  # New peers claim their places only at listed members.
                 listed = {entry: report.peer for entry, report in self._reports.items()}
                 await self._replacing.learn_names(listed, self._addresses.own)
-                if trio.current_time() < self._may_claim_until:
+                if trio.current_time() < self._may_claim_until and not self.conflict:
                     await self._claim_place()
             with trio.move_on_after(_MEMBER_ROUND_S):
                 await trio.sleep(_WAITING_ROUND_S)
@@ -152,7 +157,9 @@ class Founders:
 
     def _compare_clusters(self) -> None:
         reports = {entry: report.founding for entry, report in self._reports.items()}
-        conflict = several_clusters(reports | {"this peer": self._founding.report()})
+        reports["this peer"] = self._founding.report()
+        # Until a recovery has ended, some of its survivors may still have the earlier ID.
+        conflict = several_clusters({n: r for n, r in reports.items() if not r.is_recovering})
         if conflict and not self.conflict:
             self._report("error", f"{conflict}. Each has pins of its own")
         self.conflict = conflict

@@ -27,6 +27,9 @@ there, so a founder is a ``Seat``: a key together with one folder.
 So before a cluster acknowledges a write, each listed founder that still has its folder is bootstrapped.
 A folder with a log never counts as blank, and an answer is never inferred from silence. So no second
 cluster is founded while one listed member keeps its folder.
+
+A recovery makes a second cluster if the servers that it left out return. Their settled IDs differ only in
+the suffix. A server that does not tell its suffix is compared without it, so it causes no false alarm.
 """
 
 from __future__ import annotations
@@ -44,6 +47,7 @@ from raft_over_libp2p import limits
 from raft_over_libp2p.cluster_id import origin_of
 from raft_over_libp2p.errors import ClusterExists
 from raft_over_libp2p.gate.first_members import AskMembers
+from raft_over_libp2p.gate.survivors import is_recovering
 from raft_over_libp2p.raft.driver import Driver
 from raft_over_libp2p.storage.cluster_store import cluster_store_of
 from raft_over_libp2p.transport.founders import FounderReport, Stage
@@ -149,14 +153,20 @@ class ListReport:
     """Why this blank server founds nothing."""
     cluster_id: str = ""
     """The settled ID that the cluster of an active server had before any recovery."""
+    current_id: str = ""
+    """The same with the suffix of the latest recovery, if there was one. Release 0.4 omits it."""
+    is_recovering: bool = False
+    """Whether this server was recovered, and waits for the first leader of its cluster."""
 
 
 def several_clusters(reports: Mapping[str, ListReport]) -> str:
     """Return a text that names the clusters in ``reports`` if there are several, and otherwise ""."""
-    ids = {name: each.cluster_id for name, each in reports.items() if each.cluster_id}
-    if len(set(ids.values())) <= 1:
-        return ""
-    return f"the list of founders leads to different clusters: {_grouped(ids)}"
+    origins = {name: each.cluster_id for name, each in reports.items() if each.cluster_id}
+    current = {name: each.current_id for name, each in reports.items() if each.current_id}
+    for ids in (origins, current):
+        if len(set(ids.values())) > 1:
+            return f"the list of founders leads to different clusters: {_grouped(ids)}"
+    return ""
 
 
 def _grouped(details: Mapping[str, str]) -> str:
@@ -205,8 +215,15 @@ class ListFounding:
             return ListReport(self._seat, stage, entries, self._list.seats)
         if stage is not Stage.BLANK:  # It may have got its first entry in another way.
             record = driver.standing.record
-            cluster_id = origin_of(record.cluster_id) if record.is_settled else ""
-            return ListReport(self._seat, Stage.ACTIVE, entries, cluster_id=cluster_id)
+            cluster_id = record.cluster_id if record.is_settled else ""
+            return ListReport(
+                self._seat,
+                Stage.ACTIVE,
+                entries,
+                cluster_id=origin_of(cluster_id),
+                current_id=cluster_id,
+                is_recovering=is_recovering(driver.core_status()),
+            )
         refusal = ""
         if self._cluster is None or self._cluster.member_of is not None:
             refusal = "it was a member of a cluster, and has lost its Raft state"

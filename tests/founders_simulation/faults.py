@@ -10,7 +10,8 @@ from tests.simulation.faults import Fault, fault_of
 _in_library = partial(fault_of, package="raft_over_libp2p")
 _in_node = partial(fault_of, package="node")
 _HARSH = {"listed": 3, "unlisted": 0, "is_mild": False, "delay_s": 0.02, "pause_s": 4, "moves": 20}
-_MILD = _HARSH | {"is_mild": True, "has_ip_entries": False, "moves": 8}
+_MILD = _HARSH | {"is_mild": True, "has_ip_entries": False, "moves": 8, "recovers": False}
+_RECOVERY = _MILD | {"moves": 0, "power_fails": 0, "recovers": True}
 
 FAULTS = (
     _in_library(
@@ -52,6 +53,30 @@ FAULTS = (
         "pass",
         "the cluster heals",
         world=_MILD,
+    ),
+    _in_library(
+        "a report lacks the suffix of a recovery",
+        "raft.founding:ListFounding.report",
+        "current_id=cluster_id",
+        "current_id=origin_of(cluster_id)",
+        "two clusters are reported",
+        world=_RECOVERY,
+    ),
+    _in_node(
+        "an unfinished recovery counts as a second cluster",
+        "peers.founders:Founders._compare_clusters",
+        " if not r.is_recovering",
+        "",
+        "no false alarm",
+        world=_RECOVERY,
+    ),
+    _in_library(
+        "a blank peer joins one of two clusters",
+        "raft.founding:ListFounding.advance",
+        "return several_clusters(reports)",
+        'return ""',
+        "a blank peer waits",
+        world=_RECOVERY,
     ),
 )
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import traceback
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from random import Random
@@ -27,8 +28,11 @@ from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import Peerstore, SwarmAddresses
-from raft_over_libp2p import RaftConfig
+from pinstate import PinState
+from pinstate.log_op import OpCodec
+from raft_over_libp2p import Configuration, DataFolder, RaftConfig, ServerID, recover_cluster
 from raft_over_libp2p.host.errors import DialFailed
+from raft_over_libp2p.oplog import OpFSM
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.storage.cluster_store import MemberFile
 from tests.content_simulation.network import Host, Network
@@ -131,6 +135,13 @@ class Machine:
         """Lose only the data folder, and keep the key and the member file."""
         self.wipe(keeps_key=True)
         self.files.open_file("/peer/raft.member", create=True).close()
+
+    def recover(self, survivors: Iterable[Machine]) -> None:
+        """Run ``recover_cluster`` on the folder of this stopped machine."""
+        voters = Configuration.of_voters(*(ServerID(str(each.peer)) for each in survivors))
+        with DataFolder.open(_RAFT, ServerID(str(self.peer)), fs=self.files) as folder:
+            recover_cluster(folder, OpFSM(PinState(), OpCodec()), voters)
+        self.world.journal.note(self, "is recovered")
 
     def _renew(self, *, keeps_key: bool) -> None:
         if not keeps_key:

@@ -24,6 +24,7 @@ from pinstate.pin import Pin
 from raft_over_libp2p import DataFolder, RaftError
 from tests.content_simulation.network import Network
 from tests.founders_simulation.machine import Machine, World, dns_name, ip_address
+from tests.founders_simulation.recovery import recover_and_return
 from tests.server_simulation.journal import Journal
 
 HEALING_S = 60
@@ -45,6 +46,8 @@ class Profile:
     """The chance that a peer loses power during its first writes."""
     start_s: float
     """The peers start for the first time within this time."""
+    recovers: bool
+    """Whether a mild run ends with a recovery, and with the return of the peers that it left out."""
 
     @staticmethod
     def draw(rng: Random) -> Profile:
@@ -58,6 +61,7 @@ class Profile:
             pause_s=rng.choice((1, 4, 15)),
             start_s=rng.choice((0, 2, 10)),
             down_s=rng.choice((3, 6, 20)),
+            recovers=rng.random() < 0.5,
         )
 
 
@@ -78,6 +82,7 @@ def simulate(
     stand_ins = {
         "raft_over_libp2p.raft.driver.SystemRandom": lambda: rng,
         "raft_over_libp2p.gate.standing.token_bytes": rng.randbytes,
+        "raft_over_libp2p.raft.recover_cluster.token_bytes": rng.randbytes,
         "secrets.token_bytes": lambda count: rng.randbytes(count or 32),
         "node.swarm.addresses.Peerstore.write": lambda *_: None,
         "node.peers.join.best_address": lambda own, **_: own[0],
@@ -142,6 +147,8 @@ async def _play(profile: Profile, world: World) -> None:
         else:
             await trio.sleep(20)
         nursery.cancel_scope.cancel()
+    if profile.is_mild and profile.recovers:
+        await recover_and_return(world)
 
 
 async def _check_first_election(world: World) -> None:

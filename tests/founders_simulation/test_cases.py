@@ -2,13 +2,22 @@
 
 from __future__ import annotations
 
+import subprocess
+from dataclasses import replace
 from functools import wraps
 from inspect import signature
+from pathlib import Path
 
 import pytest
 import trio
 
+from keys import Identity
+from node.peers.founder_calls import Report, decode_report, encode
+from raft_over_libp2p.raft.founding import ListReport, Seat, several_clusters
+from raft_over_libp2p.transport.founders import Stage
+from tests.compatibility.releases import extract_release, python_of
 from tests.founders_simulation.machine import Machine, World, dns_name, ip_address
+from tests.founders_simulation.recovery import reports_conflict
 from tests.founders_simulation.seeds import HEALING_S, Writes, becomes_whole, describe, simulate
 
 pytestmark = pytest.mark.slow
@@ -226,6 +235,46 @@ async def test_two_clusters_behind_one_list_are_reported_and_not_joined(world: W
     assert conflict in obstacle(new)
     assert all(any(conflict in line for line in each.process.said) for each in (a, b))
     assert partner.peer not in a.consensus.peers()
+
+
+@in_a_world
+async def test_peer_that_lost_its_log_joins_only_when_one_cluster_is_left(world: World) -> None:
+    extra = world.add(dns_name(4))
+    survivor, *returned = await founded(world, extra)
+    await survivor.consensus.log_rm_peer(extra.peer)
+    await trio.sleep(5)
+    extra.lose_raft_folder()
+    survivor.crash()
+    await trio.sleep(0.1)
+    survivor.recover([survivor])
+    await restart(survivor)
+    await trio.sleep(15)
+    await restart(extra)
+    await trio.sleep(30)
+    assert ([], True) == (extra.consensus.peers(), reports_conflict(extra))
+
+    for machine in returned:
+        machine.wipe()
+    await restart(*returned)
+
+    assert await becomes_whole(world), describe(world)
+
+
+def test_member_of_0_4_is_compared_without_the_suffix_of_a_recovery(tmp_path: Path) -> None:
+    origin, seat = "ab" * 16, Seat(str(Identity.generate().peer_id))
+    own = ListReport(seat, Stage.ACTIVE, cluster_id=origin, current_id=f"{origin}-01234567")
+    echo = (
+        "import sys; from node.peers.founder_calls import decode_report, encode; "
+        "sys.stdout.buffer.write(encode(decode_report(sys.stdin.buffer.read())))"
+    )
+    python = python_of(extract_release("6ca4be5", tmp_path))
+
+    reply = subprocess.check_output([*python, "-c", echo], input=encode(Report(own)))
+
+    old = decode_report(reply).founding
+    assert replace(own, current_id="") == old
+    assert "" == several_clusters({"new": own, "old": old})
+    assert several_clusters({"new": own, "old": replace(old, cluster_id="cd" * 16)})
 
 
 @in_a_world

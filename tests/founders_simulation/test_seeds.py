@@ -24,6 +24,7 @@ def test_seeds_pass_and_reach_every_kind_of_fault() -> None:
         "acknowledges a write",
         "is lost during the founding",
         "is partitioned",
+        "is recovered",
         "loses its folder",
         "loses its key",
         "loses power while it writes",
