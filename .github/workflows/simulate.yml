@@ -1,5 +1,5 @@
-# New seeds for all simulations every night. A failure prints the command that replays its seed.
-name: Simulate
+# The long tests, and new seeds for all simulations. A failed seed prints the command that replays it.
+name: Nightly
 
 on:
   schedule:
@@ -10,6 +10,23 @@ permissions:
   contents: read
 
 jobs:
+  test-long:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: tests/interop/go/peer/go.mod
+          cache-dependency-path: tests/**/go.sum
+      # Root creates the network namespaces of the tests.
+      - run: sudo --preserve-env env "PATH=$PATH" PYTHON=python3 .ci/run test-long
+
   simulate:
     runs-on: ubuntu-24.04
     timeout-minutes: 150

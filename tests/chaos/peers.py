@@ -232,7 +232,7 @@ class PythonPeer(Peer):
             environment |= {"LD_PRELOAD": str(self._clock), "CHAOS_CLOCK": str(self._offset)}
         command = [
             *self.member.namespace.command,
-            sys.executable, "-m", "node.cli.main", "-c", str(self.folder), "daemon",
+            sys.executable, "-m", "node", "-c", str(self.folder), "daemon",
         ]  # fmt: skip
         with self._log.open("ab") as log:
             self._log_start = log.tell()

@@ -17,6 +17,7 @@ from tests.content_simulation.profiles import (
     REQUESTS,
 )
 from tests.content_simulation.seeds import run_seed
+from tests.long_cases import first_in_ci
 
 _SHORT = {"size": 3, "faults_s": 25, "requests": REQUESTS, "request_pause_s": 1}
 
@@ -75,7 +76,7 @@ def test_short_run_with_damaged_blocks_heals_and_repairs() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_in_ci(1, range(3)))
 def test_overtaken_pin_keeps_the_holders_of_an_upload(seed: int) -> None:
     fixed = _SHORT | {"requests": ("overtake",), "faults_s": 140, "files": 40, "kubo_s": 0.002}
     journal = run_seed(seed, **fixed, has_go_holder=False, faults=(), procedures=())

@@ -24,6 +24,20 @@ one_among_two = pytest.mark.parametrize(
     ],
 )
 each_leads = pytest.mark.parametrize("leading", ["go", "python"])
+each_leads_each_mixture = pytest.mark.parametrize(
+    ("leading", "languages"),
+    [
+        pytest.param(
+            leading,
+            mixture.values[0],
+            id=f"{leading}-{mixture.id}",
+            marks=() if mixture.values[0].count(leading) == 1 else pytest.mark.long,
+        )
+        for leading in each_leads.args[1]
+        for mixture in one_among_two.args[1]
+    ],
+)
+"""CI runs the cases in which both followers have the other language than the leader."""
 
 _TRANSFERS: Final = 10
 _LOOKS: Final = 100

@@ -18,7 +18,7 @@ from tests.interop.go_build import (
     go_command,
 )
 from tests.interop.matrix.mixed_cluster import MixedCluster
-from tests.interop.matrix.settings import Setting, settings_of
+from tests.interop.matrix.settings import Setting, setting_in_ci, settings_of
 from tests.interop.peer_process import PeerOptions, PeerProcess
 from tests.interop.processes import PYTHON_PEER, PythonForks, Spawn, spawn
 
@@ -34,7 +34,11 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Parametrize the cases of the matrix: with a few settings, or with all if ``INTEROP_FULL`` is set."""
     if "setting" in metafunc.fixturenames:
         is_full = bool(os.environ.get("INTEROP_FULL"))
-        settings = settings_of(metafunc.definition.name, is_full=is_full)
+        case = metafunc.definition.name
+        settings = [
+            pytest.param(setting, marks=() if setting == setting_in_ci(case) else pytest.mark.long)
+            for setting in settings_of(case, is_full=is_full)
+        ]
         metafunc.parametrize("setting", settings, ids=str)
 
 

@@ -18,6 +18,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Sequence
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -63,11 +64,13 @@ def build_go_peer(release: str = DEFAULT_RELEASE) -> Path:
     return build_go_program("peer", module_file=_MODULE_FILES[release], flags=[tags])
 
 
+@cache
 def build_cluster_daemon() -> Path:
     """Return the binary of ``ipfs-cluster-service``. See :func:`build_go_program`."""
     return build_go_program("daemon", f"{_CLUSTER_COMMANDS}/ipfs-cluster-service")
 
 
+@cache
 def build_cluster_ctl() -> Path:
     """Return the binary of ``ipfs-cluster-ctl``. See :func:`build_go_program`."""
     return build_go_program("daemon", f"{_CLUSTER_COMMANDS}/ipfs-cluster-ctl")

@@ -8,7 +8,7 @@ import pytest
 
 from tests.interop import test_matrix, test_rolling_replacement
 from tests.interop.matrix.pairwise import cover_pairs, pairs_of
-from tests.interop.matrix.settings import AXES, CASES, Setting, settings_of
+from tests.interop.matrix.settings import AXES, CASES, Setting, setting_in_ci, settings_of
 
 
 def _rows() -> list[tuple[str, ...]]:
@@ -23,6 +23,11 @@ def test_every_case_meets_every_value_of_every_axis_and_these_meet_one_another()
     all_pairs = set().union(*map(pairs_of, product(CASES, *AXES.values())))
 
     assert all_pairs == set().union(*map(pairs_of, _rows()))
+
+
+@pytest.mark.parametrize("axis", AXES)
+def test_ci_runs_every_value_of_an_axis(axis: str) -> None:
+    assert set(AXES[axis]) == {getattr(setting_in_ci(case), axis) for case in CASES}
 
 
 def test_the_chosen_settings_are_few() -> None:

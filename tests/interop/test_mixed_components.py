@@ -20,6 +20,7 @@ from tests.interop.cluster import (
     await_applied,
     await_members,
     each_leads,
+    each_leads_each_mixture,
     language_of,
     led_by,
     one_among_two,
@@ -61,8 +62,7 @@ def _pin(cid: str, name: str) -> dict[str, object]:
     }
 
 
-@one_among_two
-@each_leads
+@each_leads_each_mixture
 async def test_what_is_pinned_through_any_peer_is_on_every_peer(
     launch: Launch, languages: Sequence[Language], leading: Language
 ) -> None:
@@ -85,8 +85,7 @@ async def test_what_is_pinned_through_any_peer_is_on_every_peer(
         assert dict.fromkeys(one, expected) == one
 
 
-@one_among_two
-@each_leads
+@each_leads_each_mixture
 async def test_a_rollback_heals_and_gives_every_peer_the_same_pinset(
     launch: Launch, languages: Sequence[Language], leading: Language
 ) -> None:

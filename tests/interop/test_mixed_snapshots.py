@@ -19,9 +19,9 @@ from tests.interop.cluster import (
     await_applied,
     await_members,
     each_leads,
+    each_leads_each_mixture,
     language_of,
     led_by,
-    one_among_two,
     start_blank,
     start_cluster,
     voters,
@@ -53,8 +53,7 @@ def _unlike(leader: PeerProcess, others: Sequence[PeerProcess]) -> tuple[PeerPro
     return member, next(peer for peer in others if peer is not member)
 
 
-@one_among_two
-@each_leads
+@each_leads_each_mixture
 async def test_a_wiped_peer_is_restored_by_a_snapshot_and_starts_again_from_it(
     launch: Launch, languages: Sequence[Language], leading: Language
 ) -> None:

@@ -29,7 +29,7 @@ PATIENCE_S: Final = 60
 
 _LAUNCHER: Final = ("setpriv", "--pdeathsig", "KILL", "--")
 """Ends a daemon when the test process ends in any way."""
-_PYTHON: Final = (*_LAUNCHER, sys.executable, "-m", "node.cli.main")
+_PYTHON: Final = (*_LAUNCHER, sys.executable, "-m", "node")
 _PAUSE_S: Final = 0.03
 """Between two pins of a client: without one a starting Go daemon never reaches the log's end."""
 _LOG_END_CHARS: Final = 3000

@@ -12,6 +12,7 @@ import pytest
 from pinstate.cid import cid_text, raw_sha256_cid
 from tests.interop_cluster.cluster import Cluster, open_cluster
 from tests.interop_cluster.transcript import FOLDER, replayed, titles
+from tests.long_cases import first_in_ci
 from tests.scenarios.transcript import difference
 
 _DIFFERENCES: Final = (Path(__file__).parents[2] / "docs/divergences.md").read_text()
@@ -21,7 +22,7 @@ pytestmark = pytest.mark.ipfs_cluster
 
 @pytest.fixture(
     scope="module",
-    params=["go go go", "python python python", "python go go", "go python python"],
+    params=first_in_ci(2, ["python go go", "go python python", "go go go", "python python python"]),
     ids=lambda languages: languages.replace(" ", "+"),
 )
 def languages(request: pytest.FixtureRequest) -> str:

@@ -56,7 +56,7 @@ class Bound:
     states: int = 0
     """Expected number of distinct states, or 0 if it was not recorded."""
     is_cheap: bool = True
-    """Takes a few seconds, so every test run includes it."""
+    """Takes less than a minute, so the tests include it."""
 
 
 def _set(letters: str) -> str:
@@ -166,7 +166,7 @@ BOUNDS: Final = (
     Bound(name="snapshots", servers="ab", voters="ab", snapshots=True, states=9834),
     Bound(name="one Go server", go="b", max_log=2, crashers="b", transfers=True, states=32736),
 )
-"""Checked completely. Every test run includes the cheap ones."""
+"""Checked completely. The tests include the cheap ones."""
 
 LARGE: Final = (
     Bound(name="two terms, anybody", campaigners=("abc", "abc"), max_log=2, is_symmetric=True),

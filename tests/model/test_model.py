@@ -2,16 +2,19 @@ from __future__ import annotations
 
 import pytest
 
+from tests.long_cases import first_in_ci
 from tests.model.bounds import BOUNDS, FAULTS, Bound, check
 
 pytestmark = [pytest.mark.tlc, pytest.mark.slow, pytest.mark.timeout(600)]
 
-_CHEAP = [bound for bound in BOUNDS if bound.is_cheap]
+_CHEAP = sorted((bound for bound in BOUNDS if bound.is_cheap), key=lambda bound: bound.states)
 _WORKERS = 1
 """Other tests use the other cores, and a second worker of TLC needs more processor time in total."""
 
 
-@pytest.mark.parametrize("bound", _CHEAP, ids=lambda bound: bound.name.replace(" ", "-"))
+@pytest.mark.parametrize(
+    "bound", first_in_ci(3, _CHEAP), ids=lambda bound: bound.name.replace(" ", "-")
+)
 def test_the_model_breaks_no_invariant(bound: Bound) -> None:
     verdict = check(bound, workers=_WORKERS)
 

@@ -26,6 +26,7 @@ from raft_over_libp2p.raft.request_ids import REQUEST_ID_BYTES, RequestID, frame
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.testing import memory_cluster
 from raft_over_libp2p.types import CallID, ServerID, Term
+from tests.long_cases import first_in_ci
 from tests.raft.cluster import Cluster, Node, running
 from tests.testing.counting import Add, AddCodec, Counters
 
@@ -297,7 +298,7 @@ async def test_leader_appends_only_batches_of_members_for_its_own_term(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", first_in_ci(2, range(6)))
 async def test_outcomes_of_proposals_are_true_under_random_faults(
     autojump_clock, seed: int
 ) -> None:

@@ -21,6 +21,7 @@ from raft_over_libp2p.errors import (
 from raft_over_libp2p.raft.raft import RequestOutcome, RequestState
 from raft_over_libp2p.raft.request_ids import RequestID, frame_request, split_extensions
 from raft_over_libp2p.types import Index
+from tests.long_cases import first_in_ci
 from tests.raft.cluster import Cluster, Node, running, wait_until_equal
 from tests.storage.fake_filesystem import FakeFileSystem
 
@@ -327,7 +328,7 @@ async def test_a_server_without_a_leader_makes_no_request_id(autojump_clock) -> 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", first_in_ci(8, range(40)))
 async def test_whatever_crashes_an_operation_is_agreed_on_at_most_once(
     seed: int, autojump_clock
 ) -> None:

@@ -24,6 +24,7 @@ from raft_over_libp2p.storage.cluster_store import FOUNDER
 from raft_over_libp2p.testing import memory_cluster
 from raft_over_libp2p.transport.memory import MemoryNetwork
 from raft_over_libp2p.transport.timing import TransportTiming
+from tests.long_cases import first_in_ci
 from tests.raft.timeouts import draw_timeouts, longest_pause_s
 
 
@@ -69,9 +70,7 @@ def watch(nursery: trio.Nursery, rafts: list[Raft]) -> list[object]:
     return seen
 
 
-@pytest.mark.parametrize(
-    "seed", [*range(6), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(6, 36))]
-)
+@pytest.mark.parametrize("seed", first_in_ci(6, range(36)))
 async def test_healthy_cluster_keeps_its_leader_with_random_timeouts(autojump_clock, seed) -> None:
     rng = Random(seed)
     round_trip_s = rng.choice([0.005, 0.05, 0.4, 2.0])

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.long_cases import first_in_ci
 from tests.simulation.cover import COVER, TIMES, find_cover
 from tests.simulation.many import Task, fresh_tasks, run_many
 from tests.simulation.marks import MARKS, missed
@@ -17,18 +18,10 @@ from tests.simulation.violation import Violation
 _CHUNK = 20
 _FIRSTS = range(0, 1000, _CHUNK)
 """Fixed seeds, so that a new failure is caused by the commit. ``make simulate HOURS=n`` runs new seeds."""
-_QUICK_SEEDS = 40
-"""Number of seeds that ``make test`` runs."""
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "first",
-    [
-        pytest.param(first, marks=() if first < _QUICK_SEEDS else pytest.mark.slow)
-        for first in _FIRSTS
-    ],
-)
+@pytest.mark.parametrize("first", first_in_ci(5, _FIRSTS))
 def test_no_seed_breaks_a_rule(first: int) -> None:
     total = run_seeds(range(first, first + _CHUNK))
 

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from raft_over_libp2p.core.messages import AppendEntriesRequest, InstallSnapshotRequest
+from tests.long_cases import first_in_ci
 from tests.simulation.directed import Directed
 from tests.simulation.profile import Profile
 from tests.simulation.rule_faults import SECOND_LEADER
@@ -57,7 +58,7 @@ def test_stranger_does_not_claim_to_lead_a_paused_server_in_its_term() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_in_ci(1, range(3)))
 def test_nothing_stays_broken_when_the_faults_end(seed: int) -> None:
     world = _world_at_its_end(seed, frozenset(STORMS))
     network = world.network
@@ -116,7 +117,7 @@ def test_a_server_that_believes_a_second_leader_of_its_term_is_caught() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", _STORMY[:20])
+@pytest.mark.parametrize("seed", first_in_ci(6, _STORMY[:20]))
 def test_no_seed_with_every_kind_breaks_a_rule(seed: int) -> None:
     profile = _forced(frozenset(STORMS), voters=3 + seed % 3)
     violation = run_seed(seed, profile=profile).violation

@@ -10,6 +10,7 @@ import pytest
 from raft_over_libp2p.core.ready import HardState
 from raft_over_libp2p.storage import recovery
 from raft_over_libp2p.storage.vote_store import VoteStore
+from tests.long_cases import first_in_ci
 from tests.storage.crash_seeds import run_until
 from tests.storage.fake_filesystem import FakeFileSystem
 
@@ -17,11 +18,11 @@ pytestmark = pytest.mark.slow
 
 _PARTS = 16
 _IMAGES = 1_600
-"""Crash images per part, 25 600 in total. `make crash-images` checks more."""
+"""Crash images per part. `make crash-images` checks more."""
 
 
 @pytest.mark.timeout(180)
-@pytest.mark.parametrize("part", range(_PARTS))
+@pytest.mark.parametrize("part", first_in_ci(2, range(_PARTS)))
 def test_no_crash_of_a_random_workload_loses_or_invents_anything(part: int) -> None:
     checked = run_until(_IMAGES, range(part * 1000, part * 1000 + 1000))
 

@@ -42,7 +42,7 @@ class Daemon:
     multiaddr: str = ""
     """Where other peers reach it, with its ID."""
     arguments: tuple[str, ...] = ()
-    program: tuple[str, ...] = (sys.executable, "-m", "node.cli.main")
+    program: tuple[str, ...] = (sys.executable, "-m", "node")
     """``ipfs-cluster-service`` takes the same arguments."""
     pinning_port: int = field(default_factory=lambda: free_ports(1)[0])
     """Where the pinning service API listens on 127.0.0.1."""
@@ -101,7 +101,7 @@ class Daemon:
     def command(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run ``raft-node -c FOLDER`` with ``arguments``, as its operator."""
         return subprocess.run(
-            [sys.executable, "-m", "node.cli.main", "-c", str(self.folder), *arguments],
+            [sys.executable, "-m", "node", "-c", str(self.folder), *arguments],
             capture_output=True,
             text=True,
         )

@@ -71,6 +71,12 @@ def settings_of(case: str, *, is_full: bool) -> Sequence[Setting]:
     return [Setting(*row[1:]) for row in _chosen() if row[0] == case]
 
 
+def setting_in_ci(case: str) -> Setting:
+    """Return the selected setting in which CI runs ``case``. The cases take the compositions in turn."""
+    settings = sorted(settings_of(case, is_full=False), key=lambda each: each.composition)
+    return settings[CASES.index(case) % len(settings)]
+
+
 @cache
 def _chosen() -> list[tuple[str, ...]]:
     return cover_pairs({"case": CASES, **AXES})

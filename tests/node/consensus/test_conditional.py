@@ -19,6 +19,7 @@ from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from pinstate import LogOp, Pin
 from raft_over_libp2p import NoLeader, OutcomeUnknown, ProposalRefused, RaftError
+from tests.long_cases import first_in_ci
 from tests.node.world import PEERS, World, pin, three_peers
 
 A, B, C = pin("a"), pin("b"), pin("c")
@@ -250,7 +251,7 @@ class Race:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", first_in_ci(2, range(4)))
 async def test_conditional_entry_follows_its_expected_pin_in_any_race(autojump_clock, seed) -> None:
     async with three_peers() as world:
         race, witness = Race(world, seed), world.leader

@@ -24,6 +24,7 @@ from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ServiceID, decode_bytes, encode_bytes
 from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.errors import ChangeConflict, RaftError
+from tests.long_cases import first_in_ci
 from tests.node.circuits import relay_report_of
 from tests.node.world import FIVE_PEERS, World, a_world, pin
 
@@ -276,7 +277,7 @@ async def test_follower_behind_nat_counts_the_voters_that_the_go_leader_reaches(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", first_in_ci(2, range(6)))
 async def test_random_simultaneous_changes_never_stop_writes(seed: int, autojump_clock) -> None:
     rng = Random(seed)
 

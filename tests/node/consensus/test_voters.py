@@ -26,6 +26,7 @@ from raft_over_libp2p.errors import (
     RaftError,
 )
 from raft_over_libp2p.types import ServerID, Suffrage
+from tests.long_cases import first_in_ci
 from tests.node.world import PEERS, World, a_world, pin, three_peers
 
 A, B, C = PEERS
@@ -236,7 +237,7 @@ async def test_leadership_is_not_transferred_to_a_non_voter(autojump_clock) -> N
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_in_ci(1, range(3)))
 async def test_outcomes_of_random_changes_are_true_while_members_are_cut_off(
     seed: int, autojump_clock
 ) -> None:

@@ -33,6 +33,7 @@ from pinstate.state import PinState
 from raft_over_libp2p.errors import NoLeader
 from tests.content_simulation.kubo import KuboModel
 from tests.content_simulation.kubo_client import KuboClient
+from tests.long_cases import first_in_ci
 from tests.node import fake_ipfs
 
 OWN, *OTHERS = (Identity(bytes([n]) * 32).peer_id for n in range(5))
@@ -131,7 +132,7 @@ async def simulate(seed: int) -> bool:
     return all(results) and world.verified.keys() <= set(failing)
 
 
-@pytest.mark.parametrize("seed", range(25))
+@pytest.mark.parametrize("seed", first_in_ci(8, range(25)))
 async def test_reads_succeed_while_one_holder_is_whole(seed, autojump_clock) -> None:
     assert await simulate(seed)
 

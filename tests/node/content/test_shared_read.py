@@ -9,6 +9,7 @@ import trio
 from node.content.shared_read import MAX_LAG_S, SharedRead
 from node.content.upload_content import Block
 from node.errors import IPFSError
+from tests.long_cases import first_in_ci
 
 BLOCKS = [Block(bytes([number]), (0, 0), b"") for number in range(12)]
 
@@ -76,7 +77,7 @@ async def test_reader_shows_its_progress_while_it_skips_batches():
     assert sizes == [1] * 5 + [0] * 5 + [1] * 7
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", first_in_ci(10, range(40)))
 async def test_each_reader_that_stays_gets_each_block_once(seed, autojump_clock):
     dice = random.Random(seed)
     source = Source(dice.randrange(2 * len(BLOCKS)), is_unordered=dice.random() < 0.5)

@@ -28,6 +28,7 @@ from pinstate.multiaddr_check import parse_multiaddr
 from pinstate.pin import NANOSECONDS_PER_S, PinType
 from raft_over_libp2p.errors import RaftError
 from raft_over_libp2p.types import ServerID
+from tests.long_cases import first_in_ci
 from tests.node.cluster_fakes import THIRD as STRANGER
 from tests.node.survey_rig import Cluster, pin_of, surveying
 
@@ -299,7 +300,7 @@ async def test_many_reports_go_to_a_file_without_a_name_and_its_failure_blames_n
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", first_in_ci(2, range(4)))
 async def test_pinned_is_never_false_while_pins_change_and_members_lag(
     tmp_path: Path, autojump_clock, seed: int
 ) -> None:

@@ -15,6 +15,7 @@ from pinstate import Pin, cid_text, parse_cid, raw_sha256_cid
 from pinstate.cid import identity_multiaddr_cid
 from pinstate.origins import parse_origin
 from pinstate.pin_json import pin_to_json
+from tests.long_cases import first_in_ci
 from tests.node.embedding.peers import ANY_PORT, local
 from tests.system.daemons import free_ports
 
@@ -123,7 +124,7 @@ async def check_listings(http, pinning, cids):
             (await client.get(f"/{path}/{cid}")).raise_for_status().json()
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_in_ci(1, range(3)))
 async def test_accepted_and_committed_pins_can_be_listed_exported_and_imported(
     tmp_path, capfd, seed
 ):

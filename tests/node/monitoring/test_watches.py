@@ -26,6 +26,7 @@ from node.monitoring.watches import Watches
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate import Pin
 from raft_over_libp2p import ProposalRefused
+from tests.long_cases import first_in_ci
 from tests.node.tracker_rig import OWN, FakeConsensus, cid, pin
 
 
@@ -237,7 +238,7 @@ class Mirror:
                         self.cids = self._read_again()
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", first_in_ci(10, range(30)))
 async def test_copy_that_follows_a_watch_ends_equal_to_the_peer(
     autojump_clock, monkeypatch, seed: int
 ) -> None:

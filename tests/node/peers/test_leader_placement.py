@@ -18,6 +18,7 @@ from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused
+from tests.long_cases import first_in_ci
 from tests.node.circuits import relay_report_of
 from tests.node.world import Addresses, a_world, pin
 
@@ -193,7 +194,7 @@ async def test_transfers_slow_down_if_each_new_leader_loses_a_member(autojump_cl
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", first_in_ci(3, range(12)))
 async def test_transfers_end_at_a_leader_that_no_voter_surpasses(autojump_clock, seed):
     rng = random.Random(seed)
     async with a_cluster(5) as cluster:

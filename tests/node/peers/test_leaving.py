@@ -19,6 +19,7 @@ from raft_over_libp2p.core.leader import Leader
 from raft_over_libp2p.errors import DiskFull, OutcomeUnknown, RaftError, StorageError
 from raft_over_libp2p.storage.filesystem import replace_file
 from raft_over_libp2p.types import Suffrage
+from tests.long_cases import first_in_ci
 from tests.node.peers.pods import running
 from tests.node.peers.test_join import line, serve
 from tests.node.world import FIVE_PEERS, PEERS, pin
@@ -297,7 +298,7 @@ async def test_a_refusal_after_an_unknown_outcome_keeps_the_note(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", first_in_ci(2, range(6)))
 async def test_the_remaining_peer_has_a_quorum_after_four_of_five_leave_at_once(
     autojump_clock: trio.abc.Clock, seed: int
 ) -> None:
@@ -334,7 +335,7 @@ async def test_the_remaining_peer_has_a_quorum_after_four_of_five_leave_at_once(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", first_in_ci(2, range(8)))
 async def test_peers_that_leave_and_crash_at_any_time_all_return(
     autojump_clock: trio.abc.Clock, seed: int
 ) -> None:

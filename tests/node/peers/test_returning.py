@@ -14,6 +14,7 @@ from node.errors import FolderError
 from node.maintenance.folder_setup import NewPeer, create_folder
 from node.peers.leaving import Departure, Outcome
 from node.peers.returning import replace_log, settle_replacement
+from tests.long_cases import first_in_ci
 from tests.node.peers.pods import Pods, running
 from tests.node.peers.test_join import line, serve
 from tests.node.world import PEERS, pin
@@ -78,7 +79,7 @@ async def test_a_peer_returns_to_its_go_member_although_the_cluster_has_a_new_id
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", first_in_ci(3, range(12)))
 async def test_a_peer_that_crashes_while_it_returns_mixes_no_histories(
     autojump_clock: trio.abc.Clock, seed: int
 ) -> None:

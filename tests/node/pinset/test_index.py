@@ -22,6 +22,7 @@ from pinstate.log_op import LogOp
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from pinstate.pin_protobuf import encode_pin
 from pinstate.state import PinState
+from tests.long_cases import first_in_ci
 from tests.node.pinset.random_pins import CIDS, HOLDERS, START_S, random_op, random_search
 
 START = START_S * NANOSECONDS_PER_S
@@ -59,7 +60,7 @@ class Pinset:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", first_in_ci(1, range(4)))
 async def test_a_search_finds_what_a_scan_finds(seed, tmp_path, monkeypatch) -> None:
     rng = Random(seed)
     monkeypatch.setattr(limits, "FIRST_SEARCH_PAGE_PINS", 1 + seed)

@@ -27,6 +27,7 @@ from pinstate.log_op import LogOp, LogOpType
 from pinstate.state import PinState
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.errors import DiskFull, RaftError
+from tests.long_cases import first_in_ci
 from tests.node.monitoring.digest_rig import serve_digests
 from tests.node.pinset.digests import digest_of_state, rewrite_head
 from tests.node.pinset.entries import check_entries
@@ -238,9 +239,7 @@ class Run:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "seed", [n if n < 2 else pytest.param(n, marks=pytest.mark.slow) for n in range(12)]
-)
+@pytest.mark.parametrize("seed", first_in_ci(4, range(12)))
 async def test_each_pinset_equals_the_log(seed, tmp_path, monkeypatch, autojump_clock) -> None:
     await Run(seed, tmp_path, monkeypatch).run()
 

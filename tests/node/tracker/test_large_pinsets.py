@@ -13,6 +13,7 @@ from node.tracker import limits
 from node.tracker.interface import ANY_ERROR, USUAL, TrackerStatus
 from pinstate.pin import PinMode, PinType
 from pinstate.state import PinState
+from tests.long_cases import first_in_ci
 from tests.node.fake_ipfs import fake_ipfs
 from tests.node.tracker_rig import OTHER, cid, on_other_peer, pin, running
 
@@ -215,7 +216,7 @@ async def test_listing_stops_when_its_caller_leaves(tmp_path, autojump_clock) ->
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", first_in_ci(2, range(4)))
 async def test_listing_calls_only_held_pins_usual_while_everything_changes(
     tmp_path, autojump_clock, seed
 ) -> None:
