@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Sequence
-from contextlib import aclosing, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, cast
 
@@ -31,7 +31,7 @@ from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.host import limits
 from raft_over_libp2p.host.circuit_wire import HOP_PROTOCOL, STOP_PROTOCOL
 from raft_over_libp2p.host.circuits import Circuits
-from raft_over_libp2p.host.dialing import AddressBook, Dialler
+from raft_over_libp2p.host.dialing import DIALLING, AddressBook, Dialler
 from raft_over_libp2p.host.endpoint import is_same_port, why_cannot_listen
 from raft_over_libp2p.host.errors import DialFailed, ListenFailed
 from raft_over_libp2p.host.key_pair import key_pair_of
@@ -93,7 +93,7 @@ class AnnouncingHost(BasicHost):
             # One push announces all handlers that are registered together.
             await trio.lowlevel.checkpoint()
             self._is_announced = True
-            with trio.move_on_after(limits.IDENTIFY_PUSH_S):
+            with trio.move_on_after(limits.IDENTIFY_PUSH_S), suppress(DialFailed), DIALLING:
                 await push_identify_to_peers(self)
 
     def set_stream_handler(self, protocol_id: TProtocol, stream_handler: StreamHandlerFn) -> None:
@@ -316,9 +316,8 @@ async def open_host(
         addresses = [Multiaddr(address) for address in listen]
     except ValueError as error:
         raise ListenFailed(f"{error}; write an address as /ip4/0.0.0.0/tcp/9000") from error
-    with libp2p_off_stderr():
-        async with open_swarm(identity, secret, addresses) as swarm:
-            yield swarm.host
+    async with open_swarm(identity, secret, addresses) as swarm:
+        yield swarm.host
 
 
 @contextmanager
@@ -365,7 +364,11 @@ async def open_swarm(
         host.advertised = tuple(announce_multiaddrs)
         host.hides_listen_addrs = True
     failure: Exception | None = None
-    async with aclosing(transport), host.run(listen_addrs=[]), trio.open_nursery() as nursery:
+    async with AsyncExitStack() as stack:
+        stack.enter_context(libp2p_off_stderr())
+        await stack.enter_async_context(aclosing(transport))
+        await stack.enter_async_context(host.run(listen_addrs=[]))
+        nursery = await stack.enter_async_context(trio.open_nursery())
         nursery.start_soon(host.announce_changes)
         host.circuits = Circuits(swarm, transport, host.dialler, nursery)
         try:

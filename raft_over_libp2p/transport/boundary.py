@@ -30,8 +30,9 @@ class Boundary:
 
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
         if isinstance(error, Exception):
-            raise self._ours(error) from error
-        if isinstance(error, BaseExceptionGroup):
+            if (ours := self._ours(error)) is not error:
+                raise ours from error
+        elif isinstance(error, BaseExceptionGroup):
             errors, cancellation = error.split(Exception)
             if errors is not None and cancellation is not None:
                 raise cancellation from None

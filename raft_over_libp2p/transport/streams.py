@@ -20,7 +20,6 @@ import trio
 from libp2p.abc import IHost, IMuxedConn, IMuxedStream, INetConn, INetStream, INetwork, INotifee
 from libp2p.connection_types import ConnectionType
 from libp2p.custom_types import TProtocol
-from libp2p.exceptions import BaseLibp2pError
 from libp2p.network.swarm import Swarm
 from libp2p.peer.id import ID
 from libp2p.peer.peerinfo import PeerInfo
@@ -67,7 +66,9 @@ class NotServed(PeerUnreachable):
     """The peer does not support the protocol, so no stream was opened."""
 
 
-_UNREACHABLE: Final = Boundary(lambda error: PeerUnreachable(describe(error)))
+_UNREACHABLE: Final = Boundary(
+    lambda error: error if isinstance(error, PeerUnreachable) else PeerUnreachable(describe(error))
+)
 
 Host: TypeAlias = IHost | AbstractAsyncContextManager[IHost]
 """A running host, or a context manager that runs one."""
@@ -343,7 +344,8 @@ class HostAdapter:
         """
         _peer_id(peer)  # The ID of a member in the log may be invalid.
         if not self.is_connected(peer):
-            await self._dial(peer, timeout_s)
+            with _UNREACHABLE:  # The program's own ``dial`` may pass on an error of py-libp2p.
+                await self._dial(peer, timeout_s)
 
     async def open_stream(
         self,
@@ -549,7 +551,5 @@ def _server_id(peer_id: ID) -> ServerID:
 
 @lru_cache(maxsize=1024)
 def _peer_id(peer: ServerID) -> ID:
-    try:
+    with Boundary(lambda _: PeerUnreachable(f"{peer!r} is not a peer ID")):
         return ID.from_base58(peer)
-    except (ValueError, KeyError, BaseLibp2pError) as error:
-        raise PeerUnreachable(f"{peer!r} is not a peer ID") from error
