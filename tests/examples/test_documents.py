@@ -111,7 +111,8 @@ def test_store_of_the_tutorial_survives_the_loss_of_its_leader(tmp_path: Path) -
     ids = [line.rpartition("/")[2] for line in (tmp_path / "founders.txt").read_text().split()]
     commands = start.splitlines()
     with ExitStack() as stack:
-        servers = [stack.enter_context(started(command, tmp_path)) for command in commands]
+        errors = stack.enter_context((tmp_path / "errors.txt").open("a"))
+        servers = [stack.enter_context(started(each, tmp_path, stderr=errors)) for each in commands]
         for server in servers:
             ask(server, "")
         assert "stored" == ask(servers[0], "set colour blue")
@@ -121,8 +122,10 @@ def test_store_of_the_tutorial_survives_the_loss_of_its_leader(tmp_path: Path) -
         servers[leader].kill()
         assert "stored" == ask(servers[leader - 1], "set colour green")
 
-        restarted = stack.enter_context(started(commands[leader], tmp_path))
+        restarted = stack.enter_context(started(commands[leader], tmp_path, stderr=errors))
         assert "green" == ask(restarted, "get colour")
+
+    assert "" == (tmp_path / "errors.txt").read_text()
 
 
 def test_store_of_the_tutorial_has_at_most_40_lines_and_no_more_than_with_pysyncobj() -> None:

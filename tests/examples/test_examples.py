@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 
 
 def run(*command: str) -> str:
-    """Run Python with these arguments and return its standard output."""
+    """Run Python with these arguments and return its standard output. Standard error must be empty."""
     ran = subprocess.run(
         [sys.executable, *command],
         cwd=PROJECT,
@@ -24,8 +24,7 @@ def run(*command: str) -> str:
         timeout=50,
         check=False,
     )
-    # Standard error is not checked: py-libp2p logs dials to peers that have not started yet.
-    assert 0 == ran.returncode, ran.stdout + ran.stderr
+    assert (0, "") == (ran.returncode, ran.stderr), ran.stdout
     return ran.stdout
 
 
