@@ -154,7 +154,7 @@ MAX_SNAPSHOT_PAUSE_S: Final = 60.0
 MAX_INBOUND_SNAPSHOTS: Final = 4
 """Peers that may send a snapshot at the same time: the leader and previous leaders."""
 SNAPSHOT_CHUNK_BYTES: Final = 64 * KIB
-"""Part of a snapshot that is written to the connection at once. Heartbeats wait for a few of these
-at most."""
+"""Part of a snapshot that is written to the connection at once. On a host of py-libp2p, heartbeats wait
+for a few of these."""
 SEGMENT_BYTES: Final = 16 * MIB
 """Preallocated size of a log file."""

@@ -44,7 +44,7 @@ _SEARCH_S: Final = 30.0
 _MAX_CALLS: Final = 6
 """All reads together have at most this many calls in flight to one member."""
 _PROMPT_S: Final = 0.5
-"""A slower reply halves the calls to its member, because Raft's messages queue behind the blocks."""
+"""A slower reply halves the calls to its member. A member of 0.4 queues Raft's messages behind the blocks."""
 _MAX_MISSES: Final = 2
 """A member that lacks so many blocks in a row is asked after the others."""
 _MAX_REASONS: Final = 5

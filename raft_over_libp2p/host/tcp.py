@@ -8,6 +8,7 @@ It replaces py-libp2p's transport. The differences:
 * The operating system resolves names at every dial, so /etc/hosts is used.
 * The task that accepts a connection ends with it. In py-libp2p it runs until the swarm ends, and
   counts as a connection: after some hundred reconnects the swarm refuses every peer.
+* A socket holds little unsent data.
 * Reads and writes take no lock: one task reads a connection and one writes to it.
 """
 
@@ -31,13 +32,14 @@ from libp2p.network.connection.raw_connection import RawConnection
 from libp2p.transport.exceptions import OpenConnectionError
 from multiaddr import Multiaddr
 
-from raft_over_libp2p.host import sockets
+from raft_over_libp2p.host import limits, sockets
 from raft_over_libp2p.host.endpoint import (
     SwarmEndpoint,
     endpoint_of,
     why_cannot_listen,
     without_peer_id,
 )
+from raft_over_libp2p.host.flight_limit import FlightLimit
 from raft_over_libp2p.host.private_network import (
     Mismatch,
     OpenConnection,
@@ -67,6 +69,8 @@ class TCPConnection(ReadWriteCloser):
         self._tcp = stream
         self._stream: trio.abc.Stream = stream
         self._unsent = b""
+        self._limit = sockets.UnsentLimit(stream)
+        self._flight = FlightLimit()
         self._closed = closed
         self._remote_address = _address_of(stream)
 
@@ -86,16 +90,42 @@ class TCPConnection(ReadWriteCloser):
     def write_nowait(self, data: bytes) -> bool:
         """Send what the socket takes, and return whether that was all. ``write`` sends the rest."""
         self._unsent += data
-        if self._stream is self._tcp:  # trio's TLS cannot send without a task switch.
+        # trio's TLS cannot send without a task switch.
+        if self._stream is self._tcp and not self._limit.is_reached:
             self._unsent = sockets.send_nowait(self._tcp, self._unsent)
         return not self._unsent
 
     async def write(self, data: bytes) -> None:
+        """Send ``data``, and return when little of it is left in the socket.
+
+        This yields to other tasks only if the link is too slow, so its duration measures the link.
+        """
+        await trio.lowlevel.checkpoint_if_cancelled()
         data, self._unsent = self._unsent + data, b""
+        self._limit.allow(len(data))
         try:
-            await self._stream.send_all(data)
+            while data:
+                if size := self._admitted_bytes(len(data)):
+                    await self._send(data[:size])
+                    data = data[size:]
+                else:
+                    await trio.sleep(limits.FLIGHT_CHECK_S)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             raise _connection_lost(error) from error
+
+    def _admitted_bytes(self, size_bytes: int) -> int:
+        flight = sockets.flight_of(self._tcp)
+        if flight is None:
+            return size_bytes
+        return self._flight.admit(size_bytes, flight, trio.current_time())
+
+    async def _send(self, data: bytes) -> None:
+        if self._stream is self._tcp:
+            data = sockets.send_nowait(self._tcp, data)
+        if data:
+            await self._stream.send_all(data)
+        if self._limit.is_reached:
+            await self._tcp.wait_send_all_might_not_block()
 
     async def read(self, n: int | None = None) -> bytes:
         if n == 0:

@@ -9,6 +9,7 @@ It replaces py-libp2p's muxer. The differences, with the numbers of docs/upstrea
 * A lost connection resets its streams; it does not look like their normal end (9).
 * Opening the 257th stream does not block forever (10).
 * A stream survives when its reader pauses for more than 5 s (11).
+* Raft's messages go before other data (``send_queue``).
 * Frames that are queued together leave in one write. A window update is sent once half of the
   window is read.
 * Memory that a peer can make this side use is limited: bytes, streams and answers to pings.
@@ -19,7 +20,6 @@ It replaces py-libp2p's muxer. The differences, with the numbers of docs/upstrea
 from __future__ import annotations
 
 import logging
-import struct
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection
 from typing import Final, Self, TypeAlias
@@ -42,17 +42,26 @@ from multiaddr import Multiaddr
 
 from raft_over_libp2p.host import limits
 from raft_over_libp2p.host.record_layer import DirectWriter
+from raft_over_libp2p.host.send_queue import SendQueue, WaitingWrite
+from raft_over_libp2p.host.yamux_frames import (
+    ACK,
+    DATA,
+    FIN,
+    GO_AWAY,
+    HEADER,
+    MAX_STREAM_ID,
+    PING,
+    RST,
+    SYN,
+    VERSION,
+    WINDOW_UPDATE,
+    header,
+)
 from raft_over_libp2p.transport.negotiation import preamble
+from raft_over_libp2p.transport.priority import Priority
 from raft_over_libp2p.transport.stream_rate import StreamRate
 
 YAMUX_PROTOCOL: Final = TProtocol("/yamux/1.0.0")
-
-_HEADER: Final = struct.Struct("!BBHII")
-_HEADER_BYTES: Final = _HEADER.size
-_VERSION: Final = 0
-_DATA, _WINDOW_UPDATE, _PING, _GO_AWAY = range(4)
-_SYN, _ACK, _FIN, _RST = 1, 2, 4, 8
-_MAX_STREAM_ID: Final = 0xFFFFFFFF
 
 _log = logging.getLogger(__name__)
 
@@ -73,12 +82,12 @@ class YamuxStream(IMuxedStream):
         self.stream_id = stream_id
         self.protocol = ""
         """The ID of the stream's protocol, if the code that uses the stream has set it."""
+        self.priority = Priority.NORMAL
         self.window_bytes = limits.INITIAL_WINDOW_BYTES
         """The most bytes that the peer may have sent and this side has not read."""
         self.max_window_bytes = limits.LARGE_WINDOW_BYTES
         self.muxed_conn = self._conn = conn
-        self._max_queued_bytes = limits.MAX_QUEUED_BYTES
-        self._max_frame_bytes = limits.MAX_DATA_FRAME_BYTES
+        self._sends = conn.sends
         self._chunks: deque[bytes | memoryview] = deque()
         self._buffered_bytes = 0
         self._read_bytes = 0
@@ -120,10 +129,9 @@ class YamuxStream(IMuxedStream):
         return self._pop(self._buffered_bytes if n is None or n < 0 else n)
 
     def carry_circuit(self) -> None:
-        """Keep this stream's buffers small, so that other streams wait behind few of its bytes."""
+        """Prepare this stream for a relayed connection, which has Raft's messages among its data."""
         self.max_window_bytes = limits.CIRCUIT_WINDOW_BYTES
-        self._max_queued_bytes = limits.MAX_QUEUED_CIRCUIT_BYTES
-        self._max_frame_bytes = limits.MAX_CIRCUIT_FRAME_BYTES
+        self.priority = Priority.HIGH
 
     def unread(self, data: bytes) -> None:
         """Put back ``data``, the end of what was read last, for the next reader."""
@@ -149,16 +157,25 @@ class YamuxStream(IMuxedStream):
         position, end = 0, len(data)
         while position < end:
             self._check_writable()
-            size = min(self._send_window_bytes, end - position, self._max_frame_bytes)
+            size = min(self._send_window_bytes, end - position)
+            frame_bytes = min(size, limits.MAX_DATA_FRAME_BYTES)
             if not size:
                 await self._has_window.park()
-            elif self._conn.queued_bytes > self._max_queued_bytes:
-                await self._conn.wait_until_drained()
+            elif self._sends.has_room(frame_bytes, self.priority):
+                self.send_at_once(data[position : position + frame_bytes])
+                position += frame_bytes
             else:
-                self._send_window_bytes -= size
-                piece = data if size == end else data[position : position + size]
-                self._conn.send_data(self.stream_id, piece)
-                position += size
+                write = WaitingWrite(data, position, position + size)
+                try:
+                    await self._sends.wait_in_line(self.stream_id, write, self.priority)
+                finally:
+                    self._send_window_bytes -= write.position - position
+                position = write.position
+
+    def send_at_once(self, data: bytes) -> None:
+        """Queue one frame ahead of the waiting writes. The peer's window must have room for it."""
+        self._send_window_bytes -= len(data)
+        self._conn.send_data(self.stream_id, data)
 
     def write_nowait(self, data: bytes) -> bool:
         """Send all of ``data`` if that is possible without waiting; otherwise return False.
@@ -169,10 +186,10 @@ class YamuxStream(IMuxedStream):
             data = self._prepended + data
         size = len(data)
         if (
-            size > min(self._send_window_bytes, self._max_frame_bytes)
+            size > min(self._send_window_bytes, limits.MAX_DATA_FRAME_BYTES)
             or self._reset_reason
             or self._write_closed_at is not None
-            or self._conn.queued_bytes > self._max_queued_bytes
+            or not self._sends.has_room(size, self.priority)
         ):
             return False
         self._prepended = b""
@@ -184,11 +201,11 @@ class YamuxStream(IMuxedStream):
         """Close this side; data of the peer can still be read."""
         if self._write_closed_at is None and not self._reset_reason:
             if self._prepended:
-                self._send_window_bytes -= len(self._prepended)
-                self._conn.send_data(self.stream_id, self._prepended)
+                self.send_at_once(self._prepended)
                 self._prepended = b""
             self._write_closed_at = trio.current_time()
             self._has_window.unpark_all()
+            self._sends.withdraw(self.stream_id)
             self._conn.send_fin(self.stream_id)
             self._remove_if_closed()
 
@@ -262,6 +279,7 @@ class YamuxStream(IMuxedStream):
             self._buffered_bytes = 0
             self._has_data.unpark_all()
             self._has_window.unpark_all()
+            self._sends.withdraw(self.stream_id)
             self._conn.remove(self)
 
     def _pop(self, n: int) -> bytes:
@@ -335,7 +353,7 @@ class BareProtocols:
             if data.startswith(proposal):
                 stream.unread(data[len(proposal) :])
                 # Answer at once, even if more data came along: the peer may wait for this.
-                await stream.write(proposal)
+                stream.send_at_once(proposal)
                 return handler
         stream.unread(data)
         return None
@@ -373,9 +391,8 @@ class YamuxConnection(IMuxedConn):
         self._to_accept, self._accepted = trio.open_memory_channel[YamuxStream](
             limits.ACCEPT_BACKLOG
         )
-        self._out: list[bytes] = []
-        self._out_bytes = 0
-        self._wake_writer = trio.lowlevel.ParkingLot()
+        self._is_relayed = conn.get_connection_type() is ConnectionType.RELAYED
+        self.sends = SendQueue(is_relayed=self._is_relayed)
         self._drained = trio.lowlevel.ParkingLot()
         self._windows_bytes = 0
         self._member_rate = StreamRate(
@@ -435,9 +452,9 @@ class YamuxConnection(IMuxedConn):
     async def close(self) -> None:
         """Tell the peer that the connection ends, and end it with its streams."""
         if not self.is_closed:
-            self.queue(_HEADER.pack(_VERSION, _GO_AWAY, 0, 0, 0))
+            self.queue(header(GO_AWAY, 0, 0, 0))
             with trio.move_on_after(limits.GOODBYE_S):
-                while self._out and not self.is_closed:
+                while self.sends.queued_bytes and not self.is_closed:
                     await self._drained.park()
         self._end("closed by this side")
         await self._close_socket()
@@ -445,11 +462,11 @@ class YamuxConnection(IMuxedConn):
     async def open_stream(self) -> YamuxStream:
         if self.is_closed:
             raise MuxedConnUnavailable(f"the connection is closed: {self.close_reason}")
-        if len(self._streams) >= limits.MAX_STREAMS or self._next_stream_id > _MAX_STREAM_ID:
+        if len(self._streams) >= limits.MAX_STREAMS or self._next_stream_id > MAX_STREAM_ID:
             raise MuxedConnUnavailable(f"{len(self._streams)} streams are open on the connection")
         stream = self._add_stream(self._next_stream_id)
         self._next_stream_id += 2
-        self._send_window_update(stream.stream_id, 0, _SYN)
+        self._send_window_update(stream.stream_id, 0, SYN)
         return stream
 
     async def accept_stream(self) -> YamuxStream:
@@ -465,7 +482,7 @@ class YamuxConnection(IMuxedConn):
         if self._next_data is None:
             self._next_data = trio.Event()
         next_data = self._next_data
-        self._ping()
+        self.sends.ping(is_periodic=False)
         with trio.move_on_after(within_s):
             await next_data.wait()
             return True
@@ -488,17 +505,18 @@ class YamuxConnection(IMuxedConn):
 
     def send_data(self, stream_id: int, data: bytes) -> None:
         """Queue one frame of ``data``; the stream has checked its window."""
-        self.queue(_HEADER.pack(_VERSION, _DATA, 0, stream_id, len(data)), data)
+        self.sends.put_data(stream_id, data)
+        self._check_queue()
 
     def send_data_now(self, stream_id: int, data: bytes) -> None:
         """Like :meth:`send_data`, but write to the socket at once if the writer task is idle."""
-        frame = _HEADER.pack(_VERSION, _DATA, 0, stream_id, len(data)) + data
-        if self._direct is None or not self._wake_writer:
-            self.queue(frame)
+        if self._direct is None or not self.sends.is_writer_idle:
+            self.send_data(stream_id, data)
             return
         try:
-            if not self._direct.write_nowait(frame):
+            if not self._direct.write_nowait(header(DATA, 0, stream_id, len(data)) + data):
                 self.queue(b"")  # The writer task sends the rest.
+            self.sends.count(len(data))
         except OSError as error:  # of TLS
             self._end(str(error))
             self._scope.cancel()
@@ -515,49 +533,38 @@ class YamuxConnection(IMuxedConn):
 
     def send_fin(self, stream_id: int) -> None:
         """Tell the peer that this side of the stream is closed."""
-        self._send_window_update(stream_id, 0, _FIN)
+        self._send_window_update(stream_id, 0, FIN)
 
     def send_reset(self, stream_id: int) -> None:
         """Tell the peer that the stream is reset."""
-        self._send_window_update(stream_id, 0, _RST)
+        self._send_window_update(stream_id, 0, RST)
 
     def remove(self, stream: YamuxStream) -> None:
         """Remove a stream that both sides closed, or that was reset."""
         if self._streams.pop(stream.stream_id, None) is not None:
             self._windows_bytes -= stream.window_bytes
 
-    @property
-    def queued_bytes(self) -> int:
-        """The bytes that wait for the writer task."""
-        return self._out_bytes
+    def queue(self, frame: bytes) -> None:
+        """Queue a control frame for the writer task. Never blocks."""
+        if not self.is_closed:
+            self.sends.put(frame)
+            self._check_queue()
 
-    async def wait_until_drained(self) -> None:
-        """Return when the queue was handed to the socket, or the connection ended."""
-        await self._drained.park()
-
-    def queue(self, *frames: bytes) -> None:
-        """Queue whole frames for the writer task. Never blocks."""
-        if self.is_closed:
-            return
-        self._out.extend(frames)
-        self._out_bytes += sum(map(len, frames))
-        if self._out_bytes > limits.MAX_QUEUED_BYTES + limits.MAX_QUEUED_CONTROL_BYTES:
+    def _check_queue(self) -> None:
+        if self.sends.queued_bytes > limits.MAX_QUEUED_BYTES:
             self._end("the peer sends requests and does not read the answers")
             self._scope.cancel()
-        self._wake_writer.unpark()
 
     # -- tasks
 
     async def _write_all(self) -> None:
         while True:
-            if not self._out:
-                self._drained.unpark_all()
-                await self._wake_writer.park()
-                continue
-            frames, self._out = self._out, []
-            self._out_bytes = 0
+            batch = await self.sends.next_batch()
+            began_at = trio.current_time()
+            await self.secured_conn.write(batch)
+            self.sends.on_written(len(batch), trio.current_time() - began_at)
             self._drained.unpark_all()
-            await self.secured_conn.write(b"".join(frames))
+            await trio.lowlevel.checkpoint()  # A write that finds room does not yield.
 
     async def _read_all(self) -> None:
         while True:
@@ -576,9 +583,13 @@ class YamuxConnection(IMuxedConn):
         """End the connection if the peer is silent, and reset streams that stay half closed."""
         checked_at = trio.current_time()
         is_pinged = False
+        if self._is_relayed:
+            self.sends.ping(is_periodic=True)
         while True:
             await trio.sleep(limits.KEEPALIVE_EVERY_S)
             now = trio.current_time()
+            if self._is_relayed:
+                self.sends.ping(is_periodic=True)
             for stream in list(self._streams.values()):
                 if stream.is_half_closed_too_long(now):
                     await stream.reset()
@@ -592,7 +603,7 @@ class YamuxConnection(IMuxedConn):
                 return
             else:
                 is_pinged = True
-                self._ping()
+                self.sends.ping(is_periodic=False)
             checked_at = now
 
     # -- incoming frames
@@ -608,31 +619,33 @@ class YamuxConnection(IMuxedConn):
                 self._receive_body(data[position : position + size])
                 position += size
                 continue
-            if end - position < _HEADER_BYTES:
+            if end - position < HEADER.size:
                 self._partial_header = data[position:]
                 break
-            header = _HEADER.unpack_from(data, position)
-            position += _HEADER_BYTES
-            if not self._receive_header(*header):
+            fields = HEADER.unpack_from(data, position)
+            position += HEADER.size
+            if not self._receive_header(*fields):
                 return False
         return True
 
     def _receive_header(
         self, version: int, kind: int, flags: int, stream_id: int, length: int
     ) -> bool:
-        if version != _VERSION or kind > _GO_AWAY:
+        if version != VERSION or kind > GO_AWAY:
             raise ProtocolViolation(f"frame of version {version}, type {kind}")
-        if kind == _PING:
-            if flags & _SYN:
-                self.queue(_HEADER.pack(_VERSION, _PING, _ACK, 0, length))
+        if kind == PING:
+            if flags & SYN:
+                self.queue(header(PING, ACK, 0, length))
+            else:
+                self.sends.on_ping_answer(length)
             return True
-        if kind == _GO_AWAY:
+        if kind == GO_AWAY:
             self._end(f"the peer ended the connection (code {length})")
             return False
         stream = self._streams.get(stream_id)
-        if stream is None and flags & _SYN and not self.is_closed:
+        if stream is None and flags & SYN and not self.is_closed:
             stream = self._accept(stream_id)
-        if kind == _WINDOW_UPDATE:
+        if kind == WINDOW_UPDATE:
             if stream is not None:
                 stream.grow_send_window(length)
                 self._apply_flags(stream, flags)
@@ -656,9 +669,9 @@ class YamuxConnection(IMuxedConn):
 
     @staticmethod
     def _apply_flags(stream: YamuxStream, flags: int) -> None:
-        if flags & _RST:
+        if flags & RST:
             stream.mark_reset("the peer reset the stream")
-        elif flags & _FIN:
+        elif flags & FIN:
             stream.receive_fin()
 
     def _accept(self, stream_id: int) -> YamuxStream | None:
@@ -668,7 +681,7 @@ class YamuxConnection(IMuxedConn):
             self.send_reset(stream_id)
             return None
         stream = self._add_stream(stream_id)
-        self._send_window_update(stream_id, 0, _ACK)
+        self._send_window_update(stream_id, 0, ACK)
         if self._bare_protocols is None or self._nursery is None:
             self._offer(stream)
         else:
@@ -711,11 +724,8 @@ class YamuxConnection(IMuxedConn):
         self._windows_bytes += stream.window_bytes
         return stream
 
-    def _ping(self) -> None:
-        self.queue(_HEADER.pack(_VERSION, _PING, _SYN, 0, 0))
-
     def _send_window_update(self, stream_id: int, increment: int, flags: int) -> None:
-        self.queue(_HEADER.pack(_VERSION, _WINDOW_UPDATE, flags, stream_id, increment))
+        self.queue(header(WINDOW_UPDATE, flags, stream_id, increment))
 
     def _end(self, reason: str) -> None:
         """Mark the connection closed and reset its streams; ``_scope`` ends its tasks."""
@@ -724,7 +734,7 @@ class YamuxConnection(IMuxedConn):
         self.close_reason = reason
         _log.debug("connection to %s: %s", self.peer_id, reason)
         self.event_closed.set()
-        self._out.clear()
+        self.sends.clear()
         self._to_accept.close()
         for stream in list(self._streams.values()):
             stream.mark_reset(f"connection lost: {reason}")

@@ -36,12 +36,13 @@ from raft_over_libp2p.transport.inbound_snapshots import (
     SnapshotBody,
 )
 from raft_over_libp2p.transport.interface import Deliver, SnapshotExchange
+from raft_over_libp2p.transport.priority import Priority
 from raft_over_libp2p.transport.stream_rate import StreamRate
 from raft_over_libp2p.transport.streams import RaftStream, StreamBroken
 from raft_over_libp2p.types import CallID, ServerID, Term
 from raft_over_libp2p.wire.framing import DecodedRequest, FrameReader, RequestReader
 from raft_over_libp2p.wire.header import check_snapshot_version
-from raft_over_libp2p.wire.protocols import WireProtocol
+from raft_over_libp2p.wire.protocols import GO, WireProtocol
 from raft_over_libp2p.wire.responses import encode_response
 
 _log = logging.getLogger(__name__)
@@ -109,6 +110,7 @@ class Inbound:
         if self._deliver is None or not self._is_admitted(stream.peer):
             await stream.reset()
             return
+        stream.set_priority(Priority.URGENT if protocol is GO else Priority.HIGH)
         served = _ServedStream(stream, self, protocol)
         self._streams.add(served)
         try:

@@ -24,6 +24,7 @@ from raft_over_libp2p.errors import RemoteProtocolError
 from raft_over_libp2p.limits import MAX_WRITER_QUEUE_BYTES, READY_SOON_S, ROUND_TRIP_SAMPLES
 from raft_over_libp2p.transport.interface import Deliver, Link, SnapshotExchange, UntilReady
 from raft_over_libp2p.transport.lanes import Lane
+from raft_over_libp2p.transport.priority import Priority
 from raft_over_libp2p.transport.snapshot_sender import SnapshotSender
 from raft_over_libp2p.transport.streams import (
     RAFT_PROTOCOL,
@@ -244,7 +245,9 @@ class OutboundPeer:
 
         """
         timeout_s = min(timeout_s, self.timing.dial_timeout_s)
-        return await self._host.open_stream(self.peer, timeout_s, protocol)
+        stream = await self._host.open_stream(self.peer, timeout_s, protocol)
+        stream.set_priority(Priority.HIGH)
+        return stream
 
     def timed_out(self) -> None:
         """Check the connection after a call timed out.
@@ -338,6 +341,8 @@ class _LaneStream:
             self._owner.look_again()
 
     async def _use(self, stream: RaftStream) -> None:
+        if self._lane in {Lane.HEARTBEATS, Lane.CALLS}:
+            stream.set_priority(Priority.URGENT)
         reader = self._protocol.new_response_reader()
         try:
             async with trio.open_nursery() as nursery:

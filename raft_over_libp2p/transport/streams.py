@@ -31,6 +31,7 @@ from multiaddr import Multiaddr
 from raft_over_libp2p.transport.boundary import Boundary, describe
 from raft_over_libp2p.transport.host_checks import NO_MPLEX, prepare_host
 from raft_over_libp2p.transport.negotiation import Negotiation, NegotiationFailed
+from raft_over_libp2p.transport.priority import Priority
 from raft_over_libp2p.transport.stock_streams import (
     StockStream,
     close_stock_connection,
@@ -131,6 +132,11 @@ class RaftStream:
         if self._stop_reading is not None:
             self._muxed.protocol = protocol
         return self
+
+    def set_priority(self, priority: Priority) -> None:
+        """Set the priority of later writes. py-libp2p's own muxers have no priorities."""
+        if self._stop_reading is not None:
+            self._muxed.priority = priority
 
     async def read(self) -> bytes:
         """Return at least one byte, or nothing at the end of the stream.

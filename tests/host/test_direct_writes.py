@@ -13,6 +13,7 @@ from multiaddr import Multiaddr
 
 from keys import ClusterSecret, Identity
 from node import open_swarm
+from raft_over_libp2p.transport.priority import Priority
 
 PROTOCOL = TProtocol("/test/1")
 
@@ -34,6 +35,7 @@ async def test_writer_task_sends_the_rest_of_a_direct_write(
         theirs = await incoming.receive()
         [tcp] = one._transport._connections
         tcp._stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+        ours.priority = Priority.URGENT
         await trio.testing.wait_all_tasks_blocked()
         rng, sent, received = random.Random(1), bytearray(), bytearray()
 

@@ -24,6 +24,7 @@ from raft_over_libp2p.host.connections import direct_connection, is_relayed, ope
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.host.host import open_swarm
 from raft_over_libp2p.raft.single_error import single_error
+from raft_over_libp2p.transport.priority import Priority
 from raft_over_libp2p.transport.streams import HostAdapter, PeerUnreachable, StreamBroken
 
 LOOPBACK = Multiaddr("/ip4/127.0.0.1/tcp/0")
@@ -278,11 +279,8 @@ async def test_busy_circuit_on_a_stalled_link_leaves_the_queue_free_for_heartbea
         with trio.move_on_after(1):
             await stream.write(bytes(16 * limits.MIB))
 
-        assert (
-            0
-            < link.queued_bytes
-            <= limits.MAX_QUEUED_CIRCUIT_BYTES + limits.MAX_CIRCUIT_FRAME_BYTES + 100
-        )
+        assert link.sends.queued_bytes <= limits.MIN_BATCH_BYTES + 100
+        heartbeats.set_priority(Priority.URGENT)
         assert heartbeats.write_nowait(b"beat")
 
 

@@ -116,19 +116,20 @@ async def test_a_write_cancelled_while_the_socket_is_jammed_leaves_whole_frames(
         streams = [await pair.one.open_stream() for _ in range(3)]
         accepted = [await pair.two.accept_stream() for _ in range(3)]
         pair.pipe_one.stall()
-        for stream in streams[:2]:
-            with trio.move_on_after(0.02):
-                await stream.write(bytes(200_000))
-        with trio.move_on_after(0.02) as scope:
-            await streams[2].write(bytes(200_000))
-        assert scope.cancelled_caught
+        for number, stream in enumerate(streams[:2]):
+            with trio.move_on_after(0.02) as scope:
+                await stream.write(bytes([number]) * 200_000)
+            assert scope.cancelled_caught
         pair.pipe_one.resume()
-        await streams[1].write(b"after")
-        received = bytearray()
-        while len(received) < 200_005:
-            received += await accepted[1].read()
+        for stream in streams:
+            await stream.write(b"after")
+            await stream.close()
 
-        assert bytes(received) == bytes(200_000) + b"after"
+        for number, stream in enumerate(accepted):
+            received = bytearray()
+            while not received.endswith(b"after"):
+                received += await stream.read()
+            assert set(received.removesuffix(b"after")) <= {number}
         assert not pair.one.is_closed
 
 

@@ -39,6 +39,9 @@ class _ProbedStream:
         self._incoming = deque([request] if request else [])
         self._is_half_closed = is_half_closed
 
+    def set_priority(self, priority: object) -> None:
+        pass
+
     async def read(self) -> bytes:
         await trio.lowlevel.checkpoint()
         if self._incoming:

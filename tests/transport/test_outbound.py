@@ -184,7 +184,7 @@ async def test_a_call_to_a_peer_known_to_speak_raft_waits_for_no_negotiation() -
         [connection] = called.host.get_network().get_connections(ID.from_base58(a.id))
         mute = connection.muxed_conn
         assert isinstance(mute, YamuxConnection)
-        mute.queue = lambda *_: None  # type: ignore[method-assign]
+        mute.sends.put = lambda *_: None  # type: ignore[method-assign]
         a.call(1, id_of(called), append(a))
         with trio.fail_after(3):
             await arrived.wait()

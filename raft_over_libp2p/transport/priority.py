@@ -1,0 +1,16 @@
+"""The order in which the streams of one connection send, when the link is too slow for all."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+
+class Priority(Enum):
+    """Only the muxer in ``raft_over_libp2p.host`` obeys a stream's priority."""
+
+    URGENT = auto()
+    """Never waits for other streams. Use it only for small messages: heartbeats, votes, responses."""
+    HIGH = auto()
+    """Entries, snapshots and circuits. Their share of the link does not shrink as other streams open."""
+    NORMAL = auto()
+    """Content, and every protocol other than Raft."""
