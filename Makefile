@@ -19,13 +19,15 @@ test: $(VENV)/.dev
 
 # All other tests but those of interop-cluster and test-long: slow ones, Go peers, real daemons, faults, crash images,
 # the model checker.
+ALONE := tests/hostile tests/interop_cluster/test_slow_link.py
 test-all: $(VENV)/.dev
-	@$(if $(ARGS),:,$(BIN)/python -m pytest -m alone tests/hostile)
+	@$(if $(ARGS),:,$(BIN)/python -m pytest -m "alone and not long" $(ALONE))
 	@$(BIN)/python -m pytest -n 3 --dist worksteal -m "($(NOT_QUICK)) and not (ipfs_cluster or alone or long)" $(ARGS)
 
 # Further seeds and further combinations of the tests above and of interop-cluster. It runs every night.
 test-long: $(VENV)/.dev
-	@$(BIN)/python -m pytest -n 2 --dist loadfile -m long $(ARGS)
+	@$(BIN)/python -m pytest -n 2 --dist loadfile -m "long and not alone" $(ARGS)
+	@$(if $(ARGS),:,$(BIN)/python -m pytest -m "long and alone" $(ALONE))
 
 # The quick tests on Python 3.12 and 3.13, and the contract with Kubo on old and new releases. Downloads them, and
 # needs go. ARGS=--help lists the runs.
@@ -104,7 +106,7 @@ interop: $(VENV)/.dev
 # Clusters of IPFS Cluster's daemons and ours, each with an IPFS daemon; the last line counts the cases.
 # Needs root and go.
 interop-cluster: $(VENV)/.dev
-	@$(BIN)/python -m tests.interop_cluster -n 2 --dist loadfile -m "not long" $(ARGS)
+	@$(BIN)/python -m tests.interop_cluster -n 2 --dist loadfile -m "not (alone or long)" $(ARGS)
 
 # Clusters of real peers under faults, judged by porcupine. Needs root, network namespaces and go.
 MINUTES ?= 10

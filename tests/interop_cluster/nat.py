@@ -84,6 +84,11 @@ class _Nat:
         rule = f"ip daddr 127.0.0.1 tcp dport {port} dnat to 10.79.{self._number}.2"
         _configure(self._public, f"nft add rule ip api to {rule}")
 
+    def throttle(self, token_bucket: str) -> None:
+        """Limit both directions of the router, with the parameters of tc-tbf(8)."""
+        for device in ("lan", "wan"):
+            _configure(self._router, f"tc qdisc add dev {device} root tbf {token_bucket}")
+
     def let_through(self, port: int) -> None:
         _configure(self._public, f"ip route add {self.address} via 10.78.{self._number}.2")
         _configure(self._router, f"nft insert rule ip router through tcp dport {port} accept")
