@@ -36,6 +36,7 @@ from .errors import (
     NoLeader as NoLeader,
     NoState as NoState,
     NotAMember as NotAMember,
+    NotReady as NotReady,
     NotLeader as NotLeader,
     OutcomeUnknown as OutcomeUnknown,
     PeerNotAdded as PeerNotAdded,

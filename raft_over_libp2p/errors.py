@@ -15,10 +15,11 @@ or there was no operation.
     |  |- NotAMember               not removed: the peer is not in the configuration
     |  |- PeerNotAdded             not added: the peer does not answer or does not follow the leader
     |  `- ChangeConflict           not changed: the current members or leader do not allow it
-    |     `- ChangeInProgress      not changed: another change is not committed yet; try again
+    |     `- ChangeInProgress      not changed: another change is open, or a peer is loading; try again
     |- OutcomeUnknown              unknown: leadership was lost, or a timeout expired
     |  `- RequestExpired           unknown, and another attempt with the same ID cannot find out
     |- NoState                     not read: no operation was committed yet
+    |  `- NotReady                 not read: this server still loads its state; try again
     |- InconsistentState           not read: a committed entry could not be applied
     |- LocalProtocolError          not applied: the calling program broke a rule
     |- RemoteProtocolError         a peer broke a rule
@@ -41,7 +42,7 @@ or there was no operation.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from raft_over_libp2p.types import ServerID
@@ -61,6 +62,12 @@ REJOIN_ADVICE: Final = (
     "(raft-node snapshot restore)."
 )
 """What to do about a damaged folder."""
+
+
+def still_loading(servers: Collection[str]) -> str:
+    """Return the reason why a change has to wait for ``servers``."""
+    verb = "is" if len(servers) == 1 else "are"
+    return f"{', '.join(sorted(servers))} {verb} still loading a snapshot; try again afterwards"
 
 
 def _blank(kind: type[Exception]) -> Exception:
@@ -129,7 +136,7 @@ class ChangeConflict(ProposalRefused):
 
 
 class ChangeInProgress(ChangeConflict):
-    """Another change of the members is not committed yet. Try again after a second."""
+    """Another change of the members is not committed yet, or a member is not ready. Try again later."""
 
 
 class OutcomeUnknown(RaftError):
@@ -160,6 +167,10 @@ class NoLeader(RaftError):
 
 class NoState(RaftError):
     """There is no state to read, because no operation was committed yet."""
+
+
+class NotReady(NoState):
+    """Nothing was read, because this server still loads its state. Try again, or ask another member."""
 
 
 class InconsistentState(RaftError):

@@ -82,6 +82,7 @@ def refuse_append(
         last_log=state.log.last_index if last_log is None else last_log,
         success=False,
         no_retry_backoff=is_mismatch,
+        is_loading=state.is_loading,
     )
     if is_mismatch and state.is_blank:
         # The leader sends its first entries next. The end of its log (``catch_up_to``) must be
@@ -102,10 +103,7 @@ def answer_append(
     if request.is_heartbeat:
         # A heartbeat contains no entries, so the response does not wait for the log.
         state.hear_leader()
-        state.reply_stating_term(
-            call,
-            AppendEntriesResponse(term=state.term, last_log=state.log.last_index, success=True),
-        )
+        state.reply_stating_term(call, _success(state, state.log.last_index))
         return
     state.leader_commit_index = max(state.leader_commit_index, request.leader_commit_index)
     _take_entries(state, call, peer, request)
@@ -144,8 +142,13 @@ def _take_entries(
         # Not up to our last index, because entries after this request may be stale (rule 1).
         state.commit_to(max(state.commit_index, min(request.leader_commit_index, upto)))
     state.hear_leader()
-    response = AppendEntriesResponse(term=state.term, last_log=last_log, success=True)
-    state.reply_acknowledging(call, response, upto)
+    state.reply_acknowledging(call, _success(state, last_log), upto)
+
+
+def _success(state: State, last_log: Index) -> AppendEntriesResponse:
+    return AppendEntriesResponse(
+        term=state.term, last_log=last_log, success=True, is_loading=state.is_loading
+    )
 
 
 def _has_previous(state: State, prev: Index, prev_term: Term) -> bool:

@@ -39,11 +39,12 @@ from raft_over_libp2p.core.replication import (
 from raft_over_libp2p.core.snapshot_policy import SnapshotPolicy
 from raft_over_libp2p.core.state import PendingCall, State, Transfer
 from raft_over_libp2p.core.status import ProgressMode
-from raft_over_libp2p.errors import ChangeConflict, ChangeInProgress, ProposalRefused
+from raft_over_libp2p.errors import ChangeConflict, ChangeInProgress, ProposalRefused, still_loading
 from raft_over_libp2p.types import (
     NO_INDEX,
     NO_TERM,
     ZERO_GO_TIME,
+    Configuration,
     Index,
     LogEntry,
     LogType,
@@ -286,6 +287,7 @@ class Leader:
         peer.contact = state.now
         peer.confirmed_at = max(peer.confirmed_at, sent_at)
         peer.has_answered = True
+        peer.note_loading(is_loading=response.is_loading, sent_at=sent_at)
         if peer.is_silent:
             peer.is_silent = False
             state.ready.observations.append(HeartbeatResumed(peer.id))
@@ -555,6 +557,8 @@ class Leader:
                 f"another membership change is open (entry {latest.index}): try again"
             )
         configuration = next_configuration(latest.configuration, change)
+        if loading := self._needed_while_loading(configuration):
+            raise ChangeInProgress(f"the voters were not changed: {still_loading(loading)}")
         data = state.codec.encode(configuration)
         if len(data) > limits.MAX_ENTRY_DATA_BYTES:
             raise ProposalRefused(f"the configuration would have {len(data)} bytes")
@@ -562,6 +566,17 @@ class Leader:
         state.append_configuration(PlacedConfiguration(index, configuration))
         self._use_configuration(index)
         return index, term
+
+    def _needed_while_loading(self, configuration: Configuration) -> list[ServerID]:
+        """Return the loading peers that ``configuration`` promotes, or needs for a majority of new voters."""
+        voters, before = configuration.voters, self._state.membership.latest.configuration.voters
+        peers = [self.peers[voter] for voter in voters if voter in self.peers]
+        loading = [peer.id for peer in peers if peer.is_loading]
+        if not loading or voters == before:
+            return []
+        unable = [peer for peer in peers if peer.is_loading or not self._is_in_contact(peer)]
+        has_majority = len(voters) - len(unable) >= majority(len(voters))
+        return [peer for peer in loading if peer not in before or not has_majority]
 
     def _promote_learner(self) -> None:
         """Promote a learner that has caught up, or remove one that does not respond.
@@ -588,9 +603,9 @@ class Leader:
                 change = MembershipChange(ChangeKind.ADD_VOTER, member.id, member.address)
             else:
                 continue
-            with suppress(ProposalRefused):  # no room now: try again in the next turn
+            with suppress(ProposalRefused):  # no room, or a peer is loading: try again later
                 self.change_membership(change, latest.index)
-            return
+                return
 
     def _has_caught_up(self, peer: Replication) -> bool:
         """Return whether a round has just ended that took less than an election timeout.
@@ -641,17 +656,22 @@ class Leader:
         heard = [peer for peer in self.voters if self._is_in_contact(peer)]
         if not heard:
             raise ProposalRefused("no other voter is in contact")
-        return max(heard, key=lambda peer: (peer.has_answered, peer.match_index))
+        able = [peer for peer in heard if not peer.is_loading]
+        if not able:
+            raise _not_transferred(heard)
+        return max(able, key=lambda peer: (peer.has_answered, peer.match_index))
 
     def _named_voter(self, target: ServerID) -> Replication:
         if target == self._state.id:
             raise ProposalRefused("cannot transfer leadership to itself")
         for peer in self.voters:
             if peer.id == target:
-                if self._is_in_contact(peer):
-                    return peer
-                silence_s = self._state.now - peer.contact
-                raise ProposalRefused(f"no response from {target} for {silence_s:.1f} s")
+                if not self._is_in_contact(peer):
+                    silence_s = self._state.now - peer.contact
+                    raise ProposalRefused(f"no response from {target} for {silence_s:.1f} s")
+                if peer.is_loading:
+                    raise _not_transferred([peer])
+                return peer
         raise ProposalRefused(f"{target} is not a voter of this cluster")
 
     def _continue_transfer(self, transfer: Transfer) -> None:
@@ -659,19 +679,26 @@ class Leader:
         if transfer.is_sent:
             return
         peer = self.peers[transfer.target]
-        if transfer.is_confirmed and peer.match_index == self._state.log.last_index:
+        if peer.is_loading:
+            self._state.end_transfer(still_loading([peer.id]))
+        elif transfer.is_confirmed and peer.match_index == self._state.log.last_index:
             transfer.is_sent = True
             self._state.call(peer.id, TimeoutNowRequest(), TimeoutNowCall(transfer))
         elif not peer.inflight:
             peer.send_empty()
 
     def successor(self) -> ServerID | None:
-        """Return a voter that is in contact and has the whole log, or None."""
+        """Return a voter that is in contact, has the whole log and is not loading, or None."""
         last_index = self._state.log.last_index
         for peer in self.voters:
-            if peer.match_index == last_index and self._is_in_contact(peer):
+            if peer.match_index == last_index and self._is_in_contact(peer) and not peer.is_loading:
                 return peer.id
         return None
+
+
+def _not_transferred(loading: Sequence[Replication]) -> ChangeInProgress:
+    reason = still_loading([peer.id for peer in loading])
+    return ChangeInProgress(f"leadership stays here: {reason}")
 
 
 def _follows_us(response: AppendEntriesResponse | InstallSnapshotResponse) -> bool:

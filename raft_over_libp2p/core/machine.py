@@ -572,7 +572,8 @@ class Machine:
             NotLeader: nothing was appended.
             ProposalRefused: nothing was appended: another change or no entry of this term is
                 committed yet, ``prev_index`` is not the index of the latest configuration, a
-                transfer of leadership is in progress, or the new configuration is invalid.
+                transfer of leadership is in progress, or the new configuration is invalid or needs
+                a loading peer.
 
         """
         return self._leader_with_disk(now).change_membership(change, prev_index)
@@ -585,8 +586,8 @@ class Machine:
 
         Raises:
             NotLeader: this server is not the leader.
-            ProposalRefused: a transfer is in progress, the target is not a voter or does not
-                respond, or there is no other voter.
+            ProposalRefused: a transfer is in progress, the target is not a voter, is loading or
+                does not respond, or there is no other voter.
 
         """
         return self._leader_with_disk(now).transfer_leadership(target)
@@ -682,6 +683,7 @@ class Machine:
             last_leader_contact_s=None if leader is not None else contact,
             transfer_target=None if state.transfer is None else state.transfer.target,
             peers=tuple(peer.status(now) for peer in peers if not peer.is_leaving),
+            is_loading=state.is_loading,
         )
 
     def entries_after(self, index: Index) -> list[LogEntry]:
@@ -702,6 +704,16 @@ class Machine:
         covered = min(state.leader_commit_index, state.commit_index)
         is_known = not state.is_disputed and state.log.term(covered) == state.term
         return state.leader_commit_index if is_known else NO_INDEX
+
+    @property
+    def is_loading(self) -> bool:
+        """See ``State.is_loading``."""
+        return self._state.is_loading
+
+    @property
+    def is_replaying(self) -> bool:
+        """See ``State.is_replaying``."""
+        return self._state.is_replaying
 
     @property
     def next_call(self) -> CallID:

@@ -39,13 +39,14 @@ class AppendEntriesResponse:
 
     ``last_log`` is the last index of the receiver before the request. It is a hint where the logs
     may match, not an acknowledgement. ``no_retry_backoff`` means that the previous entry did not
-    match, so the leader can retry at once.
+    match, so the leader can retry at once. ``is_loading`` is an extension (``core.snapshot_policy``).
     """
 
     term: Term
     last_log: Index
     success: bool
     no_retry_backoff: bool = False
+    is_loading: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -114,6 +115,7 @@ class InstallSnapshotRequest:
 class InstallSnapshotResponse:
     term: Term
     success: bool
+    is_loading: bool = False
 
 
 LATER_SNAPSHOT_NEEDED: Final = "later-snapshot-needed"

@@ -76,6 +76,9 @@ class Replication:
 
     confirmed_at = -math.inf
     """When the newest call with a response was sent. The peer was in this term then, or later."""
+    is_loading = False
+    """Whether the peer's state machine still lacks a snapshot that the peer has acknowledged."""
+    _loading_seen_at = -math.inf
 
     def __init__(
         self, peer: ServerID, state: State, reads: LeaderReads, next_index: Index, contact: float
@@ -137,6 +140,16 @@ class Replication:
     def is_leaving(self) -> bool:
         """Whether the peer was removed. It only gets entries until it knows of its removal."""
         return self.removal is not None
+
+    def note_loading(self, *, is_loading: bool, sent_at: float) -> None:
+        """Record what the response to a call of ``sent_at`` says.
+
+        Responses overtake each other. Only a call that was sent after the latest report can revoke it.
+        """
+        if is_loading:
+            self.is_loading, self._loading_seen_at = True, self._state.now
+        elif sent_at > self._loading_seen_at:
+            self.is_loading = False
 
     # -- entries
 
@@ -452,4 +465,5 @@ class Replication:
             last_error=self.last_error,
             last_failure=self.last_failure,
             last_failure_s=None if self.failed_at is None else now - self.failed_at,
+            is_loading=self.is_loading,
         )

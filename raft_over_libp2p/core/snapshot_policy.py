@@ -14,6 +14,13 @@ Invariants:
 2. The term and the commit index are checked at the adoption, whether the snapshot is decoded or not.
 3. A restoring server hands out no entries, takes no snapshot and does not campaign. It votes as usual,
    because its snapshot and its log are on the disk.
+4. A server is *loading* from the adoption until it has restored the state, and has applied the entries
+   that were committed meanwhile. Each acknowledgement in that time says so, also that of the snapshot.
+5. A leader counts a peer as loading from such a response on, until the peer denies it in the response to a
+   later call. So a match index that the leader has from a loading peer never comes without that fact.
+6. A leader does not promote a loading peer, does not ask it to lead, and makes no change of voters whose
+   majority needs it. Commits, elections and reads count it like any voter.
+7. A peer that never says that it is loading, such as a Go peer, is judged by its match index alone.
 """
 
 from __future__ import annotations
@@ -42,7 +49,7 @@ from raft_over_libp2p.core.messages import (
 from raft_over_libp2p.core.ready import Ready, SnapshotMeta, StoreSnapshot
 from raft_over_libp2p.core.state import State
 from raft_over_libp2p.errors import invariant
-from raft_over_libp2p.types import CallID, Index, ServerID, Term
+from raft_over_libp2p.types import NO_INDEX, CallID, Index, ServerID, Term
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,8 +218,7 @@ class SnapshotPolicy:
         if not self._is_wanted_from_leader(request):
             state.hear_leader()
             state.ready.drop_snapshot.append(call)
-            response = InstallSnapshotResponse(term=state.term, success=True)
-            state.reply_acknowledging(call, response, request.last_log_index)
+            state.reply_acknowledging(call, self._success(), request.last_log_index)
         elif self._installing is not None:
             self.decline(call, ErrorResponse(error="another snapshot is being stored: try again"))
         elif state.is_disputed and not self._replaces_disputed(request):
@@ -223,6 +229,10 @@ class SnapshotPolicy:
             meta = SnapshotMeta.of_request(request)
             self._installing = _Installing(call, meta, state.term, request.size_bytes)
             state.ready.store_snapshot.append(StoreSnapshot(call, meta))
+
+    def _success(self) -> InstallSnapshotResponse:
+        state = self._state
+        return InstallSnapshotResponse(term=state.term, success=True, is_loading=state.is_loading)
 
     def _is_wanted_from_leader(self, request: InstallSnapshotRequest) -> bool:
         state = self._state
@@ -257,10 +267,9 @@ class SnapshotPolicy:
         if installing.term != state.term:
             self.decline(call, InstallSnapshotResponse(term=state.term, success=False))
             return
-        response = InstallSnapshotResponse(term=state.term, success=True)
         if meta.index <= state.commit_index and not state.is_disputed:
             state.ready.drop_snapshot.append(call)
-            state.reply_acknowledging(call, response, meta.index)
+            state.reply_acknowledging(call, self._success(), meta.index)
             return
         state.ready.adopt_snapshot = StoreSnapshot(call, meta)
         state.is_restoring = not event.is_decoded
@@ -270,7 +279,7 @@ class SnapshotPolicy:
             state.log.cover(meta.index, meta.term)
             self._adopt(meta, keeps_later=True)
             self._compact(None)
-            state.reply_acknowledging(call, response, meta.index)
+            state.reply_acknowledging(call, self._success(), meta.index)
         else:
             # The log ends before the snapshot, or contradicts it, or the snapshot's entry is not
             # durable yet: the whole log is discarded (rule 12). Its later entries cannot be committed.
@@ -278,7 +287,7 @@ class SnapshotPolicy:
             state.log.reset(meta.index, meta.term)
             state.is_disputed = False
             self._adopt(meta, keeps_later=False)
-            state.reply_after_next_write(call, response)
+            state.reply_after_next_write(call, self._success())
 
     def on_restored(self, _event: SnapshotRestored) -> None:
         """Go on with the entries after the adopted snapshot."""
@@ -288,6 +297,7 @@ class SnapshotPolicy:
         state = self._state
         self.newest = meta
         state.commit_index = state.handed_index = state.applied_index = meta.index
+        state.backlog_end = NO_INDEX
         placed = PlacedConfiguration(meta.configuration_index, meta.configuration)
         state.membership.restart(placed, meta.index, keeps_later=keeps_later)
         state.was_member = state.was_member or meta.configuration.has(state.id)

@@ -80,6 +80,8 @@ class State:
     """The highest commit index in the requests of this term's leader."""
     is_restoring = False
     """Whether the state machine still decodes the snapshot at ``applied_index``."""
+    backlog_end = NO_INDEX
+    """The last entry that was committed while the state machine decoded a snapshot."""
 
     def __init__(
         self,
@@ -107,13 +109,13 @@ class State:
         self.transfer: Transfer | None = None
 
         self.log = Log(log, initial.snapshot)
+        self._opened_index = self.log.last_index
         self.hard_state = initial.hard_state
         if self.log.last_term > self.hard_state.term:
             # The server crashed after it adopted a snapshot and before it wrote the snapshot's term.
             self.hard_state = replace(self.hard_state, term=self.log.last_term, vote=None)
         self.membership = self._initial_membership(initial)
-        snapshot_index = initial.snapshot.index if initial.snapshot else NO_INDEX
-        self.commit_index: Index = max(initial.applied_index, snapshot_index)
+        self.commit_index: Index = max(initial.applied_index, self.log.snapshot_index)
         invariant(self.commit_index <= self.log.last_index, "an applied entry must be in the log")
         self.handed_index = self.commit_index
         """Last entry given to the state machine."""
@@ -178,6 +180,21 @@ class State:
         """
         target = self.hard_state.catch_up_to
         return target is not None and LogPosition(self.log.last_term, self.log.last_index) < target
+
+    @property
+    def is_loading(self) -> bool:
+        """Whether the state machine lacks an adopted snapshot, or entries that were committed meanwhile."""
+        return self.is_restoring or self.applied_index < self.backlog_end
+
+    @property
+    def is_replaying(self) -> bool:
+        """Whether the state machine lacks entries from before this server started or joined.
+
+        A server with a full disk applies nothing, so it only lags.
+        """
+        joined = self.hard_state.catch_up_to
+        goal = min(max(self._opened_index, joined.index if joined else NO_INDEX), self.commit_index)
+        return self.is_catching_up or (self.applied_index < goal and not self.is_disk_full)
 
     def is_up_to_date(self, last_term: Term, last_index: Index) -> bool:
         """Return whether a log with this end is at least as up to date as ours (Raft §5.4.1)."""
@@ -346,6 +363,8 @@ class State:
             "the commit index never falls and never passes the log",
         )
         self.commit_index = index
+        if self.is_restoring:
+            self.backlog_end = index
         if self.membership.commit(index):
             self.observe_configuration()
 

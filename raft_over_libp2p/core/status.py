@@ -40,6 +40,8 @@ class PeerProgress:
     """The reason of the latest failure or refusal, even if later calls succeeded."""
     last_failure_s: float | None = None
     """Seconds since ``last_failure``; None if there was none."""
+    is_loading: bool = False
+    """Whether the peer reports ``CoreStatus.is_loading``. Go peers and releases before 0.5 never do."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,3 +70,10 @@ class CoreStatus:
     """The server to which this leader is transferring leadership."""
     lease_left_s: float = 0.0
     """Always 0, because no leader has a read lease."""
+    is_loading: bool = False
+    """Whether this server still decodes a leader's snapshot, or applies the entries that came meanwhile."""
+
+    @property
+    def has_heard_leader(self) -> bool:
+        """Whether this server has led, or has had contact with a leader, since its start."""
+        return self.leader is not None or self.last_leader_contact_s is not None

@@ -33,6 +33,7 @@ from raft_over_libp2p.core.events import (
     RequestReceived,
     ResponseReceived,
     SnapshotNotTaken,
+    SnapshotRestored,
     SnapshotTaken,
     SpaceFreed,
 )
@@ -387,6 +388,11 @@ class Driver:
         """Whether the core has adopted a leader's snapshot that the state machine still lacks."""
         return self._adopting is not None or self.snapshots.is_restoring
 
+    @property
+    def is_loading(self) -> bool:
+        """As :attr:`is_restoring`, or the entries that were committed meanwhile are not applied yet."""
+        return self.is_restoring or self.core.is_loading
+
     def core_status(self) -> CoreStatus:
         """Return a picture of the core. A dropped core appears as a follower without a leader."""
         status = self.core.status(trio.current_time())
@@ -626,6 +632,8 @@ class Driver:
             return
         elif isinstance(event, (SnapshotTaken, SnapshotNotTaken)):
             self.snapshots.answer_waiters(event)
+        elif isinstance(event, SnapshotRestored):
+            self._announce_change()  # The core may stop loading.
         self.core.handle(event, now)
 
     def _note_append(self, peer: ServerID, request: AppendEntriesRequest, now: float) -> None:

@@ -80,5 +80,9 @@ def _link_error(driver: Driver, member: ServerID) -> str:
     """Return the last error of ``member``, as the end of a message, or an empty text."""
     link = driver.transport.links().get(member)
     errors = [link.last_error] if link is not None else []
-    errors += [peer.last_failure for peer in driver.core_status().peers if peer.peer == member]
+    errors += [
+        "it is still loading a snapshot" if peer.is_loading else peer.last_failure
+        for peer in driver.core_status().peers
+        if peer.peer == member
+    ]
     return next((f": {error}" for error in errors if error), "")

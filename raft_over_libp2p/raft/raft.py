@@ -521,11 +521,29 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
     def is_in_sync(self) -> bool:
         """Whether :meth:`wait_for_sync` has returned since this server last lost or changed its leader.
 
-        It is also false while a Go leader sends only heartbeats, and while the server restores an adopted
+        It is also false while a Go leader sends only heartbeats, and while the server receives or loads a
         snapshot. A server that is in sync may still lack the latest writes; call :meth:`wait_for_sync`
         before you rely on the absence of one.
         """
         return syncing.is_in_sync(self._driver)
+
+    @property
+    def is_loading(self) -> bool:
+        """Whether this server still decodes a leader's snapshot, or applies the entries that came meanwhile.
+
+        It stores entries and votes, but its state machine is out of date or empty. The leader does not
+        promote it, does not hand over to it, and refuses a change of voters whose majority would need it.
+        """
+        return self._driver.core.is_loading
+
+    @property
+    def has_partial_state(self) -> bool:
+        """Whether this server receives or loads a snapshot, or replays the log after its start or its join.
+
+        :meta private:
+        """
+        driver = self._driver
+        return driver.is_loading or driver.snapshots.holds_any or driver.core.is_replaying
 
     # -- members
 
@@ -576,7 +594,7 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         Raises:
             NotLeader: definitely not changed.
             ProposalRefused: definitely not changed: another change is not committed yet, or the new
-                configuration is invalid.
+                configuration is invalid, or relies on a member that :attr:`is_loading`.
             OutcomeUnknown: leadership was lost or ``timeout_s`` expired after the change was
                 appended.
 
@@ -642,8 +660,9 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
     ) -> Index:
         """Add a member that becomes a voter when it has caught up. Requires the leader.
 
-        Until then it does not count for the quorum. Returns the index of the configuration in which
-        it votes. If it does not respond for ``join_timeout_s``, it is removed again.
+        Until then, and while it :attr:`is_loading`, it does not count for the quorum. Returns the index
+        of the configuration in which it votes. If it does not respond for ``join_timeout_s``, it is
+        removed again.
 
         ``addresses`` are stored in the log, and all servers of :meth:`serve` dial them. If a member
         moves, call this again with its new addresses.
@@ -667,6 +686,8 @@ class Raft(deprecated_calls.DeprecatedCalls, Generic[Op, Result]):
         self, target: ServerID | None = None, *, timeout_s: float = CALL_TIMEOUT_S
     ) -> ServerID:
         """Transfer leadership to ``target``, or to the best voter, and return the new leader.
+
+        A voter that :attr:`is_loading` is not chosen, and is refused as ``target``.
 
         Raises:
             NotLeader: this server is not the leader.

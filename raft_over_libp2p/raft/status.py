@@ -123,6 +123,8 @@ class PeerStatus:
     """The current problem; empty if there is none."""
     last_failure: PeerFailure | None
     """The latest failure of a call or a connection, even if the peer works again."""
+    is_loading: bool | None = None
+    """Whether the peer still loads a snapshot that ``match_index`` includes."""
 
 
 def peer_statuses(
@@ -157,6 +159,7 @@ def _status(
         last_contact_s=progress.last_contact_s if progress else None,
         last_error=error or (progress.last_error if progress else ""),
         last_failure=_newest_failure(progress, link),
+        is_loading=progress.is_loading if progress else None,
     )
 
 

@@ -27,7 +27,7 @@ async def wait_for_sync(driver: Driver, timeout_s: float) -> None:
         while not (target := await _leader_commit_index(driver)):  # noqa: ASYNC110 - no event tells
             await trio.sleep(limits.RETRY_S)
         leader = driver.leader_changed
-        while driver.applied_index < target or driver.is_restoring:
+        while driver.applied_index < target or driver.is_loading:
             await driver.changed()
             driver.check_running()
         driver.synced_with = leader
@@ -35,6 +35,8 @@ async def wait_for_sync(driver: Driver, timeout_s: float) -> None:
     message = f"this server was not in sync within {timeout_s:.3g} s"
     if driver.leader is None:
         raise no_leader(driver, f"{message}, and knows no leader")
+    if driver.is_loading:
+        raise ProposalRefused(f"{message}: it is still loading a snapshot")
     known = (
         f"of {target} entries" if target else "entries, and does not know how many are committed"
     )
@@ -66,7 +68,9 @@ async def _go_commit_index(driver: Driver) -> Index:
 def is_in_sync(driver: Driver) -> bool:
     """Return whether the server got in sync with its leader, and a Go leader still replicates to it."""
     leader = driver.leader_changed
-    if driver.leader is None or driver.synced_with is not leader or driver.is_restoring:
+    if driver.leader is None or driver.synced_with is not leader:
+        return False
+    if driver.is_loading or driver.snapshots.holds_any:
         return False
     return driver.go_leader is not leader or not driver.leader_commits.is_stalled(
         driver.applied_index, trio.current_time()

@@ -1,6 +1,6 @@
 """Encode and decode responses: an error text, which is empty on success, and a struct or nil.
 
-Every field must be written. Go decodes all responses of a peer into the same struct, so a missing
+Every field of Go must be written. Go decodes all responses of a peer into the same struct, so a missing
 field would keep the value of the previous response.
 """
 
@@ -64,7 +64,7 @@ def encode_response(response: GoResponse, local_id: ServerID, *, error: str = ""
     An :class:`ErrorResponse` has its own text and no struct. Do not pass ``error`` with a
     successful response, because Go's pipeline ignores the text and reads the struct.
     """
-    if isinstance(response, AppendEntriesResponse) and not error:
+    if isinstance(response, AppendEntriesResponse) and not (error or response.is_loading):
         sender = pack_text(local_id)
         return _APPENDED % (
             sender,

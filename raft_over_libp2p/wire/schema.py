@@ -39,22 +39,27 @@ class GoType:
 
 
 class GoStruct:
-    """A Go struct. ``fields`` are in the order of declaration, embedded ones first."""
+    """A Go struct. ``fields`` are in the order of declaration, embedded ones first.
 
-    def __init__(self, fields: Mapping[str, GoType]) -> None:
+    ``flags`` are boolean keys that Go does not declare, and skips. They are written only if they are true,
+    and are absent from the values otherwise.
+    """
+
+    def __init__(self, fields: Mapping[str, GoType], flags: tuple[str, ...] = ()) -> None:
         self._fields = dict(fields)
+        self._flags = flags
         self._in_order = list(self._fields.items())
         self._by_key = {name.encode(): (name, field.read) for name, field in fields.items()}
+        self._by_key |= {name.encode(): (name, MsgpackReader.read_bool) for name in flags}
         self._zero: Values = {name: field.zero for name, field in fields.items()}
         self._writers = [
             (pack.pack_text(name), name, self._fields[name].write)
             for name in sorted(self._fields, key=str.encode)
         ]
-        self._header = pack.pack_map_header(len(self._fields))
 
     def with_field(self, name: str, field: GoType) -> GoStruct:
         """Return a copy with another type for the field ``name``."""
-        return GoStruct({**self._fields, name: field})
+        return GoStruct({**self._fields, name: field}, self._flags)
 
     def read(self, reader: MsgpackReader, onto: Values | None = None) -> Values:
         """Decode a struct. Missing fields have the value in ``onto``, or their zero value.
@@ -95,12 +100,14 @@ class GoStruct:
 
     def write(self, values: Values) -> bytes:
         """Encode the struct exactly as Go does. ``values`` must contain every field."""
-        parts = [self._header]
+        flags = [pack.pack_text(name) + _TRUE for name in self._flags if values.get(name)]
+        parts = [pack.pack_map_header(len(self._fields) + len(flags))]
         for key, name, write in self._writers:
             parts += (key, write(values[name]))
-        return b"".join(parts)
+        return b"".join(parts + flags)
 
 
+_TRUE: Final = pack.pack_bool(True)  # noqa: FBT003 - the value to encode
 _RENAMED: Final = {"prev_log_index": "PrevLogEntry", "size_bytes": "Size"}
 _NAMES: Final = {
     message_type: [
@@ -119,7 +126,8 @@ def values_of(message: Request | Response) -> Values:
 
 def message_of(message_type: type[Message], values: Values) -> Message:
     """Return a message with the fields that ``values`` contains by Go name."""
-    return message_type(**{name: values[go_name] for name, go_name in _NAMES[message_type]})
+    names = _NAMES[message_type]
+    return message_type(**{name: values[go_name] for name, go_name in names if go_name in values})
 
 
 def slice_of(element: GoType, max_length: int) -> GoType:
@@ -214,7 +222,8 @@ APPEND_ENTRIES_RESPONSE: Final = GoStruct(
         "LastLog": _UINT64,
         "Success": _BOOL,
         "NoRetryBackoff": _BOOL,
-    }
+    },
+    flags=("IsLoading",),
 )
 REQUEST_VOTE_REQUEST: Final = GoStruct(
     {
@@ -247,6 +256,8 @@ INSTALL_SNAPSHOT_REQUEST: Final = GoStruct(
         "Size": _INT,
     }
 )
-INSTALL_SNAPSHOT_RESPONSE: Final = GoStruct({**_HEADER, "Term": _UINT64, "Success": _BOOL})
+INSTALL_SNAPSHOT_RESPONSE: Final = GoStruct(
+    {**_HEADER, "Term": _UINT64, "Success": _BOOL}, flags=("IsLoading",)
+)
 TIMEOUT_NOW_REQUEST: Final = RPC_HEADER
 TIMEOUT_NOW_RESPONSE: Final = RPC_HEADER

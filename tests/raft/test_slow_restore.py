@@ -6,6 +6,7 @@ import json
 import threading
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 import trio
@@ -15,7 +16,13 @@ from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.events import RequestReceived
 from raft_over_libp2p.core.messages import InstallSnapshotRequest
 from raft_over_libp2p.core.ready import Alarm, SnapshotMeta
-from raft_over_libp2p.errors import CorruptSnapshot, DiskFull, ProposalRefused
+from raft_over_libp2p.errors import (
+    ChangeInProgress,
+    CorruptSnapshot,
+    DiskFull,
+    OutcomeUnknown,
+    ProposalRefused,
+)
 from raft_over_libp2p.raft.snapshots import write_snapshot
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.types import CallID, Configuration, Index, Term
@@ -226,3 +233,57 @@ async def test_a_server_stops_with_a_remedy_if_its_adopted_snapshot_is_malformed
             decoding.errors = [ValueError("malformed")] * 2
             decoding.may_end.set()
             await trio.sleep(600)
+
+
+async def until_reported(leader: Node, late: Node, *, is_loading: bool) -> None:
+    with trio.fail_after(600):
+        while leader.raft.status().peers[late.server_id].is_loading != is_loading:  # noqa: ASYNC110 - no event
+            await trio.sleep(0.1)
+
+
+async def test_a_loading_voter_gets_no_leadership_and_makes_no_new_majority(
+    autojump_clock, monkeypatch
+) -> None:
+    async with restoring(autojump_clock, monkeypatch) as (leader, follower, late, decoding):
+        await until_reported(leader, late, is_loading=True)
+        raft, before = leader.raft, leader.raft.get_configuration()
+        for refused in (
+            partial(raft.leadership_transfer, late.server_id),
+            partial(raft.remove_server, follower.server_id),
+            partial(raft.remove_server, leader.server_id),
+            partial(raft.demote_voter, follower.server_id),
+        ):
+            with pytest.raises(ChangeInProgress, match=f"{late.server_id} is still loading"):
+                await refused()
+        assert (raft.get_configuration(), late.raft.is_loading) == (before, True)
+
+        await follower.raft.shutdown()
+        await raft.apply(b"committed with the loading voter", timeout_s=30)
+        await trio.sleep(2)
+        with pytest.raises(ChangeInProgress, match="is still loading"):
+            await raft.leadership_transfer()
+
+        decoding.may_end.set()
+        await until_reported(leader, late, is_loading=False)
+        assert late.fsm.applied == [b"first", b"committed with the loading voter"]
+        await raft.remove_server(follower.server_id)
+        assert await raft.leadership_transfer() == late.server_id
+
+
+async def test_a_loading_member_is_demoted_at_once_and_is_promoted_only_afterwards(
+    autojump_clock, monkeypatch
+) -> None:
+    async with restoring(autojump_clock, monkeypatch) as (leader, _, late, decoding):
+        await until_reported(leader, late, is_loading=True)
+        await leader.raft.demote_voter(late.server_id)
+        with pytest.raises(ChangeInProgress, match="is still loading"):
+            await leader.raft.add_voter(late.server_id)
+        with pytest.raises(OutcomeUnknown, match="it is still loading a snapshot"):
+            await leader.raft.join(late.server_id, timeout_s=3)
+        assert not leader.raft.configuration().is_voter(late.server_id)
+
+        decoding.may_end.set()
+        with trio.fail_after(600):
+            while not leader.raft.configuration().is_voter(late.server_id):
+                await leader.raft.changed()
+        assert late.fsm.applied == [b"first"]

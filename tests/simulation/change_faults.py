@@ -123,8 +123,8 @@ CHANGE_FAULTS = (
     fault_of(
         "what was applied is forgotten",
         "state:State.__init__",
-        "max(initial.applied_index, snapshot_index)",
-        "Index(snapshot_index)",
+        "max(initial.applied_index, self.log.snapshot_index)",
+        "self.log.snapshot_index",
         "apply in order",
         "commit never goes back",
     ),

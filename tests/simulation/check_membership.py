@@ -9,6 +9,8 @@ from raft_over_libp2p.core.messages import RequestVoteRequest
 from raft_over_libp2p.core.ready import Removed, Role, Write
 from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.types import NO_INDEX, Index, LogType, ServerID, Term
+from raft_over_libp2p.wire.configuration import decode_configuration
+from tests.simulation.check_loading import check_voters
 from tests.simulation.violation import violated
 
 if TYPE_CHECKING:
@@ -34,6 +36,8 @@ class MembershipCheck:
     def _appended(self, server: Server, write: Write, position: int, term: Term) -> None:
         world, entry = server.world, write.append[position]
         world.marks["configuration appended"] += 1
+        if not server.is_go:
+            check_voters(server, decode_configuration(entry.data))
         # The leader may have committed entries that it has not announced yet.
         world.commitment.deposed(server)
         agreed = self.commitment.entries

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from raft_over_libp2p.core.messages import RequestVoteRequest
 from raft_over_libp2p.core.ready import Role, TransferEnded
 from raft_over_libp2p.types import CallID, ServerID, Term
+from tests.simulation.check_loading import check_successor
 from tests.simulation.violation import violated
 
 if TYPE_CHECKING:
@@ -77,6 +78,7 @@ class TransferCheck:
         world.marks["TimeoutNow"] += 1
         if not log.latest.configuration.is_voter(target):
             violated("TimeoutNow to a voter", f"{server.id} asks {target} to campaign")
+        check_successor(server, target)
         disk = world.servers[target].disk
         if not disk.holds(len(log), log[-1].term):
             violated(

@@ -37,15 +37,15 @@ RULE_FAULTS = (
     fault_of(
         "a duplicate is acknowledged from memory",
         "follower:_take_entries",
-        "state.reply_acknowledging(call, response, upto)",
-        "state.reply_acknowledging(call, response, upto if new else NO_INDEX)",
+        "_success(state, last_log), upto)",
+        "_success(state, last_log), upto if new else NO_INDEX)",
         "acknowledged is durable",
     ),
     fault_of(
         "a part of a batch is acknowledged as the whole",
         "follower:_take_entries",
-        "state.reply_acknowledging(call, response, upto)",
-        "state.reply_acknowledging(call, response, min(upto, Index(prev + 1)))",
+        "_success(state, last_log), upto)",
+        "_success(state, last_log), min(upto, Index(prev + 1)))",
         "acknowledged is durable",
     ),
     fault_of(
@@ -94,8 +94,8 @@ RULE_FAULTS = (
             fault_of(
                 "",
                 "follower:_take_entries",
-                "last_log=last_log, success=True",
-                "last_log=log.last_index, success=True",
+                "_success(state, last_log)",
+                "_success(state, log.last_index)",
                 "",
             ),
         ),
@@ -270,8 +270,7 @@ RULE_FAULTS = (
     fault_of(
         "an older snapshot is refused",
         "snapshot_policy:SnapshotPolicy.answer",
-        "        response = InstallSnapshotResponse(term=state.term, success=True)\n"
-        "        state.reply_acknowledging(call, response, request.last_log_index)",
+        "        state.reply_acknowledging(call, self._success(), request.last_log_index)",
         "        response = InstallSnapshotResponse(term=state.term, success=False)\n"
         "        state.reply_stating_term(call, response)",
         "recovery",

@@ -39,6 +39,7 @@ from raft_over_libp2p.errors import DiskFull, StorageError
 from raft_over_libp2p.types import NO_TERM, CallID, Index, LogEntry, ServerID, Term, WriteID
 from raft_over_libp2p.wire.configuration import GoConfigurationCodec
 from tests.simulation.check_heartbeats import HeartbeatCheck
+from tests.simulation.check_loading import check_progress
 from tests.simulation.check_transfers import TransferCheck
 from tests.simulation.disk import Disk
 from tests.simulation.entry_log import EntryLog
@@ -425,6 +426,7 @@ class Server:
         status = self.status()
         self.world.commitment.status(self, status)
         self.world.membership.status(self, status)
+        check_progress(self, status)
 
     def status(self) -> CoreStatus:
         machine = self.machine

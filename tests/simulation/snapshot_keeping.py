@@ -49,6 +49,8 @@ class SnapshotKeeping:
         self._sent_in: dict[CallID, Term] = {}
         self._judged_in: dict[CallID, Term] = {}
         self._undecoded: set[CallID] = set()
+        self.first_acknowledged = (0, 0)
+        """The term of the latest adoption, and its index unless the server had acknowledged that before."""
         self.is_restoring = False
         """Whether the state machine still decodes the snapshot that was adopted last."""
 
@@ -160,6 +162,8 @@ class SnapshotKeeping:
         snapshot = self._prepared.pop(stored.call)
         sent_in, judged_in = self._sent_in[stored.call], self._judged_in[stored.call]
         server.world.snapshots.adopted(server, snapshot, sent_in, judged_in)
+        is_new = server.acknowledged[0] < stored.meta.index
+        self.first_acknowledged = (judged_in, stored.meta.index if is_new else 0)
         server.restore(snapshot)
         if stored.call in self._undecoded:
             self.is_restoring, world = True, server.world

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import msgpack
@@ -38,10 +39,11 @@ from raft_over_libp2p.types import (
 from raft_over_libp2p.wire.configuration import encode_configuration
 from raft_over_libp2p.wire.framing import DecodedRequest, RequestReader, ResponseReader
 from raft_over_libp2p.wire.header import RPCHeader, check_protocol_version, check_snapshot_version
+from raft_over_libp2p.wire.msgpack_reader import MsgpackReader
 from raft_over_libp2p.wire.msgpack_scanner import StructureScanner
 from raft_over_libp2p.wire.msgpack_writer import pack_raw
 from raft_over_libp2p.wire.requests import encode_request
-from raft_over_libp2p.wire.responses import encode_response
+from raft_over_libp2p.wire.responses import encode_response, read_response
 from raft_over_libp2p.wire.schema import (
     APPEND_ENTRIES_REQUEST,
     INSTALL_SNAPSHOT_REQUEST,
@@ -364,3 +366,23 @@ def test_what_arrives_has_the_bytes_it_would_be_encoded_to(entries: list[LogEntr
 
 def test_pack_raw_keeps_nil_and_empty_apart() -> None:
     assert [b"\xc0", b"\xa0"] == [pack_raw(None), pack_raw(b"")]
+
+
+@pytest.mark.parametrize(
+    "usual",
+    [
+        AppendEntriesResponse(term=Term(2), last_log=Index(7), success=True),
+        InstallSnapshotResponse(term=Term(2), success=True),
+    ],
+)
+def test_only_a_loading_server_adds_a_key_to_the_fields_of_go(usual: Any) -> None:
+    def fields_of(response: Any) -> dict[str, Any]:
+        return msgpack.unpackb(encode_response(response, US)[1:])
+
+    loading = replace(usual, is_loading=True)
+    is_append = isinstance(usual, AppendEntriesResponse)
+    request_type = AppendEntriesRequest if is_append else InstallSnapshotRequest
+
+    assert "IsLoading" not in fields_of(usual)
+    assert fields_of(loading) == fields_of(usual) | {"IsLoading": True}
+    assert read_response(request_type, MsgpackReader(encode_response(loading, US))) == loading
