@@ -2003,7 +2003,7 @@ components:
           type: object
           required: [total, queued, failed, error, pinning]
           properties:
-            total: {type: [integer, "null"], description: In the pinset.}
+            total: {type: [integer, "null"], description: In the pinset. It is null while that is inconsistent or still loads.}
             queued: {type: integer, description: Wait to be stored.}
             failed:
               type: integer
@@ -2069,7 +2069,7 @@ components:
       type: object
       required: [id, name, role, is_self, is_reachable, lag_entries, lag_s, disk, ipfs, ipfs_id, leftovers,
         is_draining, clock_offset_s, problem, last_failure, last_failure_s, is_disk_low, disk_free_bytes,
-        implementation, version, pinset, checks, repair_after_s, used_bytes, free_bytes]
+        implementation, version, pinset, checks, repair_after_s, used_bytes, free_bytes, not_ready]
       properties:
         id: {type: string}
         name: {type: string, description: It includes the end of the ID if the name is not known or not unique.}
@@ -2123,6 +2123,11 @@ components:
           description: It is 0 if its automatic repair is off, and null in follower mode.
         used_bytes: {type: [integer, "null"], description: The size of its IPFS repository. It is null for a store.}
         free_bytes: {type: [integer, "null"], description: "The rest of `Datastore.StorageMax`, or the free space of its store."}
+        not_ready:
+          enum: [loading, no-contact, null]
+          description: >-
+            It still loads a snapshot, or has not heard from a leader since its start. Its lag is null then. Members
+            that run Go, or 0.4 or older, do not report this.
         ipfs: {enum: [ok, none, down, full, null], description: "The state of its IPFS daemon, up to 15 s old."}
         ipfs_id: {type: [string, "null"], description: The peer ID of its IPFS daemon.}
         leftovers: {type: [integer, "null"]}
@@ -2171,7 +2176,7 @@ components:
         members: {type: array, items: {$ref: "#/components/schemas/RaftMember"}}
         pins: {type: [integer, "null"], description: The size of the pinset. It is null if the state is inconsistent.}
         digest: {type: [string, "null"], description: "It is null without `digest=true`, and before the first write."}
-        state_error: {type: string, description: Why the state is inconsistent.}
+        state_error: {type: string, description: "Why the pinset cannot be read: it is inconsistent, or still loads."}
         ipfs_peers:
           type: [array, "null"]
           items: {type: string}
@@ -2188,7 +2193,7 @@ components:
       type: object
       required: [id, suffrage, is_self, is_leader, is_connected, last_error, last_contact_s, last_failure,
         last_failure_s, match_index, lag_entries, lag_bytes, lag_s, inflight_calls, inflight_bytes, mode,
-        snapshot_bytes_sent, snapshot_bytes_total]
+        snapshot_bytes_sent, snapshot_bytes_total, is_loading]
       properties:
         id: {type: string}
         suffrage: {enum: [voter, nonvoter, staging], description: A `staging` member is a learner.}
@@ -2208,6 +2213,7 @@ components:
         mode: {enum: [probe, replicate, snapshot, backing-off, null], description: How the leader sends entries to it.}
         snapshot_bytes_sent: {type: integer}
         snapshot_bytes_total: {type: integer, description: "The size of the snapshot that is being sent to it, or 0."}
+        is_loading: {type: [boolean, "null"], description: Whether it still loads a snapshot. A follower knows that only of itself.}
     PinAdded:
       description: A pin was committed. It may replace an earlier pin of its CID.
       type: object

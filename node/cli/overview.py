@@ -60,6 +60,7 @@ def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
         _fitted(_COLUMNS, [_row(member) for member in body["members"]], width),
         styles={
             "leader": "green", "learner": "yellow", "low": "yellow",
+            "loading": "yellow", "no-contact": "yellow",
             "no": "red", "full": "red", "down": "red",
         },
     )  # fmt: skip
@@ -191,7 +192,7 @@ def _counts(copies: CopiesView) -> str:
 
 def _row(member: MemberView) -> tuple[str, ...]:
     entries, seconds = member["lag_entries"], member["lag_s"]
-    lag = "-" if entries is None else str(entries)
+    lag = (member.get("not_ready") or "-") if entries is None else str(entries)
     if entries and seconds:
         lag += f" ({_duration(seconds)})"
     return (

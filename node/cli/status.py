@@ -219,8 +219,8 @@ def _note(member: MemberStatus, status: StatusBody) -> str:
     if member["snapshot_bytes_total"]:
         sent, total = member["snapshot_bytes_sent"], member["snapshot_bytes_total"]
         return f"receiving a snapshot: {sent / _MIB:.1f} of {total / _MIB:.1f} MiB"
-    if member["last_error"]:
-        return member["last_error"]
+    if member["last_error"] or member.get("is_loading"):  # Earlier releases lack that field.
+        return member["last_error"] or "loading a snapshot"
     if member["mode"] == "backing-off":
         return "not responding"
     if member["id"] == status["transfer_target"]:

@@ -18,6 +18,7 @@ from keys.peer_id import PeerID
 from node.consensus.digests import digests_method
 from node.consensus.interface import ServedConsensus, pinset_of
 from node.consensus.lineage import catch_up, lineage_of
+from node.consensus.loading import until_loaded
 from node.consensus.policy import policy_of
 from node.consensus.services import VERSION, description_of, member_methods, member_streams
 from node.errors import IPFSUnavailable
@@ -31,7 +32,7 @@ from node.rpc.peer_description import (
     describe_all,
     encode_description,
 )
-from node.rpc.peer_report import ContentReport, PeerReport, encode_report
+from node.rpc.peer_report import ContentReport, PeerReport, encode_report, why_not_ready
 from node.rpc.pin_status import TrackerStatus, encode_status
 from node.rpc.server import RpcServer
 from node.rpc.unusual import Closing, Opening, decode_question, encode_message
@@ -119,6 +120,7 @@ class BareMember:
             yield encode_description(peer)
 
     async def _report(self, _caller: PeerID, _argument: bytes) -> bytes:
+        core = self._consensus.raft.status().core
         return encode_report(
             PeerReport(
                 has_ipfs=False,
@@ -126,12 +128,14 @@ class BareMember:
                 leader=None,
                 content=ContentReport(why_full="", leftovers=None, is_draining=False),
                 version=VERSION,
+                not_ready=why_not_ready(core),
             )
         )
 
     async def _status(self, _caller: PeerID, argument: bytes) -> bytes:
         cid = decode_bytes(argument)
         check_cid_bytes(cid)
+        await until_loaded(self._consensus, [cid])
         pin = pinset_of(self._consensus).get(cid)
         if pin is None:
             return self._encode(Pin(cid=cid), TrackerStatus.UNPINNED)
@@ -143,6 +147,7 @@ class BareMember:
         argument = await anext(arguments, go_msgpack.NIL)
         wanted = go_msgpack.read_int(go_msgpack.unpack_first(argument)) or _OF_A_PIN
         if wanted & _OF_A_PIN:
+            await until_loaded(self._consensus)
             async for page in pages_of(pinset_of(self._consensus)):
                 for cid, value in page:
                     if (status := _status_of(pin := pin_protobuf.decode_pin(value, cid))) & wanted:

@@ -31,6 +31,7 @@ from node.consensus.bare_member import BareMember
 from node.consensus.forwarding import Forwarder, call_to_commit
 from node.consensus.history import History, history_of
 from node.consensus.interface import pinset_of
+from node.consensus.loading import NOT_LOADED
 from node.consensus.member_addresses import keep_learning_addresses
 from node.consensus.membership import ClusterMembership
 from node.consensus.readiness import Readiness
@@ -56,6 +57,7 @@ from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import (
     ForwardingUnsupported,
+    NotReady,
     ProposalRefused,
     RaftError,
 )
@@ -454,10 +456,21 @@ class Consensus:
 
         Raises:
             NoState: nothing was committed yet.
+            NotReady: a kind of ``NoState``. This peer still loads a snapshot; wait for :meth:`ready`.
             InconsistentState: a committed entry could not be applied.
 
         """
-        return self._running_oplog().log_head()
+        oplog = self._running_oplog()
+        if oplog.raft.is_loading:
+            raise NotReady(NOT_LOADED)
+        return oplog.log_head()
+
+    def partial_state(self) -> PinState:
+        """Return the pinset that this peer has while it loads a newer one.
+
+        :meta private:
+        """
+        return self._running_oplog().local_state
 
     @property
     def database(self) -> DatabaseFSM | None:
@@ -628,7 +641,7 @@ class Consensus:
     ) -> PeerID:
         """Transfer leadership from this peer to ``target``, or to the voter with the longest log.
 
-        Returns the new leader.
+        Returns the new leader. A voter that still loads a snapshot is not chosen.
 
         Raises:
             NotLeader, ProposalRefused: ``target`` is definitely not the leader.
@@ -645,15 +658,15 @@ class Consensus:
     async def ready(self, *, timeout_s: float | None = None) -> None:
         """Return when this peer is in sync (:meth:`wait_for_sync`).
 
-        Later calls return at once, unless the peer has a leader and is not in sync with it
-        (``Raft.is_in_sync``).
+        Later calls return at once, unless the peer loads a snapshot, or has a leader and is not in sync
+        with it (``Raft.is_in_sync``).
 
         Raises:
             NoLeader, ProposalRefused: it was not in sync within ``timeout_s`` (None: no limit).
 
         """
         raft = self._oplog.raft if self._is_ready and self._oplog else None
-        if raft is None or (raft.leader() is not None and not raft.is_in_sync):
+        if raft is None or raft.is_loading or (raft.leader() is not None and not raft.is_in_sync):
             await self.wait_for_sync(timeout_s=math.inf if timeout_s is None else timeout_s)
             self._is_ready = True
 

@@ -10,7 +10,7 @@ from node.consensus.history import History
 from node.pinset.machine import DatabaseFSM
 from pinstate.pin import Pin
 from pinstate.state import PinState
-from raft_over_libp2p.errors import NoState
+from raft_over_libp2p.errors import NoState, NotReady
 from raft_over_libp2p.raft.raft import Raft
 
 T_contra = TypeVar("T_contra", contravariant=True)
@@ -58,6 +58,7 @@ class ServedConsensus(Protocol):
     def is_trusted(self, peer: PeerID) -> bool: ...
     def history(self) -> History: ...
     def state(self) -> PinState: ...
+    def partial_state(self) -> PinState: ...
     async def serve_log_if_unchanged(self, argument: bytes, *, timeout_s: float) -> bytes: ...
     async def transfer_leadership(self, target: PeerID | None, *, timeout_s: float) -> PeerID: ...
     async def wait_for_sync(self, *, timeout_s: float) -> None: ...
@@ -66,11 +67,15 @@ class ServedConsensus(Protocol):
 def pinset_of(consensus: ServedConsensus) -> PinState:
     """Return this peer's pinset, which is empty before the first commit.
 
+    A peer that still loads returns what it has. See ``node.consensus.loading`` before you call a pin absent.
+
     Raises:
         InconsistentState: a committed entry could not be applied.
 
     """
     try:
         return consensus.state()
+    except NotReady:
+        return consensus.partial_state()
     except NoState:
         return PinState()

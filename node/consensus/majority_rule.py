@@ -6,6 +6,8 @@ Invariants
 ----------
 - The entry is appended after the request (thesis 4.2.1). An earlier acknowledgement would not show that
   a voter still runs, and still has its log and space on its disk.
+- A voter that still loads a snapshot stores entries, but cannot lead. It does not count for a promotion, a
+  demotion or a removal. It counts for an addition, which only needs a commit.
 - The entry need not be committed. So a voter whose full disk stops all writes can be removed.
 - A member that is promoted has stored the entry too. A new voter starts as a learner, so the present
   voters must be able to commit without it. The core promotes it only when it has caught up.
@@ -32,6 +34,7 @@ from raft_over_libp2p.errors import (
     NotAMember,
     NotLeader,
     OutcomeUnknown,
+    still_loading,
 )
 from raft_over_libp2p.types import Configuration, Index, ServerID, Suffrage
 
@@ -105,7 +108,8 @@ async def check_change(
     Raises:
         NotLeader: this server does not lead, or stopped leading.
         NotAMember: ``member`` is not in the configuration, and ``kind`` is not ``ADD_STAGING``.
-        ChangeInProgress: another change stays open, or the member to promote has not caught up.
+        ChangeInProgress: another change stays open, the member to promote has not caught up, or a needed
+            voter still loads a snapshot.
         ChangeConflict: the future voters would have no majority; names those that do not work.
         ProposalRefused: no entry could be appended in time.
 
@@ -117,11 +121,15 @@ async def check_change(
         if kind is not ChangeKind.ADD_STAGING and voters == set(core.configuration.voters):
             return CheckedChange(core.configuration_index, voters, set())
         needed = {member} if kind is ChangeKind.ADD_VOTER else set()
-        working = await _working(raft, core, voters, needed, deadline)
+        working, loading = await _working(raft, core, kind, voters, needed, deadline)
         if raft.status().core.configuration_index == core.configuration_index:
             break
+    if needed & loading:
+        raise not_loaded(kind, member, needed)
     if not needed <= working:
         raise _not_promoted(raft, member)
+    if len(working) < majority(len(voters)) <= len(working | loading):
+        raise not_loaded(kind, member, loading)
     if len(working) < majority(len(voters)):
         raise no_majority(kind, member, voters, working)
     return CheckedChange(core.configuration_index, voters, working)
@@ -149,6 +157,11 @@ def future_voters(
 def refusal(kind: ChangeKind, member: ServerID, reason: str) -> ChangeConflict:
     """Return the error that refuses a change of ``member``."""
     return ChangeConflict(f"{member} was not {_VERBS[kind]}: {reason}")
+
+
+def not_loaded(kind: ChangeKind, member: ServerID, loading: set[ServerID]) -> ChangeInProgress:
+    """Return the error of a change that would rely on the ``loading`` members."""
+    return ChangeInProgress(str(refusal(kind, member, still_loading(loading))))
 
 
 def no_majority(
@@ -179,13 +192,15 @@ async def committed_status(raft: Raft[Any, Any], deadline: float) -> CoreStatus:
 async def _working(
     raft: Raft[Any, Any],
     before: CoreStatus,
+    kind: ChangeKind,
     voters: set[ServerID],
     needed: set[ServerID],
     deadline: float,
-) -> set[ServerID]:
+) -> tuple[set[ServerID], set[ServerID]]:
     """Append an entry, and return those of ``voters`` that store an entry that ``before`` lacks.
 
-    Returns early when they are a majority that includes ``needed``, or when the members change.
+    The first set has those that count for ``kind``, and the second those that do not, because they load.
+    Returns early when the first is a majority that includes ``needed``, or when the members change.
     """
     end = _end_of_wait(raft, deadline)
     with suppress(OutcomeUnknown):
@@ -197,12 +212,15 @@ async def _working(
         stored = {peer.peer: peer.match_index for peer in core.peers}
         stored[core.server_id] = core.durable_index
         working = {voter for voter in voters if stored.get(voter, 0) > before.last_index}
+        loading = working & {peer.peer for peer in core.peers if peer.is_loading}
+        if kind is not ChangeKind.ADD_STAGING:
+            working -= loading
         if (
             (len(working) >= majority(len(voters)) and needed <= working)
             or core.configuration_index != before.configuration_index
             or trio.current_time() >= end
         ):
-            return working
+            return working, loading - working
         await trio.sleep(_POLL_S)
 
 

@@ -23,14 +23,12 @@ from keys.peer_id import PeerID
 from node import limits
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import PIN_TRACKER_STATUS
+from node.rpc.pin_status import READY_CID
 from node.rpc.wire import PROTOCOL_ID, encode_bytes
 from node.swarm.stream_host import SwarmStreams
-from pinstate.cid import raw_sha256_cid
 from raft_over_libp2p.types import ServerID
 from raft_over_libp2p.wire.protocols import GO, READ_INDEX
 
-_NOT_PINNED: Final = encode_bytes(raw_sha256_cid(b"is this peer ready?"))
-"""A CID that nobody pins. A peer returns its status without asking its IPFS daemon."""
 _PUBSUB: Final = "/meshsub/"
 _RETRY_S: Final = 0.05
 _SETTLE_S: Final = 0.05
@@ -62,7 +60,7 @@ class Readiness:
     async def _answers(self, peer: PeerID) -> bool:
         try:
             await self._client.call(
-                peer, PIN_TRACKER_STATUS, _NOT_PINNED, timeout_s=limits.READY_ANSWER_S
+                peer, PIN_TRACKER_STATUS, encode_bytes(READY_CID), timeout_s=limits.READY_ANSWER_S
             )
         except RemoteError:
             return True  # a peer without a pin tracker is ready

@@ -11,6 +11,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import Operation, ServedConsensus, pinset_of
 from node.consensus.joining import joining_methods, peer_add_method
+from node.consensus.loading import until_loaded
 from node.consensus.member_addresses import address_method
 from node.consensus.membership import CHECK_REMOVAL
 from node.pinset.stored_state import pages_of
@@ -86,6 +87,7 @@ def member_streams(consensus: ServedConsensus) -> dict[str, StreamingMethod]:
             await consensus.raft.wait_applied(Index(index), timeout_s=limits.PINSET_LAG_S)
         except ProposalRefused as error:  # A merge of its old pins would undo newer writes.
             raise ProposalRefused(f"it lags: {error}") from error
+        await until_loaded(consensus)
         async for page in pages_of(pinset_of(consensus)):
             for cid, value in page:
                 yield encode_pin(pin_protobuf.decode_pin(value, cid))

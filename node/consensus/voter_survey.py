@@ -8,6 +8,8 @@
   neither append an entry nor see who stores it. It counts the voters that respond, have their log, and
   have space on their disks. Another change may still come between this check and the removal.
 
+A voter that still loads a snapshot cannot lead, so it does not count.
+
 A connection through the member to remove counts only if another member can relay it. That also holds
 for a relay without a vote. A demoted member goes on relaying, so the connections through it count.
 
@@ -24,7 +26,13 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from keys.peer_id import PeerID
-from node.consensus.majority_rule import CheckedChange, future_voters, no_majority, refusal
+from node.consensus.majority_rule import (
+    CheckedChange,
+    future_voters,
+    no_majority,
+    not_loaded,
+    refusal,
+)
 from node.consensus.topology import Topology
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import CLUSTER_PEERS, PEER_REPORT
@@ -103,6 +111,8 @@ async def check_removal_as_follower(
             return
         if len(working := survey.working & voters) < majority(len(voters)):
             raise no_majority(kind, member, voters, working)
+        if len(working - survey.loading) < majority(len(voters)):
+            raise not_loaded(kind, member, working & survey.loading)
     raise _unconnected(kind, member)
 
 
@@ -130,11 +140,12 @@ class _Survey:
         self.with_log = {raft.leader()}
         """The members that are known to have their log."""
         self.working: set[ServerID] = set()
+        self.loading: set[ServerID] = set()
         self.silent: set[ServerID] = set()
 
     def can_elect(self) -> bool:
         """Tell whether a working voter is connected to a majority of the future voters."""
-        working, quorum = self.working & self._voters, majority(len(self._voters))
+        working, quorum = (self.working - self.loading) & self._voters, majority(len(self._voters))
         return self._topology().can_elect(working, quorum, self._removed)
 
     def relays_for_voters(self, member: ServerID) -> bool:
@@ -174,6 +185,8 @@ class _Survey:
             status = self._raft.status()
             self._links[member] = {peer: link.is_connected for peer, link in status.links.items()}
             self.silent.discard(member)
+            if status.core.is_loading:
+                self.loading.add(member)
             if not status.is_disk_full:
                 self.working.add(member)
             return
@@ -205,6 +218,9 @@ class _Survey:
         if report.leader is not None:
             seen = report.leader.members.items()
             self._reached_by_leader = {each for each, its in seen if its.is_reachable}
+            self.loading |= {ServerID(each) for each, its in seen if its.is_loading}
+        if report.not_ready == "loading":
+            self.loading.add(member)
         if report.links is not None:
             self._links[member] = report.links
         if report.relay is not None:

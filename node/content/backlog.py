@@ -12,6 +12,7 @@ from typing import Final
 import trio
 
 from node.tracker.interface import PinTracker, TrackerStatus
+from raft_over_libp2p.errors import NotReady
 
 STALL_S: Final = 60.0
 """The wait ends if neither a pin nor a block has arrived for this time."""
@@ -34,9 +35,12 @@ async def wait_for_backlog(tracker: PinTracker, made_before_ns: int) -> int:
     while True:
         started, pins, blocks = trio.current_time(), 0, 0
         if is_listed := not tracker.outage:
-            async for info in tracker.status_all(_UNFINISHED):
-                if (info.pin.timestamp or 0) <= made_before_ns:
-                    pins, blocks = pins + 1, blocks + info.blocks
+            try:
+                async for info in tracker.status_all(_UNFINISHED):
+                    if (info.pin.timestamp or 0) <= made_before_ns:
+                        pins, blocks = pins + 1, blocks + info.blocks
+            except NotReady:
+                is_listed = False
         now = trio.current_time()
         if tracker.outage or not is_listed:
             fewest_pins = math.inf

@@ -13,6 +13,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.consensus.interface import pinset_of
+from node.consensus.loading import until_loaded
 from node.content.copies import FETCHING, as_holder_of, is_without_ipfs, with_failure_shown
 from node.content.holders import Holders, Inquiry
 from node.content.member_trackers import MemberTrackers, has_no_tracker
@@ -136,6 +137,7 @@ class ClusterStatus:
         failures: Mapping[PeerID, str] | None = None,
     ) -> GlobalPinInfo:
         """Ask the holders of ``cid`` for its status. The other members need not be asked."""
+        await until_loaded(self._consensus, [cid])
         own = self._consensus.peer_id
         pin = self.find(cid)
         members = [own] if is_local else self._consensus.peers()

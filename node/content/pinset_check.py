@@ -18,6 +18,7 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import pinset_of
+from node.consensus.loading import until_loaded
 from node.content.member_trackers import SILENCE_PER_PIN_S
 from node.pinset.scratch_tables import ScratchTables
 from node.pinset.stored_state import look_up, pages_of, reading
@@ -128,8 +129,10 @@ class PinsetCheck:
             CallNotSent, CallOutcomeUnknown, RemoteError, MalformedMessage, ValueError: the pinset of
                 ``peer`` could not be read.
             StorageError: the scratch database cannot be written.
+            NotReady: this peer still loads its pinset.
 
         """
+        await until_loaded(self._consensus)
         async with aclosing(ScratchTables(_TABLES, self._folder)) as scratch:
             applied = go_msgpack.pack_int(self._consensus.raft.applied_index)
             own = pinset_of(self._consensus)

@@ -11,6 +11,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.consensus.interface import pinset_of
+from node.consensus.loading import until_loaded
 from node.content.copies import FAILED, FETCHING, UNPINNING, is_without_ipfs
 from node.content.member_trackers import MemberTrackers
 from node.content.orphans import Orphans
@@ -100,6 +101,7 @@ class Surveyor:
         return len(pinset_of(self._consensus)) <= ALWAYS_FRESH_PINS
 
     async def _survey(self, plan: Plan) -> Survey:
+        await until_loaded(self._consensus)
         wanted = plan.wanted or USUAL
         lists_errors = wanted & TrackerStatus.CLUSTER_ERROR and not wanted & USUAL
         if not plan.is_local and (plan.assumes_usual or lists_errors):

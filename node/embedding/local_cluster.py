@@ -25,6 +25,7 @@ from node.api.results import (
 )
 from node.api.upload import Upload
 from node.consensus.interface import pinset_of
+from node.consensus.loading import until_loaded
 from node.content.cluster_pins import NotPinned
 from node.content.pin_status import pin_status_of, pin_statuses
 from node.embedding.local_content import LocalContent
@@ -146,7 +147,8 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
     # -- reads
 
     async def _get(self, cid: str, query: Mapping[str, str], timeout_s: float) -> Pin:
-        pin = (await self._pinset(query, timeout_s)).get(parse_cid(cid))
+        wanted = parse_cid(cid)
+        pin = (await self._pinset(query, timeout_s, [wanted])).get(wanted)
         if pin is None:
             raise NotFound(str(NotPinned()))
         return pin
@@ -166,10 +168,13 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
             await self._pinset(query, timeout_s)
             return search_page_from_json(await self._searches.find(QueryParams(query)))
 
-    async def _pinset(self, query: Mapping[str, str], timeout_s: float) -> PinState:
+    async def _pinset(
+        self, query: Mapping[str, str], timeout_s: float, cids: list[bytes] | None = None
+    ) -> PinState:
         with limited(timeout_s):
             if "consistency" in query:
                 return await self._backend.pins.latest_state(timeout_s=timeout_s)
+            await until_loaded(self._backend.consensus, cids)
             return pinset_of(self._backend.consensus)
 
     async def _status(self, cid: str, timeout_s: float) -> PinStatus:

@@ -20,6 +20,7 @@ from node.embedding.own_membership import OwnMembership
 from node.embedding.stored_peer import StoredPeer
 from node.http.backend import Backend
 from node.http.services import REST_API, Servers
+from node.http.starting import explaining_slow_start
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.store import StoreConnector
 from node.maintenance.folder_setup import NO_SECRET_WARNING
@@ -78,7 +79,8 @@ async def run_peer(
     for warning in _warnings(peer, has_store=store is not None):
         events.add("warning", "daemon", warning)
     note = AbsenceNote(RealFileSystem(), config.data_folder)
-    async with _replacing_unproven_log(peer):  # noqa: SIM117 - one statement would be harder to read
+    starting = explaining_slow_start(servers.get(REST_API))
+    async with _replacing_unproven_log(peer), starting as end_start:  # noqa: SIM117 - one statement would be harder to read
         async with open_swarm(
             peer.identity,
             peer.secret,
@@ -106,6 +108,7 @@ async def run_peer(
                 if store is None
                 else StoreConnector.open_store(store, config.ipfs, own) as ipfs,
             ):
+                end_start()
                 member = Member(
                     swarm, addresses, consensus, ipfs, config, peer.identity, events,
                     allocator=allocator,

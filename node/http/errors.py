@@ -35,6 +35,7 @@ from raft_over_libp2p.errors import (
     NoLeader,
     NotAMember,
     NotLeader,
+    NotReady,
     OutcomeUnknown,
     PeerNotAdded,
     ProposalRefused,
@@ -77,6 +78,7 @@ _ANSWERS: Final[tuple[tuple[type[Exception], int, Outcome, dict[str, str] | None
     (ChangeInProgress, 409, "not-done", RETRY_SOON),
     (ChangeConflict, 409, "not-done", None),
     (ProposalRefused, 503, "not-done", RETRY_SOON),
+    (NotReady, 503, "not-done", RETRY_SOON),
     (InconsistentState, 500, "not-done", None),
     (LocalProtocolError, 400, "not-done", None),
 )

@@ -33,7 +33,7 @@ from node.monitoring.overview_body import (
     PinsView,
     WritesView,
 )
-from node.monitoring.peer_report import longest_round_trip_s, member_reports
+from node.monitoring.peer_report import NOT_READY, longest_round_trip_s, member_reports
 from node.monitoring.pinset_overview import pinset_problems, pinset_views
 from node.monitoring.raft_monitor import RaftMonitor
 from node.monitoring.recent_latency import RecentLatency
@@ -57,6 +57,7 @@ from node.rpc.peer_report import (
     SpaceReport,
     decode_report,
     encode_report,
+    why_not_ready,
 )
 from node.rpc.server import Method
 from node.rpc.wire import EMPTY_STRUCT, ErrorType
@@ -169,6 +170,7 @@ class Overview:
             pinsets=self.pinsets(),
             names=self._directory.names(),
             relay=self._relay(),
+            not_ready=why_not_ready(status.core),
         )
 
     async def gather(self) -> OverviewBody:
@@ -241,14 +243,10 @@ class Overview:
         body["problems"] = problems_of(
             body, is_removed=self._raft_monitor.is_removed, is_excluded=is_excluded
         )
-        if (
-            leader is None
-            and core.last_index > max(core.applied_index, 1)
-            and core.last_leader_contact_s is None
-        ):
-            body["problems"].append(
-                "this peer has not applied its whole log, so it may show too few pins"
-            )
+        if not core.has_heard_leader and core.last_index > 1:
+            has_applied = core.applied_index >= core.last_index
+            lack = "heard from a leader since its start" if has_applied else "applied its whole log"
+            body["problems"].append(f"this peer has not {lack}, so it may show too few pins")
         if status.has_lost_state:
             body["problems"] = [
                 "this peer has lost its Raft state and does not vote; remove it on a member:",
@@ -324,6 +322,9 @@ class Overview:
         is_told = is_reachable and status.core.configuration.has(status.core.server_id)
         ipfs, ipfs_error = self._ipfs(peer, report) if is_told else (None, "")
         disk = (report.disk or DiskReport(is_full=report.is_disk_full)) if report else None
+        not_ready = report.not_ready if report else None
+        if report is None and seen and seen.is_reachable and seen.is_loading:
+            not_ready = "loading"
         if unusable:
             problem = f"{unusable}; {_advice(status)}"
         elif not is_reachable:
@@ -332,6 +333,8 @@ class Overview:
             problem = seen.problem if seen else f"does not respond{cause}"
         elif disk and disk.is_full:
             problem = "the disk is full; free some space, and it continues by itself"
+        elif not_ready == "loading" or (not_ready and status.core.leader):
+            problem = NOT_READY[not_ready]
         elif seen and seen.problem:
             problem = seen.problem
         else:
@@ -340,14 +343,16 @@ class Overview:
         space = self._space(peer, content) if is_told and ipfs != "down" else SpaceReport()
         described = self._directory.latest(peer).version
         version = version_of(report, described) if peer in answers else MemberVersion()
+        # The leader counts acknowledged entries, which say nothing about the pinset of such a member.
+        lag = None if not_ready else seen
         return MemberView(
             id=server.id,
             name=self._directory.name_of(peer),
             role="leader" if is_leader else _ROLES[server.suffrage],
             is_self=is_self,
             is_reachable=is_reachable,
-            lag_entries=seen.lag_entries if seen else 0 if is_leader and led else None,
-            lag_s=seen.lag_s if seen else 0.0 if is_leader and led else None,
+            lag_entries=lag.lag_entries if lag else 0 if is_leader and led else None,
+            lag_s=lag.lag_s if lag else 0.0 if is_leader and led else None,
             disk=None if disk is None else "full" if disk.is_full else "ok",
             ipfs=ipfs,
             ipfs_id=self._directory.latest(peer).ipfs.id or None,
@@ -367,6 +372,7 @@ class Overview:
             repair_after_s=content.repair_after_s if content else None,
             used_bytes=space.used_bytes,
             free_bytes=0 if ipfs == "full" else space.free_bytes,
+            not_ready=not_ready,
         )
 
     def _space(self, peer: PeerID, content: ContentReport | None) -> SpaceReport:
@@ -403,8 +409,9 @@ class Overview:
 
     def _pins(self) -> PinsView:
         total = None
-        with suppress(InconsistentState):
-            total = len(pinset_of(self._consensus))
+        if not self._consensus.status().core.is_loading:
+            with suppress(InconsistentState):
+                total = len(pinset_of(self._consensus))
         failed, error = self._tracker.failures
         return PinsView(
             total=total,
@@ -500,7 +507,10 @@ def problems_of(body: OverviewBody, *, is_removed: bool, is_excluded: bool) -> l
         if each.get("is_disk_low") and each["disk"] != "full"
     ]
     pins = body["pins"]
-    if pins["total"] is None:
+    is_loading = any(
+        each["is_self"] and each.get("not_ready") == "loading" for each in body["members"]
+    )
+    if pins["total"] is None and not is_loading:
         problems.append("the pinset of this peer is inconsistent; see `raft-node status --verbose`")
     damaged = sum(checks["damaged"] for each, checks in checked_members(body) if each["is_self"])
     if pins["failed"] > damaged:  # Damaged copies have a sentence of their own.

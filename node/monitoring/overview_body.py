@@ -51,6 +51,8 @@ class MemberView(TypedDict):
     - ``name``: with the end of the ID if the name is not known or not unique.
     - ``is_reachable``: whether it responds to the leader, or to this peer if the leader did not answer.
     - ``lag_entries`` and ``lag_s``: entries that it has not acknowledged, and the age of the oldest.
+    - ``not_ready``: ``loading`` while it loads a snapshot, and ``no-contact`` until it has heard from a
+      leader after its start. Its lag is null then.
     - ``disk``: ``full`` if it stores no new entries, or will stop soon.
     - ``is_disk_low``: whether its disk is full or nearly full.
     - ``version``: ``0.3 or older`` for the releases that do not tell theirs.
@@ -89,6 +91,7 @@ class MemberView(TypedDict):
     repair_after_s: NotRequired[float | None]
     used_bytes: NotRequired[int | None]
     free_bytes: NotRequired[int | None]
+    not_ready: NotRequired[Literal["loading", "no-contact"] | None]
 
 
 class CopiesView(TypedDict):
@@ -116,7 +119,7 @@ class PinningView(TypedDict):
 
 
 class PinsView(TypedDict):
-    """The pins of the answering peer. ``total`` is null if its state is inconsistent."""
+    """The pins of the answering peer. ``total`` is null if its state is inconsistent, or still loads."""
 
     total: int | None
     queued: int

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 from node import limits
 from node.monitoring.reachability import is_reachable
-from node.rpc.peer_report import MemberReport
+from node.rpc.peer_report import MemberReport, WhyNotReady
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.raft.status import PeerStatus, RaftStatus
 
+NOT_READY: Final[Mapping[WhyNotReady | None, str]] = {
+    "loading": "is not ready: it is still loading the pinset from a snapshot, and cannot lead",
+    "no-contact": "is not ready: it has not heard from the leader since its start",
+}
+"""The problem of a member that is not ready."""
 _MIB: Final = 1024 * 1024
 
 
@@ -46,6 +52,8 @@ def _report_on(peer: PeerStatus) -> MemberReport:
         problem = f"receives a snapshot: {sent:.1f} of {total:.1f} MiB"
     elif peer.last_error:
         problem = peer.last_error
+    elif peer.is_loading:
+        problem = NOT_READY["loading"]
     elif lag_entries and (peer.lag_s or 0) > limits.SILENT_MEMBER_S:
         problem = f"catches up: {lag_entries} entries are missing"
     return MemberReport(
@@ -55,6 +63,7 @@ def _report_on(peer: PeerStatus) -> MemberReport:
         problem=problem,
         last_failure=peer.last_failure.reason if peer.last_failure else "",
         last_failure_s=round(peer.last_failure.ago_s, 1) if peer.last_failure else None,
+        is_loading=bool(peer.is_loading),
     )
 
 

@@ -21,6 +21,7 @@ class MemberStatus(TypedDict):
     - ``match_index`` and the following fields: only the leader knows them.
     - ``lag_*``: unacknowledged entries, their size, and the age of the oldest.
     - ``snapshot_bytes_*``: the snapshot that is being sent to the member; 0 if there is none.
+    - ``is_loading``: whether it still loads a snapshot. A follower knows that only of itself.
     """
 
     id: str
@@ -41,6 +42,7 @@ class MemberStatus(TypedDict):
     snapshot_bytes_total: int
     last_failure: str
     last_failure_s: float | None
+    is_loading: bool | None
 
 
 class StatusBody(TypedDict):
@@ -56,9 +58,10 @@ class StatusBody(TypedDict):
 
     ``cluster_id`` is null until a Python peer has led the cluster.
 
-    ``pins`` and ``digest`` are null if the state is inconsistent (see ``state_error``). ``ipfs_peers``
-    are the members that can store content; null until that is known. ``ipfs_error`` tells why this peer's
-    IPFS daemon cannot be used, and ``queued_pins`` is the number of pins that wait to be stored there.
+    ``pins`` and ``digest`` are null if the state is inconsistent or still loads (see ``state_error``).
+    ``ipfs_peers`` are the members that can store content; null until that is known.
+    ``ipfs_error`` tells why this peer's IPFS daemon cannot be used, and ``queued_pins`` is the number of pins
+    that wait to be stored there.
     ``failed_pins`` could not be stored or removed, the latest because of ``pin_error``.
     ``search_error`` tells why this peer refuses searches for now.
     """
@@ -175,6 +178,7 @@ def _member(server: Server, status: RaftStatus) -> MemberStatus:
         snapshot_bytes_total=peer.snapshot_bytes_total if peer else 0,
         last_failure=failure.reason if failure else "",
         last_failure_s=_rounded(failure.ago_s) if failure else None,
+        is_loading=core.is_loading if is_self else peer.is_loading if peer else None,
     )
 
 

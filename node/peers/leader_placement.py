@@ -146,8 +146,8 @@ class LeaderPlacement:
         status = self._consensus.status()
         async with trio.open_nursery() as nursery:
             for voter in status.core.configuration.voters:
-                # A voter with a full disk has an error, and cannot lead.
-                if (seen := status.peers.get(voter)) and not seen.last_error:
+                # A voter with a full disk has an error. It cannot lead, and neither can a loading one.
+                if (seen := status.peers.get(voter)) and not (seen.last_error or seen.is_loading):
                     nursery.start_soon(ask, PeerID.parse(voter))
         if not candidates:
             return None

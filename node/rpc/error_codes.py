@@ -19,6 +19,7 @@ from raft_over_libp2p.errors import (
     NoLeader,
     NotAMember,
     NotLeader,
+    NotReady,
     OutcomeUnknown,
     PeerNotAdded,
     ProposalRefused,
@@ -62,7 +63,7 @@ def encode_error(error: Exception) -> str:
         return str(error) or "the IPFS daemon failed"
     if isinstance(error, NotLeader):
         code = "[not-leader]"
-    elif isinstance(error, RemoteProtocolError | ValueError):
+    elif isinstance(error, RemoteProtocolError | NotReady | ValueError):
         code = "[refused]"
     else:
         code = next((code for code, kind in _TYPES.items() if isinstance(error, kind)), "[unknown]")

@@ -9,13 +9,14 @@ import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from datetime import datetime
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final, Literal, TypeAlias
 
 import msgspec
 
 from node import limits
 from node.rpc.wire import decode_bytes, encode_bytes
 from pinstate.cid import cid_text, parse_cid
+from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import MalformedMessage
 
 MAX_NAMED_PINS: Final = 5
@@ -28,6 +29,8 @@ _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=2**62)]
 _Bytes: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=MAX_BYTES)]
 _ID: TypeAlias = Annotated[str, msgspec.Meta(max_length=128)]
 _Seconds: TypeAlias = Annotated[float, msgspec.Meta(ge=0, le=1e15)]
+WhyNotReady: TypeAlias = Literal["loading", "no-contact"]
+"""The peer loads a snapshot, or has not heard from a leader since its start."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,6 +46,7 @@ class MemberReport:
     """The latest failure, even if the member works again; empty if there was none."""
     last_failure_s: float | None
     """How long ago that was."""
+    is_loading: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -154,6 +158,15 @@ class PeerReport:
     """The names of the members that it knows, by their IDs. Empty from 0.3 and older releases."""
     relay: RelayReport | None = None
     """None from 0.3 and older releases, which use no circuits."""
+    not_ready: WhyNotReady | None = None
+    """Why its pinset may be behind the entries that it has acknowledged. None from 0.4 and older releases."""
+
+
+def why_not_ready(core: CoreStatus) -> WhyNotReady | None:
+    """Return ``PeerReport.not_ready`` of the server with this status."""
+    if core.is_loading:
+        return "loading"
+    return None if core.has_heard_leader else "no-contact"
 
 
 def encode_report(report: PeerReport) -> bytes:

@@ -7,13 +7,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from enum import IntFlag
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from keys.peer_id import PeerID
 from pinstate import go_msgpack
+from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 
 _T = TypeVar("_T")
+
+CLOCK_CID: Final = raw_sha256_cid(b"raft-node asks for the time")
+"""Members read each other's clocks from the status of this CID. The IPFS daemon is not asked about it."""
+READY_CID: Final = raw_sha256_cid(b"is this peer ready?")
+"""A leader asks a starting member for the status of this CID, which nobody pins."""
 
 
 class TrackerStatus(IntFlag):

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from typing import Final, Protocol, runtime_checkable
 
 from keys.peer_id import PeerID
+from node.rpc.pin_status import CLOCK_CID as CLOCK_CID  # noqa: PLC0414 - re-exported
 from node.rpc.pin_status import TrackerStatus as TrackerStatus  # noqa: PLC0414 - re-exported
-from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 
 ANY_ERROR: Final = TrackerStatus.CLUSTER_ERROR | TrackerStatus.PIN_ERROR | TrackerStatus.UNPIN_ERROR
@@ -22,8 +22,6 @@ USUAL: Final = TrackerStatus.PINNED | TrackerStatus.REMOTE | TrackerStatus.SHARD
 """The statuses that follow from a pin alone, if nothing is left to do for it."""
 QUEUED: Final = TrackerStatus.PIN_QUEUED | TrackerStatus.UNPIN_QUEUED
 """The filter ``queued`` of IPFS Cluster's API."""
-CLOCK_CID: Final = raw_sha256_cid(b"raft-node asks for the time")
-"""Members read each other's clocks from the status of this CID. The IPFS daemon is not asked about it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

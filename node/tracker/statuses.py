@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
+from node.consensus.loading import may_lack_pins, until_loaded
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import HeldPin, IPFSDaemon, short_question
 from node.pinset.stored_state import look_up, pages_of
@@ -31,7 +32,7 @@ from node.tracker.share import Share
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
-from raft_over_libp2p.errors import StorageError
+from raft_over_libp2p.errors import NotReady, StorageError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -121,6 +122,11 @@ class Statuses:
 
     async def status(self, cid: bytes) -> PinInfo:
         """Return the status of ``cid``. If it depends on the daemon, ask the daemon."""
+        try:
+            await until_loaded(self._consensus, [cid])
+        except NotReady as error:
+            info = self.info(cid, None, None)
+            return replace(info, status=TrackerStatus.CLUSTER_ERROR, error=str(error))
         return self._checked(await self._status(cid))
 
     def _checked(self, info: PinInfo) -> PinInfo:
@@ -209,9 +215,10 @@ class Statuses:
     async def at_once(self, cids: Sequence[bytes]) -> list[PinInfo]:
         """Return :meth:`status` for each of a page of ``cids``, with few requests to the daemon.
 
-        Return nothing if the daemon fails or is slow, and for a store. ``status`` then finds the reason.
+        Return nothing if the daemon fails or is slow, for a store, and while this peer loads its pinset.
+        ``status`` then finds the reason.
         """
-        if not self._ipfs.is_store:
+        if not (self._ipfs.is_store or may_lack_pins(self._consensus, cids)):
             with suppress(IPFSError), trio.move_on_after(_AT_ONCE_S):
                 infos, changed = await self._at_once(cids)
                 if changed:  # After a write, the operations of a whole page often end together.
@@ -252,8 +259,9 @@ class Statuses:
         """Yield the ``wanted`` statuses, and an empty page now and then.
 
         The pinset is read only for a usual status, and during an outage. With ``is_fresh``, the daemon
-        lists its pins first, if a ``wanted`` status depends on that.
+        lists its pins first, if a ``wanted`` status depends on that. Raises ``NotReady`` while loading.
         """
+        await until_loaded(self._consensus)
         wanted = _LISTED if wanted is None else wanted & _LISTED
         needs_list = self._ipfs.is_configured and bool(wanted & _KNOWN_BY_DAEMON)
         scan, after, failure = None, b"", ""

@@ -75,6 +75,23 @@ async def test_page_shows_versions_a_low_disk_and_a_pinset_that_differs(tmp_path
     assert "node-2 leader responds none ok ok not compared Go 1.1.6" in table
 
 
+async def test_page_marks_the_members_that_are_not_ready(tmp_path: Path) -> None:
+    members = [
+        member(1, is_self=True, not_ready="loading", lag_entries=None),
+        member(2, role="leader", not_ready=None),
+        member(3, not_ready="no-contact", lag_entries=None),
+    ]
+    async with _page(tmp_path, members=members) as (browser, _):
+        table = await browser.text("#members")
+
+    for row in (
+        "node-1 voter, this peer loading",
+        "node-2 leader responds",
+        "node-3 voter no contact",
+    ):
+        assert row in table
+
+
 async def _lines(browser: Browser, series: str) -> list[str]:
     """Return the paths of a series. A chart is 300 wide and 100 high, with the origin at its top left."""
     return await browser.evaluate(
@@ -161,6 +178,18 @@ async def test_page_follows_the_cluster_into_the_loss_of_its_quorum(tmp_path: Pa
     assert verdict.startswith("The cluster has no quorum and accepts no writes. node-2 and node-3")
     assert "node-3 voter no response" in members
     assert "no response for 31 s: no route to host" in members
+
+
+async def test_page_shows_the_first_refusal_of_a_starting_peer_at_once(tmp_path: Path) -> None:
+    async with serving(tmp_path) as peer, chromium() as browser:
+        peer.failure = "this peer is not ready"
+        await browser.devtools(
+            "Page.addScriptToEvaluateOnNewDocument", source="performance.now = () => 0;"
+        )
+        await browser.open(peer.url)
+        await _state(browser, "stale")
+
+        assert "this peer is not ready" in await browser.text("#stale")
 
 
 async def test_page_says_that_its_data_is_old_until_the_peer_answers_again(tmp_path: Path) -> None:

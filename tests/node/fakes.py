@@ -96,6 +96,8 @@ class FakeConsensus:
 
         return SimpleNamespace(
             is_in_sync=self.leader is not None,
+            has_partial_state=False,
+            last_contact=lambda: 0.0,
             applied_index=self.applied,
             wait_applied=wait_applied,
         )

@@ -60,7 +60,9 @@ class FakeConsensus:
     peer_id: PeerID = OWN
     known_history: History = HISTORY
     raft: SimpleNamespace = field(
-        default_factory=lambda: SimpleNamespace(is_in_sync=True, applied_index=5)
+        default_factory=lambda: SimpleNamespace(
+            is_in_sync=True, applied_index=5, has_partial_state=False, last_contact=lambda: 0.0
+        )
     )
     unseen: list[LogOp] = field(default_factory=list)
     """Acknowledged writes that this peer applies only when it syncs."""

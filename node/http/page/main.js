@@ -45,7 +45,7 @@ function showAnswer() {
 /** Show whether the data is current. */
 function showState() {
   const isPaused = pauseButton.getAttribute("aria-pressed") === "true";
-  const isStale = performance.now() - answeredAt > STALE_MS;
+  const isStale = performance.now() - answeredAt > STALE_MS || (!answer && failure !== "");
   const state = isPaused ? "paused" : isStale ? "stale" : answer ? "live" : "loading";
   document.body.dataset.state = state;
   replace("stale", state === "stale" ? staleNotice() : []);

@@ -169,7 +169,7 @@ function memberRow(member) {
     element("th", { role: "rowheader", scope: "row", title: member.id },
       element("span", { class: "name" }, member.name || shortened(member.id)), " ",
       element("span", { class: "quiet" }, roles.filter(Boolean).join(", "))),
-    member.is_reachable ? cell("State", "responds", "state ok") : cell("State", "no response", "state error"),
+    cell("State", ...state(member)),
     cell("Lag", lag(member), member.lag_s > 1 ? "warning" : undefined),
     cell("Disk", ...disk(member)),
     cell("IPFS", member.ipfs, ["down", "full"].includes(member.ipfs) ? "error" : undefined),
@@ -181,15 +181,21 @@ function memberRow(member) {
   );
 }
 
+function state({ is_reachable: isReachable, not_ready: notReady }) {
+  if (!isReachable) return ["no response", "state error"];
+  if (notReady) return [notReady === "loading" ? "loading" : "no contact", "state warning"];
+  return ["responds", "state ok"];
+}
+
 function space(bytes) {
   return typeof bytes === "number" ? size(bytes) : undefined;
 }
 
 const PINSET_LEVELS = { differs: "error", none: "quiet" };
 
-function disk({ disk: state, is_disk_low: isLow }) {
-  if (state === "full") return [state, "error"];
-  return isLow ? ["low", "warning"] : [state];
+function disk({ disk: fill, is_disk_low: isLow }) {
+  if (fill === "full") return [fill, "error"];
+  return isLow ? ["low", "warning"] : [fill];
 }
 
 function problem({ problem: current, last_failure: earlier, last_failure_s: agoS }) {

@@ -15,6 +15,7 @@ from starlette.requests import Request
 from starlette.types import ASGIApp
 
 from node.consensus.interface import pinset_of
+from node.consensus.loading import until_loaded
 from node.content.cluster_pins import NotPinned, wait_for_change
 from node.content.replacing import successor_of
 from node.http.backend import Backend
@@ -114,6 +115,7 @@ class PinCommands:
         """List this peer's copy of the pinset, or the pins of the arguments."""
         listing = Listing.of(command)
         cids = {await self._resolve(path): path for path in command.arguments}
+        await until_loaded(self._consensus, cids or None)
         state = pinset_of(self._consensus)
         return streamed(listing.lines(state, cids))
 

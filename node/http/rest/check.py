@@ -25,10 +25,10 @@ from node.http.backend import Backend
 from node.http.json_objects import JSONObject, StreamResponse
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
 from pinstate.pin_json import pin_to_json
-from raft_over_libp2p.errors import RaftError, RemoteProtocolError, StorageError
+from raft_over_libp2p.errors import NotReady, RaftError, RemoteProtocolError, StorageError
 
 _UNREADABLE: Final = (
-    CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError, StorageError, ValueError,
+    CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError, StorageError, ValueError, NotReady,
 )  # fmt: skip
 
 

@@ -23,6 +23,7 @@ from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from node.consensus.interface import pinset_of
+from node.consensus.loading import until_loaded
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import StreamResponse, json_response, marked_if_broken
@@ -123,15 +124,20 @@ class PinHandlers:
 
     async def _get(self, request: Request) -> Response:
         cid = cid_of(request.path_params["cid"])
-        state, headers = await self.read_pinset(request.query_params)
+        state, headers = await self.read_pinset(request.query_params, [cid])
         await look_up(state, [cid])
         pin = state.get(cid)
         if pin is None:
             raise APIError(404, _NOT_PINNED, headers=headers)
         return json_response(pin_to_json(pin), headers)
 
-    async def read_pinset(self, query: QueryParams) -> tuple[PinState, dict[str, str]]:
-        """Return the pinset with the requested consistency, and headers that tell its freshness."""
+    async def read_pinset(
+        self, query: QueryParams, cids: list[bytes] | None = None
+    ) -> tuple[PinState, dict[str, str]]:
+        """Return the pinset with the requested consistency, and headers that tell its freshness.
+
+        ``cids`` are the pins that the caller reads; None stands for all.
+        """
         consistency = query.get("consistency", "local")
         if consistency not in _CONSISTENCIES:
             raise APIError(400, f"consistency is local or linearizable, not {consistency[:40]!r}")
@@ -140,6 +146,7 @@ class PinHandlers:
                 await self._consensus.linearizable_state(
                     timeout_s=timeout_of(query, self._timeout_s)
                 )
+        await until_loaded(self._consensus, cids)
         return pinset_of(self._consensus), freshness_headers(self._consensus.status().core) | {
             "X-Raft-Consistency": consistency
         }

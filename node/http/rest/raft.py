@@ -13,6 +13,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from node.consensus.interface import pinset_of
+from node.consensus.loading import NOT_LOADED
 from node.http.backend import Backend
 from node.http.rest.pins import freshness_headers
 from node.monitoring.status_body import status_body
@@ -43,6 +44,7 @@ class RaftHandlers:
     async def _status(self, request: Request) -> Response:
         pins, digest, problem, search_error = None, None, "", ""
         own = await self._directory.describe_self()
+        is_loading = self._consensus.status().core.is_loading
         try:
             state = pinset_of(self._consensus)
             pins = len(state)
@@ -52,6 +54,8 @@ class RaftHandlers:
                 digest = state.digest()
         except InconsistentState as error:
             problem = str(error)
+        if is_loading:
+            pins, digest, problem = None, None, NOT_LOADED
         try:
             self._consensus.index.check_complete()
         except IndexesUnfinished as error:

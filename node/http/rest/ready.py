@@ -82,8 +82,13 @@ def _current_obstacle(
         return Obstacle("not-a-member", f"this peer is not a member of a cluster; {advice}")
     if is_disk_full:
         return Obstacle("disk-full", "the disk is full; free some space, and this peer continues")
-    if core.leader is not None:
-        return None
+    if core.is_loading:
+        return Obstacle("catching-up", "this peer is still loading the pinset from a snapshot")
+    return _why_no_leader(status) if core.leader is None else None
+
+
+def _why_no_leader(status: RaftStatus) -> Obstacle:
+    core, configuration = status.core, status.core.configuration
     reachable, quorum = reachable_voters(status), configuration.quorum()
     if reachable < quorum:
         itself = "itself included, " if configuration.is_voter(core.server_id) else ""

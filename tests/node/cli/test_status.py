@@ -117,6 +117,16 @@ def test_status_without_a_leader_exits_with_code_4(
     assert ran.out.startswith("leader  none\n")
 
 
+@pytest.mark.parametrize("reason", ["loading", "no-contact"])
+def test_status_shows_why_a_member_is_not_ready_instead_of_its_lag(
+    reason: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    print_overview(_body(_member("node-2", not_ready=reason, lag_entries=None)), is_verbose=False)
+
+    rows = [line.split()[:4] for line in capsys.readouterr().out.splitlines()]
+    assert ["node-2", "voter", "yes", reason] in rows
+
+
 def _compared(name: str, verdict: str) -> MemberView:
     return _member(name, pinset={"verdict": verdict, "differs_from": [], "age_s": 40.0})
 

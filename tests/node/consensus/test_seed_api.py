@@ -37,6 +37,7 @@ BEYOND_THE_SEED = {
     "check_removal",
     "set_relay_report",
     "database",
+    "partial_state",
 }
 """Of ``Consensus``: what the seed had nothing like."""
 

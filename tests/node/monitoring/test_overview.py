@@ -355,3 +355,20 @@ async def test_relayed_pair_is_a_note_and_its_relay_may_not_fail(autojump_clock)
     assert (0, []) == (body["may_fail"], body["problems"])
     note = f"{NAMES[one]} and {NAMES[two]} reach each other only through {NAMES[hub]}"
     assert note in body["notes"]
+
+
+async def test_member_that_has_not_heard_from_the_leader_does_not_look_up_to_date(
+    autojump_clock,
+) -> None:
+    async with gathering() as overviews:
+        leader, (asked, restarted) = overviews.world.leader, overviews.world.followers
+        await overviews.until(asked.peer_id, lambda body: not body["problems"])
+        before = restarted.status()
+        core = replace(before.core, leader=None, last_leader_contact_s=None)
+        restarted.status = lambda: replace(before, core=core)
+
+        for member in (leader, asked, restarted):
+            body = await overviews.by_peer[member.peer_id].gather()
+            row = body["members"][PEERS.index(restarted.peer_id)]
+            assert ("no-contact", None) == (row["not_ready"], row["lag_entries"])
+            assert any("has not heard from" in text for text in body["problems"])

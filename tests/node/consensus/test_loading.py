@@ -1,0 +1,46 @@
+"""A peer that lacks the pins of its own log, or of the cluster that it joins, does not call them absent."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from node.consensus.loading import may_lack_pins, until_loaded
+from node.rpc.pin_status import CLOCK_CID, READY_CID
+from raft_over_libp2p.errors import NotReady
+from tests.node.world import PEERS, a_world, pin
+
+
+async def test_restarted_peer_without_a_leader_does_not_deny_a_pin_in_its_log(
+    autojump_clock, monkeypatch
+) -> None:
+    async def no_snapshot(*_: object) -> None:
+        """Stop as after a crash."""
+
+    monkeypatch.setattr("node.consensus.Consensus._prepare_shutdown", no_snapshot)
+    async with a_world() as world:
+        async with world.peer(PEERS[0]) as peer, world.peer(PEERS[1]):
+            await peer.log_pin(pin("logged"))
+        async with world.peer(PEERS[0]) as peer:
+            with pytest.raises(NotReady, match="still loading"):
+                await until_loaded(peer, [pin("logged").cid])
+            assert not may_lack_pins(peer, [pin("never").cid])
+            assert not may_lack_pins(peer)
+
+
+async def test_joining_peer_lacks_pins_until_it_has_applied_the_leaders_log(autojump_clock) -> None:
+    async with (
+        a_world() as world,
+        world.peer(PEERS[0], []) as leader,
+        world.peer(PEERS[1], None) as new,
+        trio.open_nursery() as nursery,
+    ):
+        for number in range(200):
+            await leader.log_pin(pin(str(number)))
+        nursery.start_soon(leader.add_peer, new.peer_id)
+        await new.raft.wait_for_leader(timeout_s=30)
+
+        assert may_lack_pins(new)
+        assert not may_lack_pins(new, [CLOCK_CID, READY_CID])
+        await until_loaded(new)
+        assert len(new.state()) == 200
