@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
-from functools import partial
 
 import trio
 
@@ -29,9 +28,8 @@ from node.member import Member
 from node.monitoring.events import Events
 from node.peers.absence_note import AbsenceNote
 from node.peers.configured_peers import keep_dialling
-from node.peers.go_dials import connects_itself
+from node.peers.go_dials import let_go_dial_first
 from node.peers.returning import HistoryUnproven, replace_log
-from node.rpc.client import RpcClient
 from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import SwarmAddresses
 from node.swarm.stream_host import SwarmStreams
@@ -113,7 +111,7 @@ async def run_peer(
                     swarm, addresses, consensus, ipfs, config, peer.identity, events,
                     allocator=allocator,
                 )  # fmt: skip
-                _use_relays(swarm, consensus, member.client, config)
+                _use_relays(swarm, consensus, config)
                 membership = OwnMembership(
                     peer, swarm, addresses, consensus, member.client, events, note, member.founders
                 )
@@ -122,9 +120,7 @@ async def run_peer(
                     yield running
 
 
-def _use_relays(
-    swarm: PeerSwarm, consensus: Consensus, client: RpcClient, config: NodeConfig
-) -> None:
+def _use_relays(swarm: PeerSwarm, consensus: Consensus, config: NodeConfig) -> None:
     # The swarm runs longer than ``consensus``, whose methods raise an exception once it has stopped.
     raft, trusted = consensus.raft, config.consensus.raft.trusted_peers or frozenset()
     swarm.use_relays(
@@ -132,7 +128,6 @@ def _use_relays(
         is_relay=config.cluster.enable_relay_hop,
         call_protocols=[PROTOCOL_ID],
     )
-    swarm.relay.connects_itself = partial(connects_itself, SwarmStreams(swarm.host), client)
 
 
 @asynccontextmanager
@@ -180,6 +175,10 @@ async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> Asyn
             for service, server in running.servers.items():
                 await serving.start(server.run, service.build(backend, config), api_stop)
             background.start_soon(member.run)
+            dial_s = config.consensus.dial_timeout_s
+            background.start_soon(
+                let_go_dial_first, swarm.relay, SwarmStreams(swarm.host), member.client, dial_s
+            )
             configured = (*config.join_multiaddrs, *config.cluster.peer_addresses)
             background.start_soon(keep_dialling, swarm, configured)
             background.start_soon(running.membership.run)

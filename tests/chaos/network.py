@@ -59,16 +59,23 @@ def open_network(addresses: Sequence[str], seed: int) -> Iterator[Network]:
     try:
         for address in addresses:
             namespaces.append(open_namespace(address))
-        ports = [f"{namespace.tun_fd}={namespace.address}" for namespace in namespaces]
-        with subprocess.Popen(
-            [sys.executable, "-m", "tests.chaos.router", str(seed), *ports],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-            pass_fds=[namespace.tun_fd for namespace in namespaces],
-        ) as router:  # fmt: skip
-            try:
-                yield Network(namespaces, router)
-            finally:
-                router.kill()
+        with connected(namespaces, seed) as network:
+            yield network
     finally:
         for namespace in namespaces:
             namespace.close()
+
+
+@contextmanager
+def connected(namespaces: Sequence[Namespace], seed: int) -> Iterator[Network]:
+    """Connect the TUN devices of ``namespaces`` by a router with ``seed``."""
+    ports = [f"{namespace.tun_fd}={namespace.address}" for namespace in namespaces]
+    with subprocess.Popen(
+        [sys.executable, "-m", "tests.chaos.router", str(seed), *ports],
+        stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+        pass_fds=[namespace.tun_fd for namespace in namespaces],
+    ) as router:  # fmt: skip
+        try:
+            yield Network(namespaces, router)
+        finally:
+            router.kill()

@@ -10,11 +10,13 @@ import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
 from tests.chaos.namespaces import Namespace, missing_for_namespaces, open_namespace
+from tests.chaos.network import connected
+from tests.chaos.router import Condition
 from tests.interop.go_build import build_cluster_daemon, build_ipfs
 from tests.interop.kubo import Kubo
 from tests.interop_cluster.cluster import ADDRESS, TIMERS, Cluster, Member
@@ -48,6 +50,10 @@ ip addr add 10.78.{n}.1/24 dev wan{n}; ip link set wan{n} up
 ip link add name api{n} type veth peer name api netns {home}
 ip addr add 10.79.{n}.1/24 dev api{n}; ip link set api{n} up
 echo 1 > /proc/sys/net/ipv4/conf/api{n}/route_localnet
+"""
+_SLOW_WAN: Final = """
+ip link del wan; ip link set chaos down; ip link set chaos name wan
+ip addr add 10.78.{n}.2/32 dev wan; ip link set wan up; ip route add default dev wan
 """
 _INTERNET: Final = """
 echo 1 > /proc/sys/net/ipv4/ip_forward; ip route add blackhole 192.168.0.0/16
@@ -88,6 +94,13 @@ class _Nat:
         """Limit both directions of the router, with the parameters of tc-tbf(8)."""
         for device in ("lan", "wan"):
             _configure(self._router, f"tc qdisc add dev {device} root tbf {token_bucket}")
+
+    def use_tun(self) -> Namespace:
+        """Send all packets for other networks to a TUN device, and return its namespace."""
+        address = f"10.78.{self._number}.2"
+        _configure(self._router, _SLOW_WAN.format(n=self._number))
+        _configure(self._public, f"ip route add {address} dev chaos")
+        return replace(self._router, address=address)
 
     def let_through(self, port: int) -> None:
         _configure(self._public, f"ip route add {self.address} via 10.78.{self._number}.2")
@@ -139,11 +152,12 @@ def pair_of(one: Member, two: Member) -> frozenset[str]:
 
 @contextmanager
 def open_nat_cluster(
-    folder: Path, places: str, *, environment: Mapping[str, str] | None = None
+    folder: Path, places: str, *, environment: Mapping[str, str] | None = None, delay_s: float = 0
 ) -> Iterator[NatCluster]:
     """Make members such as "python go:cone python:symmetric", and start only the first.
 
-    The calling thread is in the public namespace during the block.
+    The calling thread is in the public namespace during the block. Each packet from or to a NAT
+    router takes ``delay_s``.
     """
     languages, _, kinds = zip(*(place.partition(":") for place in places.split()), strict=True)
     binary = build_ipfs()  # A build may need the network.
@@ -154,6 +168,10 @@ def open_nat_cluster(
         _configure(public, _INTERNET)
         stack.enter_context(public.entered())
         nats = [_Nat(public, n, kind, stack) if kind else None for n, kind in enumerate(kinds)]
+        if delay_s:
+            ends = [public, *(nat.use_tun() for nat in nats if nat)]
+            network = stack.enter_context(connected(ends, seed=0))
+            network.disturb("distance", Condition(delay_s=delay_s))
         kubos = []
         for number, nat in enumerate(nats):
             address, launcher = (

@@ -1,4 +1,4 @@
-"""Two Go members and a Python member behind NAT routers, and two public Python members."""
+"""Go and Python members behind NAT routers, with public Python members as their relays."""
 
 from __future__ import annotations
 
@@ -55,3 +55,23 @@ def test_all_pairs_are_relayed_and_go_on_when_their_relay_dies_under_writes(
         check_calls(cluster, one, two)
     through_second = dict.fromkeys(through_first, second.peer_id)
     cluster.wait_until(lambda: relays(second) == through_second, "the second member relays them")
+
+
+@pytest.fixture
+def distant(nftables: None, tmp_path: Path) -> Iterator[NatCluster]:
+    with open_nat_cluster(tmp_path, "python go:cone go:symmetric", delay_s=0.1) as made:
+        yield made
+
+
+def test_first_call_between_distant_go_members_gets_a_circuit_within_the_dial_timeout(
+    distant: NatCluster,
+) -> None:
+    _, one, two = distant.members
+    for number, member in enumerate((one, two), 1):
+        # Go asks for a circuit 0.5 s later if an address is not private. The router drops this one.
+        with member.daemon.settings() as service:
+            service["cluster"]["announce_multiaddress"] = [f"/ip4/198.51.100.{number}/tcp/9096"]
+    distant.join(one, two)
+    distant.wait_until(lambda: len(one.get("/id")[0]["cluster_peers"]) == 3, "it knows all members")
+
+    assert answers(one, two)
