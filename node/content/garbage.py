@@ -334,7 +334,7 @@ class GarbageCollection:
             peer,
             method,
             argument,
-            timeout_s=limits.GARBAGE_COLLECTION_S,
+            timeout_s=max(limits.GARBAGE_COLLECTION_S, self._ipfs.repogc_timeout_s),
             max_reply_bytes=MAX_GARBAGE_REPLY_BYTES,
         )
 

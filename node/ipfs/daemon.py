@@ -115,6 +115,7 @@ class IPFSDaemon(IntegrityCommands):
         """Differs from ``is_configured`` for a store."""
         self.is_unpin_disabled = config.unpin_disable
         self.pin_timeout_s = config.pin_timeout_s
+        self.repogc_timeout_s = config.repogc_timeout_s
         self.recent = RecentAnswers(self)
         """The daemon's cached responses, which the periodic checks share."""
         self.tells_names = True
@@ -194,9 +195,9 @@ class IPFSDaemon(IntegrityCommands):
         blocks, stalled_at = 0, math.inf
         is_pinned, is_unchecked = False, "offline" in query
         with trio.move_on_after(timeout_s) as waiting:
-            async with self._http.post(
-                "pin/add", query, timeout_s=self._request_timeout_s
-            ) as answers:
+            # Only ``waiting`` may end the pin, also if the daemon is silent meanwhile.
+            silence_s = timeout_s + self._request_timeout_s
+            async with self._http.post("pin/add", query, timeout_s=silence_s) as answers:
                 async for answer in answers:
                     is_pinned = is_pinned or bool(answer.get("Pins"))
                     with checked("pin/add", answer):

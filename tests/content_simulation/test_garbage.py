@@ -61,6 +61,22 @@ def serves_only_the_method_of_go(monkeypatch: pytest.MonkeyPatch, machine: Machi
 
 
 @scenario()
+async def test_collection_of_another_member_gets_the_repogc_timeout(
+    cluster: Cluster, monkeypatch
+) -> None:
+    collect_here = garbage.GarbageCollection._collect_here_unless
+
+    async def slowly(self, cids):
+        await trio.sleep(5)
+        return await collect_here(self, cids)
+
+    monkeypatch.setattr(garbage.GarbageCollection, "_collect_here_unless", slowly)
+    monkeypatch.setattr("node.limits.GARBAGE_COLLECTION_S", 1)
+
+    assert dict.fromkeys(cluster.machines) == await collect(cluster.machines[0])
+
+
+@scenario()
 async def test_lost_pins_are_restored_before_a_collection(cluster: Cluster, monkeypatch) -> None:
     first, second = cluster.machines
     monkeypatch.setattr(garbage, "MAX_EXPOSED_PINS", 1)

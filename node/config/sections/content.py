@@ -46,7 +46,7 @@ IPFSHTTP: Final = Component(
             "ipfs_request_timeout",
             "5m0s",
             "How long this peer waits for the daemon's next answer, unless a setting below "
-            "applies.",
+            "applies. Health checks and the questions of other members end within 10 s.",
         ),
         duration("pin_timeout", "2m0s", "A pin fails after this time without a new block."),
         duration(
@@ -55,7 +55,8 @@ IPFSHTTP: Final = Component(
         duration(
             "repogc_timeout",
             "24h0m0s",
-            "How long this peer waits for the next answer of a garbage collection.",
+            "How long this peer waits for the next answer of a garbage collection. It waits as long, "
+            "but at least an hour, for the result of another member.",
         ),
         flag(
             "unpin_disable",

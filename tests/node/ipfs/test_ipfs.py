@@ -311,6 +311,16 @@ async def test_pin_with_progress_outlives_its_timeout(autojump_clock) -> None:
         assert seen[-1] > 100
 
 
+async def test_pin_at_a_silent_daemon_gets_the_whole_pin_timeout(autojump_clock) -> None:
+    async with fake_ipfs(pin_timeout_s=600, ipfs_request_timeout_s=5) as (fake, client):
+        fake.is_hanging = True
+
+        with pytest.raises(IPFSError):
+            await client.pin(CID, max_depth=-1, progress=ignore)
+
+        assert trio.current_time() >= 600
+
+
 async def test_cancelled_pin_is_cancelled_at_the_daemon(autojump_clock) -> None:
     async with fake_ipfs() as (fake, client):
         fake.missing.add(CID)
