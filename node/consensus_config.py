@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from typing import Final
 
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.errors import LocalProtocolError
+
+DIAL_TIMEOUT_S: Final = 3.0
+"""The default of ``dial_peer_timeout``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -24,8 +28,8 @@ class ConsensusConfig:
     """How long an operation waits for a leader (IPFS Cluster's ``wait_for_leader_timeout``)."""
     network_timeout_s: float = 10.0
     """How long an operation waits for the leader's answer."""
-    dial_timeout_s: float = 3.0
-    """For one attempt to connect to a member (IPFS Cluster's ``dial_peer_timeout``)."""
+    dial_timeout_s: float = DIAL_TIMEOUT_S
+    """For one attempt to connect to a peer (IPFS Cluster's ``dial_peer_timeout``)."""
     raft_max_snapshots: int = 5
     """The number of snapshots that are kept on disk."""
     raft: RaftConfig = field(default_factory=RaftConfig)

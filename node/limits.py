@@ -124,8 +124,6 @@ LINGER_S: Final = 1.0
 """For the client to close a connection after the last response."""
 API_GRACE_S: Final = 1.0
 """For running HTTP requests to end when the daemon stops. Then they are cancelled."""
-CHECK_ADDRESS_S: Final = 3.0
-"""For a peer to prove its identity at an address that another peer named."""
 CHECK_STAGGER_S: Final = 0.1
 """If an address has not answered after this time, the next one is checked in parallel."""
 MAX_ADDRESSES_OF_NEW_PEER: Final = 16
@@ -157,7 +155,7 @@ MAX_UNPINNED_REPORTS: Final = 10_000_000
 """Statuses that a member may report besides one for each pin in the pinset. They belong to content
 that it has not removed yet, and wait in a table on disk."""
 GARBAGE_COLLECTION_S: Final = 3600.0
-"""For the IPFS daemon of another member to collect its garbage."""
+"""For the IPFS daemon of another member to collect its garbage, unless ``repogc_timeout`` is longer."""
 LIVE_MEMBERS_CHECK_S: Final = 5.0
 """How often the members that respond are compared with the earlier ones. A ping expires after 30 s."""
 DUTIES_RETRY_S: Final = 30.0

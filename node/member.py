@@ -102,7 +102,9 @@ class Member:
         self._addresses = addresses
         self._config = config
         self._events = events
-        streams = SwarmStreams(swarm.host, swarm.dial)
+        streams = SwarmStreams(
+            swarm.host, swarm.dial, dial_timeout_s=config.consensus.dial_timeout_s
+        )
         self._streams = streams
         self.client = RpcClient(streams)
         consensus.set_client(self.client)
@@ -277,7 +279,7 @@ class Member:
         return Founders(
             self._consensus,
             Places(RealFileSystem(), self._config.data_folder, self._config.founders),
-            FounderCalls(self._swarm, self.client),
+            FounderCalls(self._swarm, self.client, self._config.consensus.dial_timeout_s),
             self._addresses,
             lambda level, text: self._events.add(level, "member", text),
         )
@@ -303,7 +305,11 @@ class Member:
         content = ContentServices(backend.tracker, backend.ipfs, backend.directory)
         methods = (
             member_methods(
-                backend.consensus, self._swarm, self._addresses, backend.directory.describe_peer
+                backend.consensus,
+                self._swarm,
+                self._addresses,
+                backend.directory.describe_peer,
+                self._config.consensus,
             )
             | self._directory.methods()
             | content.methods()

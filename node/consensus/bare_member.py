@@ -21,6 +21,7 @@ from node.consensus.lineage import catch_up, lineage_of
 from node.consensus.loading import until_loaded
 from node.consensus.policy import policy_of
 from node.consensus.services import VERSION, description_of, member_methods, member_streams
+from node.consensus_config import ConsensusConfig
 from node.errors import IPFSUnavailable
 from node.pinset.stored_state import pages_of
 from node.rpc import methods
@@ -63,7 +64,7 @@ class BareMember:
         self._addresses = addresses
         self._client = client
 
-    def server(self) -> RpcServer:
+    def server(self, config: ConsensusConfig) -> RpcServer:
         """Return a server with all methods, and with the policy of a daemon."""
         consensus = self._consensus
         calls = {
@@ -87,7 +88,7 @@ class BareMember:
             methods.BLOCK_STREAM: _refuse_blocks,
         }
         return RpcServer(
-            member_methods(consensus, self._host, self._addresses, self._describe)
+            member_methods(consensus, self._host, self._addresses, self._describe, config)
             | digests_method(consensus)
             | {str(name): method for name, method in calls.items()},
             # A program may run on a public host, where anybody could otherwise become a voter.

@@ -154,11 +154,16 @@ class Consensus:
         plain_host = PlainHost(host, dial)
         if addresses is None:
             peerstore_file = data_folder / "peerstore"
-            addresses = SwarmAddresses(plain_host, Peerstore.read(peerstore_file), peerstore_file)
+            addresses = SwarmAddresses(
+                plain_host,
+                Peerstore.read(peerstore_file),
+                peerstore_file,
+                dial_timeout_s=config.dial_timeout_s,
+            )
             dial = plain_host.dial
         timing = TransportTiming.of(config.raft, network_timeout_s=config.network_timeout_s)
         timing = replace(timing, dial_timeout_s=config.dial_timeout_s)
-        streams = SwarmStreams(host, dial)
+        streams = SwarmStreams(host, dial, dial_timeout_s=config.dial_timeout_s)
         readiness = Readiness(streams)
         async with cls.open_on(
             Libp2pTransport(host, timing, dial=dial, until_ready=readiness.until_ready),
@@ -320,7 +325,7 @@ class Consensus:
     def _serve_rpc(self, streams: SwarmStreams, host: PlainHost, addresses: SwarmAddresses) -> None:
         """Be a member without content, until this peer shuts down."""
         client = self._forwarder.client
-        server = BareMember(self, host, addresses, client).server()
+        server = BareMember(self, host, addresses, client).server(self._config)
         self._at_stop.enter_context(streams.serving_by_default(PROTOCOL_ID, server.handle))
         self._tasks.start_soon(keep_learning_addresses, self, addresses, client)
 

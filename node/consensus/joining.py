@@ -11,6 +11,7 @@ from keys.peer_id import PeerID
 from node import limits
 from node.config.peer_multiaddr import split_peer_address
 from node.consensus.interface import ServedConsensus
+from node.consensus_config import DIAL_TIMEOUT_S
 from node.rpc.methods import CLUSTER_PEER_ADD, CONNECT_TO, WAIT_FOR_SYNC
 from node.rpc.peer_description import Describe, decode_description, encode_description
 from node.rpc.server import Method
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
     from node.swarm.plain_host import PlainHost
     from raft_over_libp2p.host.host import PeerSwarm
 
-_DIAL_S: Final = 5.0
 _SYNC_S: Final = 5.0
 """For a new peer to get a leader's first heartbeat, which comes every 0.1 s by default."""
 _PEER_ADD_S: Final = 20.0
@@ -31,7 +31,9 @@ _PEER_ADD_S: Final = 20.0
 _RETRY_S: Final = 1.0
 
 
-def joining_methods(swarm: PeerSwarm | PlainHost, consensus: ServedConsensus) -> dict[str, Method]:
+def joining_methods(
+    swarm: PeerSwarm | PlainHost, consensus: ServedConsensus, dial_timeout_s: float = DIAL_TIMEOUT_S
+) -> dict[str, Method]:
     """Return the methods that a member calls on a new peer while a Go peer leads."""
 
     async def connect_to(_caller: PeerID, argument: bytes) -> bytes:
@@ -39,7 +41,10 @@ def joining_methods(swarm: PeerSwarm | PlainHost, consensus: ServedConsensus) ->
         addresses = [Multiaddr(address) for address in description.addresses]
         try:
             await swarm.connect(
-                PeerID.parse(description.id), addresses, timeout_s=_DIAL_S, is_remembered=False
+                PeerID.parse(description.id),
+                addresses,
+                timeout_s=dial_timeout_s,
+                is_remembered=False,
             )
         except DialFailed as error:
             raise ProposalRefused(

@@ -29,7 +29,6 @@ from raft_over_libp2p.types import ServerID
 logger = logging.getLogger(__name__)
 
 _CALL_S: Final = 10.0
-_REACH_S: Final = 5.0
 _LOG_S: Final = 4.0
 _SETTLE_S: Final = 2.0
 """The leader needs a moment to learn the addresses of a new member, or to log those that it knows."""
@@ -51,7 +50,7 @@ def address_method(consensus: ServedConsensus, addresses: SwarmAddresses) -> dic
         if not raft.is_leader:
             raise NotLeader(raft.leader())
         try:
-            await addresses.reach(caller, op.multiaddr, timeout_s=_REACH_S)
+            await addresses.reach(caller, op.multiaddr, timeout_s=addresses.dial_timeout_s)
         except DialFailed as error:
             raise ProposalRefused(f"cannot connect to {caller}: {error}") from error
         if not raft.configuration().has(ServerID(str(caller))):

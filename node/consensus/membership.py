@@ -75,8 +75,6 @@ logger = logging.getLogger(__name__)
 CHECK_REMOVAL: Final = ServiceID("Consensus", "CheckRemoval")
 """Fail if the removal of the given peer would be refused. Go peers and releases before 0.4 lack it."""
 
-_REACH_S: Final = 5.0
-"""To connect to a peer before it is added; a dial may take 3 s."""
 _UNDO_S: Final = 5.0
 """To remove a peer that a Go leader added and that does not follow it."""
 _LOG_ADDRESS_S: Final = 5.0
@@ -257,7 +255,7 @@ class ClusterMembership:
     async def _reach(self, peer: PeerID, op: LogOp | None, timeout_s: float) -> None:
         multiaddr = op.multiaddr if op is not None else None
         try:
-            await self._addresses.reach(peer, multiaddr, timeout_s=min(timeout_s, _REACH_S))
+            await self._addresses.reach(peer, multiaddr, timeout_s=timeout_s)
         except DialFailed as error:
             raise PeerNotAdded(f"{peer} was not added: cannot connect to it: {error}") from error
         await self._oplog().raft.check_new_member(str(peer), timeout_s=timeout_s / 4)

@@ -14,8 +14,9 @@ from node.consensus.joining import joining_methods, peer_add_method
 from node.consensus.loading import until_loaded
 from node.consensus.member_addresses import address_method
 from node.consensus.membership import CHECK_REMOVAL
+from node.consensus_config import ConsensusConfig
 from node.pinset.stored_state import pages_of
-from node.rpc.limits import SERVED_S
+from node.rpc.limits import SERVED_S, served_timeout_s
 from node.rpc.methods import (
     ADD_NON_VOTER,
     ADD_PEER,
@@ -60,18 +61,20 @@ def member_methods(
     swarm: PeerSwarm | PlainHost,
     addresses: SwarmAddresses,
     describe: Describe,
+    config: ConsensusConfig,
 ) -> dict[str, Method]:
     """Return the methods that every member serves, whether or not it stores content."""
 
     async def encoded_self() -> bytes:
         return encode_description(await describe(consensus.peer_id))
 
+    served_s = served_timeout_s(config.network_timeout_s)
     return (
         cluster_methods(encoded_self, encode_version(VERSION))
-        | consensus_methods(consensus)
-        | transfer_method(consensus)
+        | consensus_methods(consensus, served_s)
+        | transfer_method(consensus, served_s)
         | address_method(consensus, addresses)
-        | joining_methods(swarm, consensus)
+        | joining_methods(swarm, consensus, config.dial_timeout_s)
         | peer_add_method(consensus, addresses, describe)
     )
 
@@ -112,11 +115,11 @@ def description_of(
     )
 
 
-def consensus_methods(consensus: ServedConsensus) -> dict[str, Method]:
+def consensus_methods(consensus: ServedConsensus, served_s: float = SERVED_S) -> dict[str, Method]:
     """Return the ``Consensus`` methods that change the pinset or the members.
 
     A follower forwards the call to the leader, as a Go peer does, unless the leader is the caller.
-    Only the leader serves ``LogIfUnchanged``.
+    Only the leader serves ``LogIfUnchanged``. Each call ends after ``served_s``.
     """
 
     async def rm_peer(
@@ -127,7 +130,7 @@ def consensus_methods(consensus: ServedConsensus) -> dict[str, Method]:
             await consensus.rm_peer(peer, timeout_s=timeout_s, forwarded_by=forwarded_by)
 
     async def log_if_unchanged(_caller: PeerID, argument: bytes) -> bytes:
-        return await consensus.serve_log_if_unchanged(argument, timeout_s=SERVED_S)
+        return await consensus.serve_log_if_unchanged(argument, timeout_s=served_s)
 
     async def non_voters(_caller: PeerID, _argument: bytes) -> bytes:
         raft = consensus.raft
@@ -139,28 +142,28 @@ def consensus_methods(consensus: ServedConsensus) -> dict[str, Method]:
 
     return {
         str(LOG_IF_UNCHANGED): log_if_unchanged,
-        str(LOG_PIN): _method(consensus.log_pin, _pin),
-        str(LOG_UNPIN): _method(consensus.log_unpin, _pin),
-        str(ADD_PEER): _method(consensus.add_peer, _peer),
-        str(RM_PEER): _method(rm_peer, _peer),
-        str(LOG_ADD_PEER): _method(consensus.log_add_peer, _multiaddr),
-        str(ADD_NON_VOTER): _method(consensus.add_non_voter, _multiaddr),
-        str(PROMOTE_PEER): _method(consensus.promote_peer, _peer),
-        str(DEMOTE_PEER): _method(consensus.demote_peer, _peer),
+        str(LOG_PIN): _method(consensus.log_pin, _pin, served_s),
+        str(LOG_UNPIN): _method(consensus.log_unpin, _pin, served_s),
+        str(ADD_PEER): _method(consensus.add_peer, _peer, served_s),
+        str(RM_PEER): _method(rm_peer, _peer, served_s),
+        str(LOG_ADD_PEER): _method(consensus.log_add_peer, _multiaddr, served_s),
+        str(ADD_NON_VOTER): _method(consensus.add_non_voter, _multiaddr, served_s),
+        str(PROMOTE_PEER): _method(consensus.promote_peer, _peer, served_s),
+        str(DEMOTE_PEER): _method(consensus.demote_peer, _peer, served_s),
         str(NON_VOTERS): non_voters,
-        str(CHECK_REMOVAL): _method(consensus.check_removal, _peer),
-        str(LOG_RM_PEER): _method(consensus.log_rm_peer, _peer),
-        str(CLUSTER_PEER_REMOVE): _method(consensus.log_rm_peer, _peer),
+        str(CHECK_REMOVAL): _method(consensus.check_removal, _peer, served_s),
+        str(LOG_RM_PEER): _method(consensus.log_rm_peer, _peer, served_s),
+        str(CLUSTER_PEER_REMOVE): _method(consensus.log_rm_peer, _peer, served_s),
     }
 
 
-def transfer_method(consensus: ServedConsensus) -> dict[str, Method]:
+def transfer_method(consensus: ServedConsensus, served_s: float = SERVED_S) -> dict[str, Method]:
     """Return the method with which another member has this peer transfer its leadership."""
 
     async def transfer_leadership(_caller: PeerID, argument: bytes) -> bytes:
         wanted = decode_bytes(argument)
         target = PeerID.from_bytes(wanted) if wanted else None
-        leader = await consensus.transfer_leadership(target, timeout_s=SERVED_S)
+        leader = await consensus.transfer_leadership(target, timeout_s=served_s)
         return encode_bytes(leader.multihash)
 
     return {str(TRANSFER_LEADERSHIP): transfer_leadership}
@@ -180,9 +183,9 @@ def cluster_methods(
     return {str(CLUSTER_ID): cluster_id, str(CLUSTER_VERSION): version}
 
 
-def _method(operation: Operation[_T], decode: Callable[[bytes], _T]) -> Method:
+def _method(operation: Operation[_T], decode: Callable[[bytes], _T], served_s: float) -> Method:
     async def serve(caller: PeerID, argument: bytes) -> bytes:
-        await operation(decode(argument), timeout_s=SERVED_S, forwarded_by=caller)
+        await operation(decode(argument), timeout_s=served_s, forwarded_by=caller)
         return EMPTY_STRUCT
 
     return serve

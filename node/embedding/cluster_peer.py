@@ -125,7 +125,14 @@ class ClusterPeer(QueuedCluster):
         async def joined() -> AsyncIterator[RunningPeer]:
             hosts = await hosts_of_servers(stored.config)
             with libp2p_off_stderr(), bind_servers(stored.config, hosts) as servers:
-                async with run_peer(stored, servers, store=store, allocator=allocator) as running:
+                # The wait below must end first, because its error tells the caller what to do.
+                async with run_peer(
+                    stored,
+                    servers,
+                    store=store,
+                    allocator=allocator,
+                    join_patience_s=2 * join_timeout_s,
+                ) as running:
                     if join:
                         _check_same_cluster(running)
                     await _wait_until_joined(running, join_timeout_s)

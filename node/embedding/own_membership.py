@@ -50,7 +50,10 @@ class OwnMembership:
         events: Events,
         note: AbsenceNote,
         founders: Founders | None = None,
+        *,
+        join_patience_s: float = 0.0,
     ) -> None:
+        self._join_patience_s = join_patience_s
         self._stored = stored
         self._config = stored.config
         self._swarm = swarm
@@ -134,4 +137,6 @@ class OwnMembership:
             self._consensus.raft.confirm_removal,
             is_non_voter=is_non_voter,
             listed=self.founders.members if self.founders else None,
+            config=self._config.consensus,
+            patience_s=self._join_patience_s,
         )

@@ -62,8 +62,11 @@ async def run_peer(
     max_connections: int = MAX_CONNECTIONS,
     store: ContentStore | AsyncContentStore | None = None,
     allocator: Allocator | None = None,
+    join_patience_s: float = 0.0,
 ) -> AsyncIterator[RunningPeer]:
     """Run ``peer`` until the block ends. A new peer joins its cluster in the background.
+
+    A new peer does not give up before ``join_patience_s``.
 
     With ``leave_on_shutdown``, the peer leaves its cluster if the block ends without an exception.
 
@@ -85,7 +88,12 @@ async def run_peer(
             previous_secret=peer.previous_secret,
             max_connections=max_connections,
         ) as swarm:
-            addresses = SwarmAddresses(swarm, peer.peerstore, config.cluster.peerstore)
+            addresses = SwarmAddresses(
+                swarm,
+                peer.peerstore,
+                config.cluster.peerstore,
+                dial_timeout_s=config.consensus.dial_timeout_s,
+            )
             async with (
                 Consensus.open(
                     None if note.is_emptied() else peer.first_voters,
@@ -113,7 +121,15 @@ async def run_peer(
                 )  # fmt: skip
                 _use_relays(swarm, consensus, config)
                 membership = OwnMembership(
-                    peer, swarm, addresses, consensus, member.client, events, note, member.founders
+                    peer,
+                    swarm,
+                    addresses,
+                    consensus,
+                    member.client,
+                    events,
+                    note,
+                    member.founders,
+                    join_patience_s=join_patience_s,
                 )
                 running = RunningPeer(peer, member.backend, addresses, events, servers, membership)
                 async with _serve(running, member, swarm):
@@ -128,6 +144,7 @@ def _use_relays(swarm: PeerSwarm, consensus: Consensus, config: NodeConfig) -> N
         is_relay=config.cluster.enable_relay_hop,
         call_protocols=[PROTOCOL_ID],
     )
+    swarm.circuits.dial_timeout_s = config.consensus.dial_timeout_s
 
 
 @asynccontextmanager
@@ -180,7 +197,7 @@ async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> Asyn
                 let_go_dial_first, swarm.relay, SwarmStreams(swarm.host), member.client, dial_s
             )
             configured = (*config.join_multiaddrs, *config.cluster.peer_addresses)
-            background.start_soon(keep_dialling, swarm, configured)
+            background.start_soon(keep_dialling, swarm, configured, dial_s)
             background.start_soon(running.membership.run)
             yield
             backend.watches.close_all()

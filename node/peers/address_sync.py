@@ -34,6 +34,7 @@ _SETTLE_S: Final = 2.0
 """A new leader first logs the addresses that it knows. This peer's may be among them."""
 _CHECK_EVERY_S: Final = 30.0
 _CALL_S: Final = 10.0
+"""For the leader to log the address, after it has dialled this peer there."""
 
 
 class AddressSync:
@@ -94,7 +95,8 @@ class AddressSync:
             return
         try:
             argument = encode_bytes(op.multiaddr)
-            await self._client.call(leader, LOG_PEER_ADDRESS, argument, timeout_s=_CALL_S)
+            timeout_s = self._addresses.dial_timeout_s + _CALL_S
+            await self._client.call(leader, LOG_PEER_ADDRESS, argument, timeout_s=timeout_s)
         except RemoteError as error:
             if error.error_type is ErrorType.SERVER:
                 raise ProposalRefused(

@@ -14,7 +14,6 @@ import trio
 from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
-from node import limits
 from node.config.peer_multiaddr import split_peer_addresses
 from node.swarm.cluster_names import with_peer_ids
 from raft_over_libp2p.host.errors import DialFailed
@@ -30,17 +29,16 @@ _MAX_CONNECTED_PEERS: Final = 32
 """The most peers that :func:`connected_peers` returns. The caller asks one after another."""
 
 
-async def keep_dialling(swarm: PeerSwarm, multiaddrs: Sequence[str]) -> None:
+async def keep_dialling(swarm: PeerSwarm, multiaddrs: Sequence[str], timeout_s: float) -> None:
     """Connect to each of ``multiaddrs`` whose peer is not connected, again and again until cancelled.
 
-    The addresses are not taken from the address book, because the removal of a peer deletes them there.
+    Each dial may take ``timeout_s``. The addresses are not taken from the address book, because the
+    removal of a peer deletes them there.
     """
 
     async def dial(peer: PeerID, addresses: Sequence[Multiaddr]) -> None:
         try:
-            await swarm.connect(
-                peer, addresses, timeout_s=limits.CHECK_ADDRESS_S, is_remembered=False
-            )
+            await swarm.connect(peer, addresses, timeout_s=timeout_s, is_remembered=False)
         except DialFailed as error:
             logger.debug("cannot connect to the configured peer %s: %s", peer, error)
 

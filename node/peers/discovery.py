@@ -94,7 +94,7 @@ class MemberFinder:
     async def _find(self, peer: PeerID, announced: Sequence[str]) -> bool:
         """Connect to ``peer``, and store an address if none is known or if it has moved."""
         try:
-            await self._addresses.reach(peer, None, timeout_s=limits.CHECK_ADDRESS_S)
+            await self._addresses.reach(peer, None)
             # A relay also reaches a member that has moved, so the search goes on.
             if self._addresses.known(peer) is not None and not self._addresses.is_relayed(peer):
                 return True

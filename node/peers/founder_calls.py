@@ -11,6 +11,7 @@ from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
 from node.config.founders import MAX_ADDRESS_CHARS, MAX_FOUNDERS
+from node.consensus_config import DIAL_TIMEOUT_S
 from node.peers.places import MAX_PLACES, Holder
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.methods import CLUSTER_VERSION, FOUNDER_REPORT
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from raft_over_libp2p.host.host import PeerSwarm
 
 ASK_S: Final = 3.0
-"""For one dial, and for one call that is answered at once."""
+"""For one call that is answered at once."""
 CALL_FAILED: Final = (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError)
 _MAX_REFUSAL_CHARS: Final = 200
 
@@ -86,17 +87,20 @@ def decode_report(data: bytes) -> Report:
 class FounderCalls:
     """Asks other peers. No method raises an error of the network."""
 
-    def __init__(self, swarm: PeerSwarm, client: RpcClient) -> None:
+    def __init__(
+        self, swarm: PeerSwarm, client: RpcClient, dial_timeout_s: float = DIAL_TIMEOUT_S
+    ) -> None:
         self.client = client
+        self._dial_s = dial_timeout_s
         self._swarm = swarm
 
     async def peer_at(self, address: str) -> PeerID | str:
         """Return the peer at ``address`` and connect to it, or return why there is none."""
         try:
-            peer = await self._swarm.identify(Multiaddr(address), timeout_s=ASK_S)
+            peer = await self._swarm.identify(Multiaddr(address), timeout_s=self._dial_s)
             if peer != self._swarm.peer_id:
                 await self._swarm.connect(
-                    peer, [Multiaddr(address)], timeout_s=ASK_S, is_remembered=False
+                    peer, [Multiaddr(address)], timeout_s=self._dial_s, is_remembered=False
                 )
         except (DialFailed, ValueError) as error:
             return str(error)

@@ -27,10 +27,12 @@ from multiaddr import Multiaddr
 from keys.peer_id import PeerID
 from node import limits
 from node.config.peer_multiaddr import split_peer_address
+from node.consensus_config import ConsensusConfig
 from node.errors import NodeError
 from node.peers.removal_proof import is_removed, non_voters_of
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.error_codes import decode_error
+from node.rpc.limits import served_timeout_s
 from node.rpc.methods import (
     ADD_NON_VOTER,
     CLUSTER_ID,
@@ -57,9 +59,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-_CALL_S: Final = 15.0
-"""For one call. A Python member answers within 10 s, even if the new peer still catches up."""
-_DIAL_S: Final = 5.0
+_ANSWER_S: Final = 5.0
+"""For the answer to arrive after a member has worked on a call for as long as it may."""
 FIRST_PAUSE_S: Final = 1.0
 LONGEST_PAUSE_S: Final = 15.0
 _REPORT_EVERY_S: Final = 2.0
@@ -92,11 +93,18 @@ class Joiner:
         *,
         is_non_voter: bool = False,
         listed: Callable[[], Sequence[str]] | None = None,
+        config: ConsensusConfig | None = None,
+        patience_s: float = 0.0,
     ) -> None:
         """Ask ``members`` (full multiaddrs) in turn, and ``report`` the progress to the operator.
 
-        ``listed`` returns further members, which may change between two attempts.
+        ``listed`` returns further members, which may change between two attempts. ``config`` has the
+        timeouts. The peer gives up after ``JOIN_GIVE_UP_S``, or after ``patience_s`` if that is longer.
         """
+        config = config or ConsensusConfig()
+        self._dial_s = config.dial_timeout_s
+        self._call_s = served_timeout_s(config.network_timeout_s) + _ANSWER_S
+        self._give_up_s = max(limits.JOIN_GIVE_UP_S, patience_s)
         self._listed = listed
         self._swarm = swarm
         self._client = client
@@ -112,7 +120,7 @@ class Joiner:
         """Return when this peer is a voter or a non-voter.
 
         Raises:
-            NodeError: no member added this peer within ``JOIN_GIVE_UP_S``.
+            NodeError: no member added this peer in time.
 
         """
         started = trio.current_time()
@@ -173,9 +181,9 @@ class Joiner:
                 await trio.sleep(FIRST_PAUSE_S)
                 started = trio.current_time()
             reason = "; ".join(failures) or "the leader has not contacted this peer yet"
-            if trio.current_time() - started > limits.JOIN_GIVE_UP_S:
+            if trio.current_time() - started > self._give_up_s:
                 raise NodeError(
-                    f"no member added this peer within {limits.JOIN_GIVE_UP_S:g} s: {reason}. "
+                    f"no member added this peer within {self._give_up_s:g} s: {reason}. "
                     "Fix this and start the daemon again, or name other members with "
                     "--bootstrap or `raft-node init --force --join`."
                 )
@@ -188,7 +196,7 @@ class Joiner:
         peer_text, address = split_peer_address(member)
         peer = PeerID.parse(peer_text)
         try:
-            await self._swarm.connect(peer, [Multiaddr(address)], timeout_s=_DIAL_S)
+            await self._swarm.connect(peer, [Multiaddr(address)], timeout_s=self._dial_s)
         except DialFailed as error:
             raise AttemptFailed(f"cannot connect to {member}: {error}") from error
         description = await self._describe(peer)
@@ -254,7 +262,7 @@ class Joiner:
 
     async def _describe(self, peer: PeerID) -> PeerDescription:
         try:
-            reply = await self._client.call(peer, CLUSTER_ID, EMPTY_STRUCT, timeout_s=_CALL_S)
+            reply = await self._client.call(peer, CLUSTER_ID, EMPTY_STRUCT, timeout_s=self._call_s)
             return decode_description(reply)
         except (CallNotSent, CallOutcomeUnknown, RemoteError, MalformedMessage) as error:
             raise AttemptFailed(f"{peer} did not describe its cluster: {error}") from error
@@ -263,7 +271,7 @@ class Joiner:
         """Ask ``peer`` to add this peer; return False if it is a Go peer."""
         argument = encode_bytes(Multiaddr(f"{own}/p2p/{self._own_id}").to_bytes())
         try:
-            await self._client.call(peer, method, argument, timeout_s=_CALL_S)
+            await self._client.call(peer, method, argument, timeout_s=self._call_s)
         except RemoteError as error:
             if error.error_type is ErrorType.SERVER:
                 return False
@@ -277,7 +285,7 @@ class Joiner:
     async def _ask_go_member(self, peer: PeerID) -> None:
         argument = encode_bytes(self._own_id.multihash)
         try:
-            await self._client.call(peer, CLUSTER_PEER_ADD, argument, timeout_s=_CALL_S)
+            await self._client.call(peer, CLUSTER_PEER_ADD, argument, timeout_s=self._call_s)
         except (CallNotSent, CallOutcomeUnknown, RemoteError) as error:
             raise AttemptFailed(f"{peer} answered: {error}") from error
 
@@ -289,7 +297,7 @@ class Joiner:
 
     async def _connect(self, peer: PeerID) -> None:
         try:
-            await self._swarm.connect(peer, timeout_s=_DIAL_S)
+            await self._swarm.connect(peer, timeout_s=self._dial_s)
         except DialFailed as error:
             logger.debug("cannot connect to %s before joining: %s", peer, error)
 

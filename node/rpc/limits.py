@@ -43,3 +43,8 @@ MAX_LISTED_GARBAGE: Final = 100_000
 """Removed blocks in one report of garbage collection, at about 45 bytes each."""
 MAX_GARBAGE_REPLY_BYTES: Final = 16 * 1024 * 1024
 """One report of garbage collection from another peer. Go peers list every removed block."""
+
+
+def served_timeout_s(network_timeout_s: float) -> float:
+    """Return how long a member works on a forwarded change. The caller may have the default timeout."""
+    return max(SERVED_S, network_timeout_s)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ipaddress
 import logging
+import math
 import socket
 import threading
 from collections.abc import Iterable, Mapping, Sequence
@@ -27,6 +28,7 @@ from node.config.document import decode_text
 from node.config.folder import read_limited
 from node.config.peer_multiaddr import is_cluster_name, split_peer_address
 from node.config.skipped_addresses import is_peer_address
+from node.consensus_config import DIAL_TIMEOUT_S
 from node.errors import ConfigError
 from pinstate.multiaddr_check import parse_multiaddr
 from raft_over_libp2p.host.endpoint import without_peer_id
@@ -150,7 +152,12 @@ class SwarmAddresses:
     """
 
     def __init__(
-        self, swarm: PeerSwarm | PlainHost, peerstore: Peerstore, peerstore_file: Path
+        self,
+        swarm: PeerSwarm | PlainHost,
+        peerstore: Peerstore,
+        peerstore_file: Path,
+        *,
+        dial_timeout_s: float = DIAL_TIMEOUT_S,
     ) -> None:
         """Add ``peerstore`` to the address book of ``swarm``, and write changes to the file.
 
@@ -158,6 +165,7 @@ class SwarmAddresses:
         """
         self.own: tuple[str, ...] = ()
         """This peer's addresses, best first, without its ID. The daemon sets them."""
+        self.dial_timeout_s = dial_timeout_s
         self._swarm = swarm
         self._file = peerstore_file
         self._own_id = str(swarm.peer_id)
@@ -194,13 +202,18 @@ class SwarmAddresses:
         self.own = own_addresses(announced, map(str, swarm.listen_addrs), hidden)
         swarm.advertise(map(Multiaddr, self.own))
 
-    async def reach(self, peer: PeerID, multiaddr: bytes | None, *, timeout_s: float) -> None:
+    async def reach(
+        self, peer: PeerID, multiaddr: bytes | None, *, timeout_s: float = math.inf
+    ) -> None:
         """Connect to ``peer`` at ``multiaddr``, or at a known address; store nothing.
+
+        The dial ends after ``dial_timeout_s``, or after ``timeout_s`` if that is less.
 
         Raises:
             DialFailed: no peer, or another one, answers there.
 
         """
+        timeout_s = min(timeout_s, self.dial_timeout_s)
         if multiaddr is None:
             await self._swarm.connect(peer, timeout_s=timeout_s)
         else:
@@ -224,7 +237,7 @@ class SwarmAddresses:
         async def check(address: str) -> None:
             try:
                 multiaddr = parse_multiaddr(f"{address}/p2p/{peer}").to_bytes()
-                await self.reach(peer, multiaddr, timeout_s=limits.CHECK_ADDRESS_S)
+                await self.reach(peer, multiaddr)
             except (DialFailed, ValueError) as error:  # other peers name any addresses
                 logger.debug("%s is not at %s: %s", peer, address, error)
             else:

@@ -7,7 +7,7 @@ from typing import Final
 from raft_over_libp2p.host.limits import KIB
 
 OPEN_STREAM_S: Final = 5.0
-"""For connecting and negotiating the protocol. A dial alone may take 3 s."""
+"""For negotiating the protocol of a stream, after the peer is connected."""
 MAX_ADDRESS_BYTES: Final = 512
 """One address in an answer of the DHT. A domain name has at most 253 bytes."""
 MAX_DHT_QUESTION_BYTES: Final = 4 * KIB

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from libp2p.abc import IHost
 
 from keys.peer_id import PeerID
+from node.consensus_config import DIAL_TIMEOUT_S
 from node.swarm import limits
 from raft_over_libp2p.transport.streams import Dial, HostAdapter, PeerUnreachable, RaftStream
 from raft_over_libp2p.types import ServerID
@@ -16,25 +17,31 @@ from raft_over_libp2p.types import ServerID
 class SwarmStreams:
     """The streams of one host, with any protocol."""
 
-    def __init__(self, host: IHost, dial: Dial | None = None) -> None:
+    def __init__(
+        self, host: IHost, dial: Dial | None = None, *, dial_timeout_s: float = DIAL_TIMEOUT_S
+    ) -> None:
         """Connect ``host`` with ``dial``, by default with the host's own dialler."""
         self._adapter = HostAdapter(host, dial)
+        self._dial_timeout_s = dial_timeout_s
 
     async def open_stream(self, peer: PeerID, protocol_id: str) -> RaftStream:
         """Open a stream of ``protocol_id``, and connect to ``peer`` first if needed.
 
         Raises:
-            PeerUnreachable: no stream could be opened within ``OPEN_STREAM_S``.
+            PeerUnreachable: the dial failed or took ``dial_timeout_s``, or the peer opened no stream.
 
         """
         server_id = ServerID(str(peer))
+        await self._adapter.connect(server_id, self._dial_timeout_s)
         return await self._adapter.open_stream(server_id, limits.OPEN_STREAM_S, protocol_id)
 
     async def accepts(self, peer: PeerID, protocol_id: str) -> bool:
         """Tell whether ``peer`` accepts a stream of ``protocol_id`` now, whatever it announced."""
+        server_id = ServerID(str(peer))
         try:
+            await self._adapter.connect(server_id, self._dial_timeout_s)
             stream = await self._adapter.open_stream(
-                ServerID(str(peer)), limits.OPEN_STREAM_S, protocol_id, is_lazy=False
+                server_id, limits.OPEN_STREAM_S, protocol_id, is_lazy=False
             )
         except PeerUnreachable:
             return False

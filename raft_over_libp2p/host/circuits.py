@@ -77,12 +77,18 @@ class Circuits:
         """Tells whom to ask for circuits. A peer that is no member itself asks every connected peer."""
         self.call_protocols: Collection[str] = ()
         """The protocols with one stream for each call. A replaced circuit stays open for such streams."""
+        self.dial_timeout_s = limits.CIRCUIT_DIAL_S
+        """For a direct dial of a relayed peer. A circuit gets this time or ``CIRCUIT_DIAL_S``, if more."""
         self._swarm = swarm
         self._transport = transport
         self._dialler = dialler
         self._nursery = nursery
         self._attempts: dict[ID, _Attempt] = {}
         self._handshakes = trio.CapacityLimiter(limits.MAX_CIRCUIT_HANDSHAKES)
+
+    @property
+    def _circuit_timeout_s(self) -> float:
+        return max(self.dial_timeout_s, limits.CIRCUIT_DIAL_S)
 
     def relays(self) -> dict[str, str]:
         """Map each peer that is connected only through a relay to the ID of that relay."""
@@ -109,7 +115,7 @@ class Circuits:
         """Serve a stop stream: make its circuit a connection of the swarm."""
         answer = StopMessage(type=StopMessage.STATUS, status=Status.PERMISSION_DENIED)
         try:
-            with trio.fail_after(limits.CIRCUIT_DIAL_S):
+            with trio.fail_after(self._circuit_timeout_s):
                 request = await receive(stream, StopMessage)
                 is_usable = request.type == StopMessage.CONNECT and not request.HasField("limit")
                 if is_usable and not is_relayed(stream.muxed_conn):
@@ -168,7 +174,7 @@ class Circuits:
                 attempt.failures[f"through {relay.peer_id}"] = reason
             has_failed.set()
 
-        with trio.move_on_after(limits.CIRCUIT_DIAL_S):
+        with trio.move_on_after(self._circuit_timeout_s):
             async with trio.open_nursery() as nursery:
                 for relay in relays:
                     if self._dialler.is_connected(peer):
@@ -215,7 +221,7 @@ class Circuits:
         while not await _ends_within(relayed, pause_s):
             pause_s = min(2 * pause_s, limits.LONGEST_DIRECT_PAUSE_S)
             with suppress(DialFailed):
-                await self._dialler.connect_directly(peer, timeout_s=limits.CIRCUIT_DIAL_S)
+                await self._dialler.connect_directly(peer, timeout_s=self.dial_timeout_s)
                 await _until_quiet(relayed, end, self.call_protocols)
                 direct = direct_connection(self._swarm, peer)
                 if direct is not None and await direct.shows_life(limits.RELAY_ANSWER_S):

@@ -115,7 +115,7 @@ def replaced(rng: Random, journal: Journal, *, has_tiny_limits: bool) -> Iterato
                 return work(*arguments)
 
     stand_ins = {
-        "node.member.SwarmStreams": lambda host, _dial: host,
+        "node.member.SwarmStreams": lambda host, _dial, **_: host,
         "node.member.Floodsub": lambda host, *_, **__: host.floodsub,
         "node.member.AddressSync": _Idle,
         "node.member.MemberFinder": _Idle,

@@ -216,7 +216,7 @@ class Process:
             self, addresses, consensus, client, SimpleNamespace(add=self._say),
             AbsenceNote(self._files, _RAFT), founders,
         )  # fmt: skip
-        methods = member_methods(consensus, self, addresses, describe) | founders.methods()
+        methods = member_methods(consensus, self, addresses, describe, _CONFIG) | founders.methods()
         self._host.serve(PROTOCOL_ID, RpcServer(methods, policy_of(consensus)).handle)
         async with trio.open_nursery() as nursery:
             self._host.start_serving(nursery)

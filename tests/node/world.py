@@ -38,6 +38,8 @@ def pin(text: str) -> Pin:
 class Addresses:
     """One peer's address book; a peer answers at any address while it runs and is not cut off."""
 
+    dial_timeout_s = 3.0
+
     def __init__(self, world: World) -> None:
         self.world = world
         self.book: dict[PeerID, bytes] = {}

@@ -53,7 +53,8 @@ def _http_api(name: str, port: int, meaning: str) -> Component:
                 duration(
                     "read_timeout",
                     "0s",
-                    'Time limit for reading a whole request. `"0s"` means none.',
+                    'Time limit for reading a whole request. `"0s"` means none. A client that sends '
+                    "nothing of the body for two minutes is dropped in any case.",
                     minimum=0,
                 ),
                 duration(
@@ -66,7 +67,7 @@ def _http_api(name: str, port: int, meaning: str) -> Component:
                     "write_timeout",
                     "0s",
                     "Time limit for sending a response, counted from the end of the request's headers. "
-                    '`"0s"` means none.',
+                    '`"0s"` means none. A client that reads nothing for two minutes is dropped in any case.',
                     minimum=0,
                 ),
                 duration(

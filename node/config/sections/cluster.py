@@ -55,7 +55,10 @@ CLUSTER: Final = Component(
             "announce. If that leaves no address, it announces only its port on loopback.",
         ),
         duration(
-            "dial_peer_timeout", "3s", "Time limit of one attempt of Raft to connect to a member."
+            "dial_peer_timeout",
+            "3s",
+            "Time limit of one attempt to connect to a peer, with the lookup of its name and the "
+            "handshakes. A call to a peer that is not connected also ends at its own time limit.",
         ),
         duration(
             "state_sync_interval",

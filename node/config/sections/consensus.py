@@ -42,13 +42,15 @@ RAFT: Final = Component(
         duration(
             "wait_for_leader_timeout",
             "15s",
-            "The longest time for which an operation waits for a leader.",
+            "The longest time for which an operation waits for a leader. Over HTTP, "
+            "`operation_timeout` also ends the wait.",
         ),
         duration(
             "network_timeout",
             "10s",
-            "Time limit of a call to another member, such as a forwarded write. A large snapshot "
-            "gets a multiple of it.",
+            "Time limit of sending log entries to another member, and of a forwarded write or change "
+            "of the members. A large snapshot gets a multiple of it. Heartbeats and read-index "
+            "requests end earlier, after `heartbeat_timeout` and twice `election_timeout`.",
         ),
         Setting(
             "commit_retries",

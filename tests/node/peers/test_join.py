@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field, replace
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -15,12 +16,13 @@ from node import limits
 from node.consensus.member_addresses import address_method
 from node.consensus.policy import policy_of
 from node.consensus.services import consensus_methods
+from node.consensus_config import ConsensusConfig
 from node.errors import NodeError
 from node.monitoring.events import Events
 from node.monitoring.raft_monitor import RaftMonitor
 from node.peers.address_sync import AddressSync
-from node.peers.join import Joiner
-from node.rpc.client import RemoteError, RpcClient
+from node.peers.join import AttemptFailed, Joiner
+from node.rpc.client import CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.server import Method, RpcServer
 from node.rpc.wire import PROTOCOL_ID, ServiceID, encode_bytes
@@ -141,6 +143,35 @@ async def test_joining_peer_does_not_give_up_while_it_installs_a_snapshot(autoju
         await joiner._ask_until_member(trio.current_time())
 
     assert trio.current_time() > 1000 + limits.JOIN_GIVE_UP_S
+
+
+async def test_joining_peer_does_not_give_up_before_its_caller(autojump_clock) -> None:
+    async with a_world() as world, world.peer(C, None) as newcomer:
+        blank = newcomer.status()
+    swarm, client = FakeSwarm(world, C), RpcClient(world.swarm.host(C))
+    joiner = Joiner(swarm, client, [], [], lambda: blank, [].append, patience_s=3600)
+
+    with pytest.raises(NodeError, match="within 3600 s"):
+        await joiner._ask_until_member(trio.current_time())
+
+    assert trio.current_time() > 3600
+
+
+async def test_joining_peer_waits_for_a_member_as_long_as_the_network_timeout(
+    autojump_clock,
+) -> None:
+    async def call(*_, timeout_s):
+        await trio.sleep(timeout_s)
+        raise CallOutcomeUnknown
+
+    config = ConsensusConfig(network_timeout_s=60)
+    swarm, client = SimpleNamespace(peer_id=C), SimpleNamespace(call=call)
+    joiner = Joiner(swarm, client, [], [], None, [].append, config=config)
+
+    with pytest.raises(AttemptFailed):
+        await joiner._ask_go_member(A)
+
+    assert trio.current_time() > 60
 
 
 async def test_joining_peer_becomes_a_voter_and_its_address_is_logged(
