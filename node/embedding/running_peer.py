@@ -194,7 +194,7 @@ async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> Asyn
             background.start_soon(member.run)
             dial_s = config.consensus.dial_timeout_s
             background.start_soon(
-                let_go_dial_first, swarm.relay, SwarmStreams(swarm.host), member.client, dial_s
+                let_go_dial_first, swarm, SwarmStreams(swarm.host), member.client, dial_s
             )
             configured = (*config.join_multiaddrs, *config.cluster.peer_addresses)
             background.start_soon(keep_dialling, swarm, configured, dial_s)

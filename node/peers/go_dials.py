@@ -9,9 +9,10 @@ Go also dials a private address and a relay at the same time, and keeps the fast
 delays the circuit that a Go member asks for, as Go itself does for public addresses.
 
 A Go caller gives up its whole dial after ``dial_peer_timeout``, which is 3 s by default. It may wait 0.5 s
-before it asks the relay, and its handshakes need most of the rest on slow links. So the relay delays a Go
-caller for only ``HEAD_START_S``, while the call goes on. If a direct connection arrives later than the
-circuit, Go prefers it for new streams.
+before it asks the relay, and its handshakes need most of the rest on slow links. So a circuit to a Go member
+opens at once if both ends are behind NAT, and otherwise after at most half of the timeout. The dial of the Go
+member goes on after that. If a direct connection arrives later than the circuit, Go prefers it for
+new streams.
 """
 
 from __future__ import annotations
@@ -28,12 +29,9 @@ from node.rpc.peer_description import decode_description
 from node.swarm.stream_host import SwarmStreams
 from raft_over_libp2p.errors import RemoteProtocolError
 from raft_over_libp2p.host.circuit_wire import STOP_PROTOCOL
-from raft_over_libp2p.host.relay import Relay
+from raft_over_libp2p.host.host import PeerSwarm
 from raft_over_libp2p.wire import greeting
 
-_PYTHON_CALLER_S: Final = 2.0
-"""The longest delay of a Python member's circuit to a Go member. Unlike Go, a Python member goes on
-opening a circuit after its dial has timed out."""
 HEAD_START_S: Final = 0.5
 """How long the relay delays a Go member's circuit, so that the member's direct dial can finish first.
 The value is go-libp2p's ``RelayDelay``."""
@@ -42,33 +40,36 @@ _PAUSE_S: Final = 0.5
 
 
 async def let_go_dial_first(
-    relay: Relay, streams: SwarmStreams, client: RpcClient, dial_timeout_s: float
+    swarm: PeerSwarm, streams: SwarmStreams, client: RpcClient, dial_timeout_s: float
 ) -> None:
-    """Delay the circuits of ``relay`` from and to Go members, until cancelled."""
+    """Delay the circuits that ``swarm`` relays from and to Go members, until cancelled."""
 
     async def connects_itself(caller: str, target: str) -> bool:
         """If ``target`` is a Go member, make it dial ``caller``. Return whether it has reached ``caller``."""
-        member, is_go_caller = PeerID.parse(target), _is_go(streams, PeerID.parse(caller))
-        has_reached, is_decided = False, trio.Event()
+        member, asker = PeerID.parse(target), PeerID.parse(caller)
+        started, has_reached, has_ended = trio.current_time(), False, trio.Event()
 
         async def call() -> None:
             nonlocal has_reached
-            if _is_go(streams, member):
-                has_reached = await _reaches(client, member, caller, dial_timeout_s)
-            if has_reached or not is_go_caller:
-                is_decided.set()
+            has_reached = await _reaches(client, member, caller, dial_timeout_s)
+            has_ended.set()
 
-        calls.start_soon(call)  # A cancelled call would cancel the dial of the Go member.
-        with trio.move_on_after(HEAD_START_S if is_go_caller else _PYTHON_CALLER_S):
-            await is_decided.wait()
+        if _is_go(streams, member):
+            calls.start_soon(call)  # A cancelled call would cancel the dial of the Go member.
+            if swarm.is_behind_nat(asker) and swarm.is_behind_nat(member):
+                return False
+            with trio.move_on_after(dial_timeout_s / 2):
+                await has_ended.wait()
+        if _is_go(streams, asker) and not has_reached:
+            await trio.sleep_until(started + HEAD_START_S)
         return has_reached
 
     async with trio.open_nursery() as calls:
-        relay.connects_itself = connects_itself
+        swarm.relay.connects_itself = connects_itself
         try:
             await trio.sleep_forever()
         finally:
-            relay.connects_itself = None
+            swarm.relay.connects_itself = None
 
 
 async def _reaches(client: RpcClient, member: PeerID, caller: str, timeout_s: float) -> bool:

@@ -31,6 +31,7 @@ from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.host import limits
 from raft_over_libp2p.host.circuit_wire import HOP_PROTOCOL, STOP_PROTOCOL
 from raft_over_libp2p.host.circuits import Circuits
+from raft_over_libp2p.host.connections import direct_connection
 from raft_over_libp2p.host.dialing import DIALLING, AddressBook, Dialler
 from raft_over_libp2p.host.endpoint import is_same_port, why_cannot_listen
 from raft_over_libp2p.host.errors import DialFailed, ListenFailed
@@ -173,6 +174,14 @@ class PeerSwarm:
             await handler(getattr(stream, "muxed_stream", stream))
 
         self.host.set_bare_stream_handler(TProtocol(protocol), serve)
+
+    def is_behind_nat(self, peer: PeerID) -> bool:
+        """Tell whether ``peer`` is connected from an IP address that is not among its known addresses."""
+        connection = direct_connection(self._swarm, ID(peer.multihash))
+        remote = connection.get_remote_address() if connection else None
+        return remote is not None and not any(
+            remote[0] in str(address).split("/") for address in self.addresses(peer)
+        )
 
     def circuit_addresses(self, peer: PeerID) -> list[Multiaddr]:
         """Return the addresses at which others reach ``peer`` through this peer, without its ID."""

@@ -20,21 +20,27 @@ _PYTHON = {STOP_PROTOCOL, greeting.PROTOCOL_ID}
 
 
 @pytest.mark.parametrize(
-    ("caller", "target", "dial_s", "expected"),
+    ("caller", "hidden", "target", "dial_s", "expected"),
     [
-        (_PYTHON, _PYTHON, 0.1, (False, 0, False)),
-        (_GO, _PYTHON, 0.1, (False, HEAD_START_S, False)),
-        (_GO, _GO, 0.1, (True, 0.1, True)),
-        (_GO, _GO, 1.5, (False, HEAD_START_S, True)),
-        (_GO, _GO, 9, (False, HEAD_START_S, True)),
-        (_GO, _GO, 11, (False, HEAD_START_S, False)),
-        (_PYTHON, _GO, 1.5, (True, 1.5, True)),
-        (_PYTHON, _GO, 9, (False, 2, True)),
-        (_PYTHON, _GO, 11, (False, 2, False)),
+        (_PYTHON, (OTHER,), _PYTHON, 0.1, (False, 0, False)),
+        (_GO, (), _PYTHON, 0.1, (False, HEAD_START_S, False)),
+        (_GO, (OTHER,), _GO, 0.1, (True, 0.1, True)),
+        (_GO, (OTHER,), _GO, 9, (False, 5, True)),
+        (_GO, (OTHER,), _GO, 11, (False, 5, False)),
+        (_PYTHON, (OTHER, THIRD), _GO, 9, (False, 0, True)),
+        (_GO, (OTHER, THIRD), _GO, 9, (False, 0, True)),
+        (_GO, (), _GO, 4, (True, 4, True)),
+        (_PYTHON, (), _GO, 4, (True, 4, True)),
+        (_GO, (), _GO, 9, (False, 5, True)),
     ],
 )
-async def test_circuit_waits_for_the_dial_of_a_go_member_but_a_go_caller_waits_only_briefly(
-    autojump_clock: object, caller: set[str], target: set[str], dial_s: float, expected: tuple
+async def test_circuit_waits_for_the_dial_of_a_go_member_unless_both_ends_are_behind_nat(
+    autojump_clock: object,
+    caller: set[str],
+    target: set[str],
+    dial_s: float,
+    expected: tuple,
+    hidden: tuple,
 ) -> None:
     has_dialled = trio.Event()
 
@@ -52,8 +58,9 @@ async def test_circuit_waits_for_the_dial_of_a_go_member_but_a_go_caller_waits_o
         SimpleNamespace(),
         SimpleNamespace(protocols={OTHER: caller, THIRD: target}.get),
     )
+    swarm = SimpleNamespace(relay=relay, is_behind_nat=hidden.__contains__)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(let_go_dial_first, relay, streams, SimpleNamespace(stream=stream), 10)
+        nursery.start_soon(let_go_dial_first, swarm, streams, SimpleNamespace(stream=stream), 10)
         await trio.testing.wait_all_tasks_blocked()
         needs_none = await relay.connects_itself(str(OTHER), str(THIRD))
         waited_s = trio.current_time()
