@@ -34,6 +34,9 @@ def test_all_pairs_are_relayed_and_go_on_when_their_relay_dies_under_writes(
     cluster.wait_until_ready(first, *hidden)
     cluster.join(second)
     cluster.wait_until_ready()
+    for member in hidden:
+        # Go connects its IPFS daemon only to the members that it knows shortly after its start.
+        member.kubo.post("swarm/connect", arg=second.kubo.post("id")["Addresses"])
     for one, two in pairs:
         check_calls(cluster, one, two)
     through_first = {pair_of(*pair): first.peer_id for pair in pairs}
