@@ -102,12 +102,12 @@ async def _open_driver(
 
 
 def _explain_membership(driver: Driver, founders: Configuration) -> None:
-    """Warn if the server will not form a cluster with ``founders``."""
+    """Log why the server will not form a cluster with ``founders``."""
     own_id = driver.folder.server_id
     if driver.standing.loss:
         _log.warning("%s", driver.standing.loss)
     elif not driver.members and not founders.has(own_id):
-        _log.warning("%s is not a founder, and waits until the leader calls join", own_id)
+        _log.info("%s is not a founder, and waits until the leader calls join", own_id)
     elif was_always_alone(driver.core_status()) and founders.ids != (own_id,):
         _log.warning(
             "%s contains a cluster of one, so the other founders are no members; add them with join, "

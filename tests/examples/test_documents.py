@@ -41,11 +41,13 @@ def save(name: str, path: Path) -> Path:
     return path
 
 
-def run(*command: str | Path, cwd: Path, stdin: str = "") -> str:
+def run(*command: str | Path, cwd: Path, stdin: str = "", is_silent: bool = False) -> str:
+    """Return the standard output of ``command``. With ``is_silent``, standard error must be empty."""
     ran = subprocess.run(
         command, cwd=cwd, env=ENVIRONMENT, input=stdin, capture_output=True, text=True
     )
     assert 0 == ran.returncode, ran.stdout + ran.stderr
+    assert not is_silent or "" == ran.stderr
     return ran.stdout
 
 
@@ -66,7 +68,7 @@ def started(command: str, cwd: Path, **options) -> Iterator[subprocess.Popen[str
     "name", sorted(set(PAGES) - {"api", "asyncio", "client", "cluster-peer", "testing", "tutorial"})
 )
 def test_program_of_a_page_prints_what_the_page_shows(name: str, tmp_path: Path) -> None:
-    printed = run("python", save(name, tmp_path / "program.py"), cwd=tmp_path)
+    printed = run("python", save(name, tmp_path / "program.py"), cwd=tmp_path, is_silent=True)
 
     assert blocks(PAGES[name], "text") == [printed]
 

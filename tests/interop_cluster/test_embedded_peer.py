@@ -107,7 +107,7 @@ def test_program_of_the_page_about_cluster_peer_prints_what_the_page_shows(
 ) -> None:
     program = save("cluster-peer", tmp_path / "program.py")
     with running_kubo(tmp_path / "ipfs") as kubo:
-        printed = run("python", program, kubo.api_multiaddr, cwd=tmp_path)
+        printed = run("python", program, kubo.api_multiaddr, cwd=tmp_path, is_silent=True)
 
     assert blocks(PAGES["cluster-peer"], "text") == [printed]
 
