@@ -8,8 +8,14 @@ import pytest
 
 
 def first_in_ci(count: int, values: Iterable[object]) -> list[object]:
-    """Return ``values`` as parameters of a test. All but the first ``count`` have the marker ``long``."""
+    """Return ``values`` as cases of a test. All but the first ``count`` have the marker ``long``.
+
+    A tuple holds the values of several parameters.
+    """
     return [
-        value if position < count else pytest.param(value, marks=pytest.mark.long)
+        pytest.param(
+            *(value if isinstance(value, tuple) else (value,)),
+            marks=() if position < count else pytest.mark.long,
+        )
         for position, value in enumerate(values)
     ]

@@ -25,6 +25,7 @@ from tests.compatibility.releases import RELEASES, extract_fixture, extract_rele
 from tests.compatibility.write_data import cid_of, serve_ipfs
 from tests.examples.rattler_stand_in import write_stand_in
 from tests.examples.test_documents import blocks, run, started
+from tests.long_cases import first_in_ci
 from tests.node.embedding.peers import ANY_PORT, SETTINGS, local
 from tests.node.fake_ipfs import PEER_IDS, Answer, FakeIPFS, Query
 from tests.system.daemons import free_ports, made_peers
@@ -74,14 +75,14 @@ def serving(module: str, cwd: Path, variables: str = "") -> Iterator[httpx.Clien
             yield client
 
 
-@pytest.mark.parametrize("release", UNTIL_0_3)
+@pytest.mark.parametrize("release", first_in_ci(1, UNTIL_0_3))
 def test_released_embed_example_pins_a_cid(examples: Path, release: str) -> None:
     out = run("python", "embed.py", cwd=examples / release)
 
     assert out.startswith("QmY7Yh4UquoXHLPFo2XbhXkhBvFoPwmQUSa92pxnxjQuPU is ")
 
 
-@pytest.mark.parametrize("release", UNTIL_0_3)
+@pytest.mark.parametrize("release", first_in_ci(1, UNTIL_0_3))
 def test_released_example_with_three_peers_reads_the_pin_from_all(
     examples: Path, release: str
 ) -> None:
@@ -110,7 +111,7 @@ def test_tests_of_the_counters_of_1bc56ef_pass(examples: Path) -> None:
     assert "3 passed" in run("pytest", "-o", "trio_mode=true", cwd=examples / "1bc56ef")
 
 
-@pytest.mark.parametrize("release", UNTIL_0_3[1:])
+@pytest.mark.parametrize("release", first_in_ci(1, UNTIL_0_3[1:]))
 def test_released_store_keeps_a_value_over_a_restart(
     examples: Path, tmp_path: Path, release: str
 ) -> None:
@@ -143,7 +144,7 @@ def test_demo_of_0_4_ends_with_equal_pinsets(examples: Path, tmp_path: Path) -> 
     ("release", "name"),
     [
         *(("0725d88", name) for name in (*CHANGED_PAGES, "host")),
-        *(("aa3958b", name) for name in (*CHANGED_PAGES, "store")),
+        *first_in_ci(1, (("aa3958b", name) for name in ("store", *CHANGED_PAGES))),
         *(("6ca4be5", name) for name in ("bulk", "recovering")),
     ],
 )
@@ -161,7 +162,7 @@ def test_tests_on_the_page_of_0725d88_pass(tmp_path: Path) -> None:
     assert "3 passed" in run("pytest", cwd=tmp_path)
 
 
-@pytest.mark.parametrize("release", UNTIL_0_3[1:])
+@pytest.mark.parametrize("release", first_in_ci(1, UNTIL_0_3[1:]))
 def test_released_fastapi_application_counts(tmp_path: Path, release: str) -> None:
     save_program(release, "asyncio", tmp_path / "app.py")
     with serving("app", tmp_path) as client:

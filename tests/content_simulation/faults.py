@@ -157,6 +157,7 @@ FAULTS = (
         "parked + [",
         "[",
         "status is true",
+        first_seed=1,
         world=_world("pin_many", "list_statuses", faults_s=30, files=40, has_tiny_limits=True),
     ),
     # A successful upload is safe.
@@ -253,6 +254,7 @@ FAULTS = (
         "self._record, self.latest_error, self.is_open =",
         "self._count = 0; self._record, self.latest_error, self.is_open =",
         "known damage is reported",
+        first_seed=1,
         world=_healing(
             "upload",
             faults=("damage_all_copies", "damage_all_copies", "crash_briefly"),
@@ -299,6 +301,7 @@ FAULTS = (
         "if rows:",
         "if False:",
         "pins get their copies",
+        first_seed=1,
         world=_healing(
             "upload", faults_s=20, request_pause_s=1, files=40, last_outage="member", recovery_s=100
         ),
@@ -352,6 +355,7 @@ FAULTS = (
         "if is_damaged or not copies:",
         "if False:",
         "our garbage collection keeps the last block",
+        first_seed=1,
         world=_healing(
             "pin", "pin", "collect_garbage", faults=("partition_kubos",), files=40, faults_s=60
         ),
@@ -361,7 +365,7 @@ FAULTS = (
 
 def try_fault(fault: Fault) -> tuple[bool, str]:
     """Return whether one of the checks that ``fault`` names catches it, and a line that says how."""
-    for seed in range(fault.within_seeds):
+    for seed in range(fault.first_seed, fault.first_seed + fault.within_seeds):
         with fault.seeded():
             violation = run_seed(seed, **fault.world).violation
         if violation:

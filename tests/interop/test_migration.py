@@ -34,6 +34,7 @@ from tests.interop.peer_process import (
     introduce,
     seed_of,
 )
+from tests.long_cases import first_in_ci
 
 pytestmark = [pytest.mark.go, pytest.mark.slow]
 
@@ -145,7 +146,7 @@ async def _entries(peer: PeerProcess) -> dict[int, LogEntry]:
 
 
 @pytest.mark.timeout(120, func_only=True)
-@pytest.mark.parametrize("held_as", ["entries", "snapshot and entries", "snapshot"])
+@pytest.mark.parametrize("held_as", first_in_ci(1, ["snapshot and entries", "entries", "snapshot"]))
 async def test_a_peer_of_a_go_cluster_is_taken_over_and_given_back(
     peers: Peers, held_as: str
 ) -> None:

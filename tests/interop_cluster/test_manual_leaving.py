@@ -11,6 +11,7 @@ import pytest
 
 from tests.interop_cluster.cluster import open_cluster
 from tests.interop_cluster.manual import Files, follows, run, stored_pin
+from tests.long_cases import first_in_ci
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -56,7 +57,7 @@ def test_a_pod_leaves_a_go_leader_and_returns_with_its_content(
 
 
 @follows("Returning after a stop")
-@pytest.mark.parametrize("founder", ["go", "python"])
+@pytest.mark.parametrize("founder", first_in_ci(1, ["python", "go"]))
 def test_a_pod_keeps_its_content_when_its_cluster_has_begun_anew(
     network: None, tmp_path: Path, founder: str
 ) -> None:

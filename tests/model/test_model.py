@@ -13,7 +13,7 @@ _WORKERS = 1
 
 
 @pytest.mark.parametrize(
-    "bound", first_in_ci(3, _CHEAP), ids=lambda bound: bound.name.replace(" ", "-")
+    "bound", first_in_ci(2, _CHEAP), ids=lambda bound: bound.name.replace(" ", "-")
 )
 def test_the_model_breaks_no_invariant(bound: Bound) -> None:
     verdict = check(bound, workers=_WORKERS)
@@ -24,7 +24,7 @@ def test_the_model_breaks_no_invariant(bound: Bound) -> None:
 
 @pytest.mark.parametrize(
     "bound",
-    [bound for bound in FAULTS if bound.is_cheap],
+    first_in_ci(8, (bound for bound in FAULTS if bound.is_cheap)),
     ids=lambda bound: bound.fault.replace(" ", "-"),
 )
 def test_a_seeded_fault_of_the_model_is_found(bound: Bound) -> None:

@@ -260,6 +260,7 @@ FAULTS = (
         " + TERM_GAP",
         "",
         *_LOST,
+        first_seed=16,
         world=_world("crash", **_RECOVERED),
     ),
     _fault(

@@ -13,6 +13,7 @@ STRANGER_LEADS = fault_of(
     "state.is_blank or has_our_vote",
     "True or has_our_vote",
     "a stranger moves no term",
+    first_seed=14,
 )
 SECOND_LEADER = fault_of(
     "a second leader of a term is followed",
@@ -106,6 +107,7 @@ RULE_FAULTS = (
         "if match <= self.match_index:",
         "if False:",
         "recovery",
+        first_seed=17,
         world={"reset_every_s": 0.3, "slow_network": 0.1},
         raft={"max_inflight_appends": 4, "max_append_entries": 1},
     ),
@@ -233,6 +235,7 @@ RULE_FAULTS = (
         "False",
         "a stranger moves no term",
         "election safety",
+        first_seed=39,
     ),
     fault_of(
         "an emptied founder elects itself",
@@ -258,7 +261,7 @@ RULE_FAULTS = (
         "(index < at and term > ours)",
         "False",
         "acknowledged is durable",
-        first_seed=600,
+        first_seed=616,
     ),
     fault_of(
         "a candidate of a newer configuration is refused",

@@ -59,7 +59,12 @@ def with_ipfs(without_ipfs: dict[str, str]) -> dict[str, str]:
     return {**without_ipfs, "PATH": str(build_ipfs().parent)}
 
 
-@pytest.fixture(params=["without_ipfs", pytest.param("with_ipfs", marks=pytest.mark.go)])
+@pytest.fixture(
+    params=[
+        pytest.param("without_ipfs", marks=pytest.mark.long),
+        pytest.param("with_ipfs", marks=pytest.mark.go),
+    ]
+)
 def environment(request: pytest.FixtureRequest) -> dict[str, str]:
     return request.getfixturevalue(request.param)
 

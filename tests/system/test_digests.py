@@ -57,6 +57,7 @@ def pin(daemon: Daemon, cid: str) -> None:
     daemon.wait_until(lambda status: status["pins"])
 
 
+@pytest.mark.long
 def test_database_of_0_3_is_compared_after_a_kill_and_after_0_3_ran_again(tmp_path: Path) -> None:
     old = (*python_of(extract_release("aa3958b", tmp_path / "0.3")), "-m", "node.cli.main")
     with made_peers(tmp_path, 3) as daemons:

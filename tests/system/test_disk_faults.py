@@ -21,6 +21,7 @@ import base58
 import httpx
 import pytest
 
+from tests.long_cases import first_in_ci
 from tests.system.daemons import PATIENCE_S, Daemon, made_peers
 
 pytestmark = [
@@ -112,7 +113,9 @@ def _pins_after_a_restart(daemon: Daemon) -> set[int]:
 
 @pytest.mark.parametrize(
     ("call", "at"),
-    [("fdatasync", 1), ("fdatasync", 2), ("fdatasync", 5), ("pwrite64", 2), ("pwrite64", 5)],
+    first_in_ci(
+        2, [("fdatasync", 2), ("pwrite64", 5), ("fdatasync", 1), ("fdatasync", 5), ("pwrite64", 2)]
+    ),
 )
 def test_a_write_or_sync_of_the_log_that_fails_ends_the_peer_and_loses_nothing(
     call: str, at: int, tmp_path: Path
@@ -138,7 +141,7 @@ def test_a_vote_that_cannot_be_synced_ends_the_peer(at: int, tmp_path: Path) -> 
         assert set() == _pins_after_a_restart(daemon)
 
 
-@pytest.mark.parametrize("at", [1, 4])
+@pytest.mark.parametrize("at", first_in_ci(1, [4, 1]))
 def test_a_folder_whose_names_cannot_be_synced_is_not_used(at: int, tmp_path: Path) -> None:
     with made_peers(tmp_path) as [daemon]:
         _run_into(daemon, f"error=EIO:when={at}", call="fsync", path="raft")
@@ -147,7 +150,9 @@ def test_a_folder_whose_names_cannot_be_synced_is_not_used(at: int, tmp_path: Pa
         assert set() == _pins_after_a_restart(daemon)
 
 
-@pytest.mark.parametrize(("call", "at"), [("fdatasync", 2), ("pwrite64", 4), ("fdatasync", 6)])
+@pytest.mark.parametrize(
+    ("call", "at"), first_in_ci(1, [("pwrite64", 4), ("fdatasync", 2), ("fdatasync", 6)])
+)
 def test_a_peer_killed_in_a_write_or_sync_keeps_what_it_acknowledged(
     call: str, at: int, tmp_path: Path
 ) -> None:

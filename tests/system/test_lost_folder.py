@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.long_cases import first_in_ci
 from tests.node.fakes import CID_V0
 from tests.system.daemons import Daemon, made_peers, pins_of
 
@@ -65,7 +66,7 @@ def test_joined_peer_waits_for_its_removal_and_then_joins_by_itself(tmp_path: Pa
             assert first.status()["cluster_id"] == lost.status()["cluster_id"] is not None
 
 
-@pytest.mark.parametrize(("founders", "only_key_survives"), [(3, False), (1, True)])
+@pytest.mark.parametrize(("founders", "only_key_survives"), first_in_ci(1, [(3, False), (1, True)]))
 def test_founder_stops_and_returns_as_its_message_says(
     tmp_path: Path, founders: int, only_key_survives: bool
 ) -> None:
