@@ -31,7 +31,9 @@ def test_check_reports_each_seeded_removal(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.delattr("keys.Identity.to_json")
     monkeypatch.delattr("pinstate.cid.raw_sha256_cid")
     monkeypatch.setattr("keys.Identity.save", lambda self, file: (self, file))
-    monkeypatch.delitem(main._COMMANDS, "completion")
+    # A copy, because an item that is put back would change the order of the commands.
+    monkeypatch.setattr(main, "_COMMANDS", main._COMMANDS.copy())
+    del main._COMMANDS["completion"]
     monkeypatch.setattr(
         check_command, "params", [p for p in check_command.params if p.name != "repair"]
     )
