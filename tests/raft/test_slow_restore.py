@@ -201,6 +201,9 @@ async def test_a_server_is_not_in_sync_while_it_restores(autojump_clock, monkeyp
 
         decoding.may_end.set()
         await wait_until_equal([late], [b"newer"])
+        with trio.fail_after(600):  # The core learns of the restored state in its next turn.
+            while late.raft.is_loading:
+                await late.raft.changed()
         assert late.raft.is_in_sync
 
 
