@@ -57,6 +57,7 @@ from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import (
     ForwardingUnsupported,
+    NoState,
     NotReady,
     ProposalRefused,
     RaftError,
@@ -459,23 +460,21 @@ class Consensus:
     def state(self) -> PinState:
         """Return the latest committed pinset on this peer. It may be older than the leader's.
 
+        While this peer loads a snapshot, that is its earlier pinset. :meth:`ready` waits for the new one.
+
         Raises:
             NoState: nothing was committed yet.
-            NotReady: a kind of ``NoState``. This peer still loads a snapshot; wait for :meth:`ready`.
+            NotReady: a kind of ``NoState``. This peer still loads its first pinset.
             InconsistentState: a committed entry could not be applied.
 
         """
         oplog = self._running_oplog()
-        if oplog.raft.is_loading:
-            raise NotReady(NOT_LOADED)
-        return oplog.log_head()
-
-    def partial_state(self) -> PinState:
-        """Return the pinset that this peer has while it loads a newer one.
-
-        :meta private:
-        """
-        return self._running_oplog().local_state
+        try:
+            return oplog.log_head()
+        except NoState:
+            if oplog.raft.is_loading:
+                raise NotReady(NOT_LOADED) from None
+            raise
 
     @property
     def database(self) -> DatabaseFSM | None:

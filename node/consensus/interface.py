@@ -10,7 +10,7 @@ from node.consensus.history import History
 from node.pinset.machine import DatabaseFSM
 from pinstate.pin import Pin
 from pinstate.state import PinState
-from raft_over_libp2p.errors import NoState, NotReady
+from raft_over_libp2p.errors import NoState
 from raft_over_libp2p.raft.raft import Raft
 
 T_contra = TypeVar("T_contra", contravariant=True)
@@ -58,7 +58,6 @@ class ServedConsensus(Protocol):
     def is_trusted(self, peer: PeerID) -> bool: ...
     def history(self) -> History: ...
     def state(self) -> PinState: ...
-    def partial_state(self) -> PinState: ...
     async def serve_log_if_unchanged(self, argument: bytes, *, timeout_s: float) -> bytes: ...
     async def transfer_leadership(self, target: PeerID | None, *, timeout_s: float) -> PeerID: ...
     async def wait_for_sync(self, *, timeout_s: float) -> None: ...
@@ -75,7 +74,5 @@ def pinset_of(consensus: ServedConsensus) -> PinState:
     """
     try:
         return consensus.state()
-    except NotReady:
-        return consensus.partial_state()
     except NoState:
         return PinState()

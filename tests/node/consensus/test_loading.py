@@ -7,7 +7,7 @@ import trio
 
 from node.consensus.loading import may_lack_pins, until_loaded
 from node.rpc.pin_status import CLOCK_CID, READY_CID
-from raft_over_libp2p.errors import NotReady
+from raft_over_libp2p.errors import NoState, NotReady
 from tests.node.world import PEERS, a_world, pin
 
 
@@ -44,3 +44,12 @@ async def test_joining_peer_lacks_pins_until_it_has_applied_the_leaders_log(auto
         assert not may_lack_pins(new, [CLOCK_CID, READY_CID])
         await until_loaded(new)
         assert len(new.state()) == 200
+
+
+async def test_peer_that_loads_its_first_pinset_says_so(autojump_clock, monkeypatch) -> None:
+    async with a_world() as world, world.peer(PEERS[0], None) as new:
+        with pytest.raises(NoState, match="no operation was committed"):
+            new.state()
+        monkeypatch.setattr("raft_over_libp2p.Raft.is_loading", True)
+        with pytest.raises(NotReady, match="still loading"):
+            new.state()

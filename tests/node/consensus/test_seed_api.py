@@ -37,7 +37,6 @@ BEYOND_THE_SEED = {
     "check_removal",
     "set_relay_report",
     "database",
-    "partial_state",
 }
 """Of ``Consensus``: what the seed had nothing like."""
 

@@ -24,7 +24,7 @@ from node.rpc.methods import PIN_TRACKER_STATUS_ALL, PINSET
 from node.rpc.peer_report import RelayReport
 from pinstate import go_msgpack
 from raft_over_libp2p import limits
-from raft_over_libp2p.errors import ChangeInProgress, NotReady, ProposalRefused
+from raft_over_libp2p.errors import ChangeInProgress, ProposalRefused
 from tests.node.embedding.peers import cid, local
 from tests.system.daemons import free_ports
 
@@ -89,8 +89,7 @@ async def check_reads(late: ClusterPeer, http: httpx.AsyncClient, proxy: int) ->
         await anext(late.pins(local=True))
     with pytest.raises(Unavailable, match="not in sync"):
         await late.get(cid("new"), timeout_s=0.2)
-    with pytest.raises(NotReady):
-        late.consensus.state()
+    assert [cid("old")] == [pin.cid_text for pin in late.consensus.state().list()]
     with pytest.raises(ProposalRefused, match="still loading"):
         await late.consensus.ready(timeout_s=0.2)
 
