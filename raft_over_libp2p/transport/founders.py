@@ -19,6 +19,7 @@ import trio
 from raft_over_libp2p.limits import ASK_FOUNDER_S
 from raft_over_libp2p.transport.streams import (
     HostAdapter,
+    NotServed,
     PeerUnreachable,
     RaftStream,
     StreamBroken,
@@ -68,6 +69,10 @@ async def ask_founder(host: HostAdapter, peer: ServerID) -> FounderReport | str:
     try:
         stream = await host.open_stream(peer, ASK_FOUNDER_S, PROTOCOL_ID)
     except PeerUnreachable as error:
+        if not isinstance(
+            error, NotServed
+        ):  # A blank server makes no other call that would notice.
+            await host.close_dead_connections(peer, ASK_FOUNDER_S)
         return str(error)
     data = b""
     try:

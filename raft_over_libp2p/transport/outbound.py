@@ -333,8 +333,7 @@ class _LaneStream:
                 continue
             except PeerUnreachable as error:
                 self._owner.last_error = str(error)
-                if self._time_left_s() <= 0:
-                    self._owner.timed_out()
+                self._owner.timed_out()  # Opening a stream has a shorter limit than its calls.
                 self._fail_all(str(error), is_unsent=True)
                 continue
             await self._use(stream)

@@ -17,6 +17,7 @@ from libp2p.network.stream.exceptions import StreamError
 from node import Consensus
 from node.consensus import component
 from raft_over_libp2p.core.events import CallFailed, PeerConnected
+from raft_over_libp2p.transport import founders
 from raft_over_libp2p.transport.libp2p_transport import Libp2pTransport
 from raft_over_libp2p.transport.negotiation import MULTISTREAM_HEADER
 from raft_over_libp2p.transport.streams import (
@@ -212,6 +213,25 @@ async def test_dead_connection_with_a_full_socket_is_replaced(kind: str, sockets
 
             assert isinstance(await a.inbox.outcome(), CallFailed)
             assert PeerConnected(peer) == await a.inbox.next(PeerConnected)
+
+
+@pytest.mark.parametrize("caller", ["transport", "founder"])
+async def test_dead_connection_that_opens_no_stream_is_closed(
+    caller: str, sockets: Sockets, monkeypatch
+) -> None:
+    """For example, a NAT router has forgotten it. The limit of the dial ends before that of the call."""
+    monkeypatch.setattr(founders, "ASK_FOUNDER_S", 0.3)
+    timing = replace(SHORT, silence_s=0.1, dial_timeout_s=0.2, network_timeout_s=1)
+    async with program_on("noise") as program:
+        [dead] = program.one.get_network().get_connections(program.two.get_id())
+        async with serving(id_of(program.one), Libp2pTransport(program.one, timing)) as a:
+            sockets.full += sockets.used
+            if caller == "founder":
+                await founders.ask_founder(HostAdapter(program.one), id_of(program.two))
+            else:
+                a.call(1, id_of(program.two), vote(a))
+            with trio.fail_after(10):
+                await dead.event_closed.wait()
 
 
 async def test_failed_dial_does_not_block_the_programs_dials() -> None:
