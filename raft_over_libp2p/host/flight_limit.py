@@ -3,16 +3,18 @@
 TCP finds a link's speed by overflowing its router's queue. All streams then wait until the lost packets are
 sent again. At 6 Mbit/s and a queue of 50 ms that takes up to half a second, which is a leader's whole lease.
 So a connection keeps in flight only what the link delivers in one *round*. A round lasts one and a half of
-the shortest round trips, plus ``ROUTER_QUEUE_S``.
+the *base*, plus ``ROUTER_QUEUE_S``. The base is the round trip without this connection's own queue.
 
-Other programs may keep that queue full, and would then get the whole link. Therefore the limit has a floor.
-The floor rises while the connection is held at it, and halves when a packet is lost.
+Other programs, a radio link or a new route can make the round trip longer than a round. The limit then falls
+to its minimum, and that does not help. So the round trip at the minimum becomes the new base. Three or more
+connections that share a slow link may take each other for such a cause, and then behave as plain TCP.
 
 Invariants:
 
-1. The limit grows only with acknowledged data, or with the floor.
+1. The limit grows only with acknowledged data.
 2. The limit shrinks only if the kernel measures a queue. A pause or a busy event loop does not shrink it.
-3. The floor has room for three segments, so the sender never waits for a delayed acknowledgement.
+3. The minimum is three segments, so the sender never waits for a delayed acknowledgement.
+4. The base rises only at the minimum, and falls with every shorter round trip.
 """
 
 from __future__ import annotations
@@ -22,22 +24,21 @@ from typing import Final, NamedTuple
 
 from raft_over_libp2p.host import limits
 
+_HEADROOM: Final = 1.5
 _MIN_SEGMENTS: Final = 3
-_FLOOR_GROWTH: Final = 1.25
-_FLOOR_STEP_S: Final = 0.2
-_PAUSE_AFTER_LOSS_S: Final = 2.0
+_ROUNDS_AT_MINIMUM: Final = 4
+"""The kernel's average of the round trips needs so many rounds to follow a fall."""
 
 
 class Flight(NamedTuple):
     """What the kernel reports about a TCP connection."""
 
     in_flight_bytes: int
-    """Written to the socket, and not acknowledged yet."""
+    """Written to the socket, and not known to have arrived."""
     acknowledged_bytes: int
     segment_bytes: int
     round_trip_s: float
-    shortest_round_trip_s: float
-    retransmissions: int
+    """A moving average."""
 
 
 class FlightLimit:
@@ -45,49 +46,52 @@ class FlightLimit:
 
     def __init__(self) -> None:
         self._limit_bytes = 0.0
-        self._floor_bytes = 0.0
-        self._floor_rises_at = -math.inf
+        self._base_s = math.inf
         self._round_began_at = -math.inf
-        self._before_round: Flight | None = None
-        self._has_held_back = False
-        """Whether data had to wait in this round."""
-        self._is_holding_back = False
+        self._limit_before_round = 0.0
+        self._acknowledged_before_round = 0
+        self._held_round_trip_s = 0.0
+        """The longest round trip while data had to wait in this round; 0 if none had to."""
+        self._rounds_at_minimum = 0
 
     def admit(self, size_bytes: int, flight: Flight, now: float) -> int:
         """Return how many of ``size_bytes`` may be written now. After 0, ask again soon."""
         self._adapt(flight, now)
         room_bytes = int(self._limit_bytes) - flight.in_flight_bytes
-        self._is_holding_back = size_bytes > room_bytes
-        if not self._is_holding_back:
+        if size_bytes <= room_bytes:
             return size_bytes
-        self._has_held_back = True
+        self._held_round_trip_s = max(self._held_round_trip_s, flight.round_trip_s)
         return max(room_bytes, 0) // flight.segment_bytes * flight.segment_bytes
 
     def _adapt(self, flight: Flight, now: float) -> None:
-        round_s = 1.5 * flight.shortest_round_trip_s + limits.ROUTER_QUEUE_S
-        queue_s = flight.round_trip_s - flight.shortest_round_trip_s
-        if self._before_round is None:
-            self._before_round = flight
-            self._limit_bytes = limits.SLOW_LINK_BYTES_PER_S * round_s
+        self._base_s = min(self._base_s, flight.round_trip_s)
+        round_s = _HEADROOM * self._base_s + limits.ROUTER_QUEUE_S
         elapsed_s = now - self._round_began_at
-        delivered_bytes = flight.acknowledged_bytes - self._before_round.acknowledged_bytes
-        fitting_bytes = delivered_bytes * round_s / max(elapsed_s, round_s)
-        is_link_unused = self._is_holding_back and not flight.in_flight_bytes
-        if is_link_unused and queue_s < limits.ROUTER_QUEUE_S / 2:
-            fitting_bytes = max(fitting_bytes, 2 * min(delivered_bytes, self._limit_bytes))
-        self._limit_bytes = max(self._limit_bytes, fitting_bytes)
-        if elapsed_s >= round_s:
-            if flight.retransmissions > self._before_round.retransmissions:
-                self._floor_bytes /= 2
-                self._floor_rises_at = now + _PAUSE_AFTER_LOSS_S
-            if self._has_held_back and flight.round_trip_s > round_s:
-                self._shrink(now, fitting_bytes=self._limit_bytes * round_s / flight.round_trip_s)
-            self._round_began_at, self._before_round, self._has_held_back = now, flight, False
-        self._floor_bytes = max(self._floor_bytes, _MIN_SEGMENTS * flight.segment_bytes)
-        self._limit_bytes = max(self._limit_bytes, self._floor_bytes)
+        delivered_bytes = flight.acknowledged_bytes - self._acknowledged_before_round
+        self._limit_bytes = max(
+            self._limit_bytes or limits.SLOW_LINK_BYTES_PER_S * round_s,
+            delivered_bytes * round_s / max(elapsed_s, round_s),
+        )
+        if elapsed_s >= max(round_s, flight.round_trip_s):
+            if flight.round_trip_s <= round_s:
+                self._rounds_at_minimum = 0
+            if self._held_round_trip_s:
+                self._correct(flight, round_s, delivered_bytes)
+            self._round_began_at, self._held_round_trip_s = now, 0.0
+            self._limit_before_round = self._limit_bytes
+            self._acknowledged_before_round = flight.acknowledged_bytes
+        self._limit_bytes = max(self._limit_bytes, _MIN_SEGMENTS * flight.segment_bytes)
 
-    def _shrink(self, now: float, *, fitting_bytes: float) -> None:
-        self._limit_bytes = max(fitting_bytes, 0.75 * self._limit_bytes)
-        if self._limit_bytes < self._floor_bytes and now >= self._floor_rises_at:
-            self._floor_bytes *= _FLOOR_GROWTH
-            self._floor_rises_at = now + _FLOOR_STEP_S
+    def _correct(self, flight: Flight, round_s: float, delivered_bytes: int) -> None:
+        """Adapt the limit to the queue after a round in which data had to wait."""
+        queue_s = max(self._held_round_trip_s, flight.round_trip_s) - self._base_s
+        if queue_s < limits.ROUTER_QUEUE_S / 2:
+            # The link has room. Messages with pauses between them would never show its speed.
+            used_bytes = min(delivered_bytes, self._limit_before_round)
+            self._limit_bytes = max(self._limit_bytes, _HEADROOM * used_bytes)
+        elif flight.round_trip_s > round_s:
+            self._limit_bytes *= max(round_s / flight.round_trip_s, 0.5)
+            if self._limit_bytes < _MIN_SEGMENTS * flight.segment_bytes:
+                self._rounds_at_minimum += 1
+                if self._rounds_at_minimum >= _ROUNDS_AT_MINIMUM:
+                    self._base_s = flight.round_trip_s

@@ -81,14 +81,7 @@ class SendQueue:
                 self.ping(is_periodic=False)
 
     async def wait_in_line(self, stream_id: int, write: WaitingWrite, priority: Priority) -> None:
-        """Return when all of ``write`` is queued, or after :meth:`withdraw`.
-
-        Raises:
-            trio.BusyResourceError: another task writes to this stream.
-
-        """
-        if any(stream_id in line for line in self._lines):
-            raise trio.BusyResourceError(f"two tasks write to stream {stream_id}")
+        """Return when all of ``write`` is queued, or after :meth:`withdraw`. A stream has one such write."""
         if priority is Priority.HIGH:
             line = self._high
         else:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import select
 import socket
 import struct
 import sys
+import termios
 from contextlib import suppress
 from typing import Final
 
@@ -15,8 +17,8 @@ import trio
 from raft_over_libp2p.host import limits
 from raft_over_libp2p.host.flight_limit import Flight
 
-_TCP_INFO: Final = struct.Struct("=16xI4xI40xI28xI16xQ16xII")
-"""Of Linux's ``tcp_info``: snd_mss, unacked, rtt, total_retrans, bytes_acked, notsent_bytes, min_rtt."""
+_TCP_INFO: Final = struct.Struct("=16xI8xI36xI48xQ")
+"""Of Linux's ``tcp_info``: snd_mss, sacked, rtt and bytes_acked."""
 _MICROSECOND_S: Final = 1e-6
 
 
@@ -34,16 +36,14 @@ def flight_of(stream: trio.SocketStream) -> Flight | None:
         return None
     try:
         info = stream.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-        mss, segments, rtt_us, retransmissions, acked, unsent, min_us = _TCP_INFO.unpack(info)
-    except (OSError, struct.error):  # The socket is closed, or Linux is older than 4.6.
+        segment_bytes, sacked, round_trip_us, acknowledged_bytes = _TCP_INFO.unpack(info)
+        held = fcntl.ioctl(stream.socket.fileno(), termios.TIOCOUTQ, bytes(4))
+    except (OSError, struct.error):  # The socket is closed, or Linux is older than 4.1.
         return None
+    # Segments that arrived after a lost one have left the link, although the socket still holds them.
+    in_flight_bytes = max(int.from_bytes(held, sys.byteorder) - sacked * segment_bytes, 0)
     return Flight(
-        segments * mss + unsent,
-        acked,
-        mss,
-        rtt_us * _MICROSECOND_S,
-        min_us * _MICROSECOND_S,
-        retransmissions,
+        in_flight_bytes, acknowledged_bytes, segment_bytes, round_trip_us * _MICROSECOND_S
     )
 
 

@@ -71,7 +71,7 @@ class ProtocolViolation(BaseLibp2pError):
 
 
 class YamuxStream(IMuxedStream):
-    """One stream of a connection; one task reads from it and one writes to it.
+    """One stream of a connection; one task reads from it. The writes of several tasks follow one another.
 
     Cancelling a ``read`` loses no data. After a cancelled ``write`` an unknown part of its data
     has been queued, so the caller must reset the stream. Other streams are not affected.
@@ -95,6 +95,7 @@ class YamuxStream(IMuxedStream):
         self._send_window_bytes = limits.INITIAL_WINDOW_BYTES
         self._has_data = trio.lowlevel.ParkingLot()
         self._has_window = trio.lowlevel.ParkingLot()
+        self._writing = trio.StrictFIFOLock()
         self._is_read_closed = False
         self._discards_input = False
         self._prepended = b""
@@ -152,6 +153,16 @@ class YamuxStream(IMuxedStream):
             MuxedStreamClosed: this side was closed.
 
         """
+        if self._writing.locked():
+            await self._writing.acquire()
+        else:
+            self._writing.acquire_nowait()  # This saves a task switch.
+        try:
+            await self._write(data)
+        finally:
+            self._writing.release()
+
+    async def _write(self, data: bytes) -> None:
         if self._prepended:
             data, self._prepended = self._prepended + data, b""
         position, end = 0, len(data)
@@ -180,7 +191,7 @@ class YamuxStream(IMuxedStream):
     def write_nowait(self, data: bytes) -> bool:
         """Send all of ``data`` if that is possible without waiting; otherwise return False.
 
-        Do not call it during a ``write`` of this stream. It saves a task switch.
+        It saves a task switch.
         """
         if self._prepended:
             data = self._prepended + data
@@ -189,6 +200,7 @@ class YamuxStream(IMuxedStream):
             size > min(self._send_window_bytes, limits.MAX_DATA_FRAME_BYTES)
             or self._reset_reason
             or self._write_closed_at is not None
+            or self._writing.locked()
             or not self._sends.has_room(size, self.priority)
         ):
             return False

@@ -54,6 +54,9 @@ class Socket:
     has_data: trio.lowlevel.ParkingLot = field(default_factory=trio.lowlevel.ParkingLot)
     socket = SimpleNamespace(getpeername=lambda: ("192.0.2.1", 1), close=lambda: None)
 
+    def __post_init__(self):
+        self.round_trip_s = 2 * self.link.delay_s  # The handshake measures it.
+
     def send_nowait(self, data):
         for start in range(0, len(data), SEGMENT_BYTES):
             segment = data[start : start + SEGMENT_BYTES]
@@ -75,8 +78,6 @@ class Socket:
             acknowledged_bytes=self.acknowledged_bytes,
             segment_bytes=SEGMENT_BYTES,
             round_trip_s=self.round_trip_s,
-            shortest_round_trip_s=2 * self.link.delay_s,
-            retransmissions=0,
         )
 
     async def receive_some(self, _size):

@@ -183,6 +183,33 @@ async def test_transfer_does_not_yield_the_link_to_other_programs(autojump_clock
 
 
 @pytest.mark.slow
+async def test_messages_with_pauses_cross_a_far_link_at_once(autojump_clock):
+    link = Link(4 * FAST, delay_s=0.05)
+    async with open_network() as network:
+        connections = network.connect(link)
+        for _ in range(5):
+            await trio.sleep(0.1)
+            took_s = 250_000 / await speed_of(connections, 250_000, count=1)
+
+    assert took_s < 2 * link.delay_s
+
+
+async def test_writes_of_several_tasks_to_one_stream_arrive_whole(autojump_clock):
+    messages = [bytes([number]) * 10_000 for number in range(5)]
+    async with open_network() as network:
+        sender, receiver = await open_pair(network.connect(Link(SLOW)))
+        async with trio.open_nursery() as nursery:
+            for message in messages:
+                nursery.start_soon(sender.write, message)
+        await trio.sleep(1)
+        received = await receiver.read()
+
+    assert messages == sorted(
+        received[start : start + 10_000] for start in range(0, 50_000, 10_000)
+    )
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("priority", [Priority.HIGH, Priority.NORMAL])
 async def test_entries_and_short_calls_do_not_wait_behind_many_transfers(autojump_clock, priority):
     async with open_network() as network:
