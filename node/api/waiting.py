@@ -61,7 +61,7 @@ class Waiter:
         """
         least = 1 if limit else max(1, minimum or 0)
         limit = limit or minimum
-        started = self.now()
+        started, failed_at = self.now(), math.inf
         deadline = started + (timeout_s or math.inf)
         pause_s = FIRST_POLL_S
         while True:
@@ -79,7 +79,9 @@ class Waiter:
             # A peer that still says "unpinned" is cut off, or somebody removed the pin.
             hopeless = FAILED | {"unpinned"} if waited_s > LAG_S else FAILED
             alive = sum(state not in hopeless for state in states)
-            if (alive < needed and waited_s > _APPLIED_S) or self.now() >= deadline:
+            # A Go member says "unexpectedly_unpinned" for a moment after it has applied the pin.
+            failed_at = math.inf if alive >= needed else min(failed_at, self.now())
+            if self.now() - failed_at > _APPLIED_S or self.now() >= deadline:
                 raise ClusterError(f"{progress}. See `raft-node pin status {cid}`")
             show(progress)
             pause_s = await self.pause(pause_s, deadline)

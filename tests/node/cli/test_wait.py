@@ -63,6 +63,17 @@ def test_pin_add_gives_no_advice_about_removal_for_a_member_that_lags(
     assert (0, f"added  {CID_V0}  pinned on 0 of 1 peers\n") == (ran.code, ran.out)
 
 
+def test_pin_add_waits_for_a_go_member_that_applies_the_pin_late(
+    run: Run, daemon: FakeDaemon
+) -> None:
+    statuses = ["unpinned"] * 3 + ["unexpectedly_unpinned", "pinning", "pinned"]
+    daemon.answers[STATUS] = lambda _: _status(statuses.pop(0))
+
+    ran = run("--host", daemon.url, "pin", "add", CID_V0, "--wait")
+
+    assert (0, []) == (ran.code, statuses)
+
+
 def test_pin_rm_waits_for_a_member_that_lags(run: Run, daemon: FakeDaemon) -> None:
     statuses = ["pinned"] * 4 + ["unpinning", "unpinned"]
     daemon.answers[STATUS] = lambda _: _status(statuses.pop(0))
