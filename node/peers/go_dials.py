@@ -35,6 +35,8 @@ from raft_over_libp2p.wire import greeting
 HEAD_START_S: Final = 0.5
 """How long the relay delays a Go member's circuit, so that the member's direct dial can finish first.
 The value is go-libp2p's ``RelayDelay``."""
+_MAX_WAIT_S: Final = 2.0
+"""Go ends the dial of one private address after 5 s, whatever its ``dial_peer_timeout`` is."""
 _PAUSE_S: Final = 0.5
 """The pause before the call is repeated. A Go member that has just joined does not know the members yet."""
 
@@ -58,7 +60,7 @@ async def let_go_dial_first(
             calls.start_soon(call)  # A cancelled call would cancel the dial of the Go member.
             if swarm.is_behind_nat(asker) and swarm.is_behind_nat(member):
                 return False
-            with trio.move_on_after(dial_timeout_s / 2):
+            with trio.move_on_after(min(dial_timeout_s / 2, _MAX_WAIT_S)):
                 await has_ended.wait()
         if _is_go(streams, asker) and not has_reached:
             await trio.sleep_until(started + HEAD_START_S)

@@ -25,13 +25,13 @@ _PYTHON = {STOP_PROTOCOL, greeting.PROTOCOL_ID}
         (_PYTHON, (OTHER,), _PYTHON, 0.1, (False, 0, False)),
         (_GO, (), _PYTHON, 0.1, (False, HEAD_START_S, False)),
         (_GO, (OTHER,), _GO, 0.1, (True, 0.1, True)),
-        (_GO, (OTHER,), _GO, 9, (False, 5, True)),
-        (_GO, (OTHER,), _GO, 11, (False, 5, False)),
+        (_GO, (OTHER,), _GO, 9, (False, 2, True)),
+        (_GO, (OTHER,), _GO, 11, (False, 2, False)),
         (_PYTHON, (OTHER, THIRD), _GO, 9, (False, 0, True)),
         (_GO, (OTHER, THIRD), _GO, 9, (False, 0, True)),
-        (_GO, (), _GO, 4, (True, 4, True)),
-        (_PYTHON, (), _GO, 4, (True, 4, True)),
-        (_GO, (), _GO, 9, (False, 5, True)),
+        (_GO, (), _GO, 1.5, (True, 1.5, True)),
+        (_PYTHON, (), _GO, 1.5, (True, 1.5, True)),
+        (_GO, (), _GO, 9, (False, 2, True)),
     ],
 )
 async def test_circuit_waits_for_the_dial_of_a_go_member_unless_both_ends_are_behind_nat(
