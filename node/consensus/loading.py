@@ -32,7 +32,7 @@ def may_lack_pins(consensus: ServedConsensus, cids: Collection[bytes] | None = N
     if raft.is_in_sync:
         return False
     is_partial = raft.has_partial_state
-    if cids is None or not (is_partial or raft.last_contact() is None):
+    if cids is None or (not is_partial and raft.status().core.has_heard_leader):
         return is_partial
     state = pinset_of(consensus)
     absent = (cid for cid in cids if cid not in {CLOCK_CID, READY_CID} and not state.get(cid))

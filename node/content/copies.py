@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus.loading import NOT_LOADED
 from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
 from node.tracker.verification import Finding, Verification
 from pinstate.pin import NANOSECONDS_PER_S, Pin
@@ -80,6 +81,8 @@ def is_outage(report: PinInfo) -> bool:
 
 def as_holder_of(pin: Pin, report: PinInfo) -> PinInfo:
     """Return the ``report`` of a holder of ``pin``, with PIN_QUEUED if it has not applied ``pin`` yet."""
+    if report.status is TrackerStatus.CLUSTER_ERROR and report.error == NOT_LOADED:
+        return replace(report, status=TrackerStatus.PIN_QUEUED, error="")
     is_outdated = report.status is TrackerStatus.PINNED and not is_version_of(
         report.pin, pin.replace(allocations=())
     )

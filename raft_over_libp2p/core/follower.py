@@ -106,6 +106,7 @@ def answer_append(
         state.reply_stating_term(call, _success(state, state.log.last_index))
         return
     state.leader_commit_index = max(state.leader_commit_index, request.leader_commit_index)
+    state.has_heard_commit = True
     _take_entries(state, call, peer, request)
 
 

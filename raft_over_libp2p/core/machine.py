@@ -684,6 +684,7 @@ class Machine:
             transfer_target=None if state.transfer is None else state.transfer.target,
             peers=tuple(peer.status(now) for peer in peers if not peer.is_leaving),
             is_loading=state.is_loading,
+            has_heard_leader=state.has_heard_commit or leader is not None,
         )
 
     def entries_after(self, index: Index) -> list[LogEntry]:

@@ -297,7 +297,7 @@ class SnapshotPolicy:
         state = self._state
         self.newest = meta
         state.commit_index = state.handed_index = state.applied_index = meta.index
-        state.backlog_end = NO_INDEX
+        state.backlog_end, state.has_heard_commit = NO_INDEX, True
         placed = PlacedConfiguration(meta.configuration_index, meta.configuration)
         state.membership.restart(placed, meta.index, keeps_later=keeps_later)
         state.was_member = state.was_member or meta.configuration.has(state.id)

@@ -78,6 +78,8 @@ class State:
 
     leader_commit_index = NO_INDEX
     """The highest commit index in the requests of this term's leader."""
+    has_heard_commit = False
+    """Whether this server has learnt a commit index since its start. A heartbeat tells none."""
     is_restoring = False
     """Whether the state machine still decodes the snapshot at ``applied_index``."""
     backlog_end = NO_INDEX
@@ -193,7 +195,9 @@ class State:
         A server with a full disk applies nothing, so it only lags.
         """
         joined = self.hard_state.catch_up_to
-        goal = min(max(self._opened_index, joined.index if joined else NO_INDEX), self.commit_index)
+        goal = max(self._opened_index, joined.index if joined else NO_INDEX)
+        if self.has_heard_commit or self.leader is None:
+            goal = min(goal, self.commit_index)
         return self.is_catching_up or (self.applied_index < goal and not self.is_disk_full)
 
     def is_up_to_date(self, last_term: Term, last_index: Index) -> bool:
@@ -362,7 +366,7 @@ class State:
             self.commit_index <= index <= self.log.last_index,
             "the commit index never falls and never passes the log",
         )
-        self.commit_index = index
+        self.commit_index, self.has_heard_commit = index, True
         if self.is_restoring:
             self.backlog_end = index
         if self.membership.commit(index):

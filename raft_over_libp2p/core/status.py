@@ -72,8 +72,5 @@ class CoreStatus:
     """Always 0, because no leader has a read lease."""
     is_loading: bool = False
     """Whether this server still decodes a leader's snapshot, or applies the entries that came meanwhile."""
-
-    @property
-    def has_heard_leader(self) -> bool:
-        """Whether this server has led, or has had contact with a leader, since its start."""
-        return self.leader is not None or self.last_leader_contact_s is not None
+    has_heard_leader: bool = True
+    """Whether this server has led, or has got more than heartbeats from a leader, since its start."""

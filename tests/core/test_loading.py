@@ -85,3 +85,13 @@ def test_response_to_an_earlier_call_does_not_end_the_loading() -> None:
     leader.wait(0.25)
     leader.respond(leader.heartbeats("b")[-1], leader.success())
     assert not leader.progress("b").is_loading
+
+
+def test_heartbeats_alone_do_not_show_a_restarted_server_that_its_log_is_applied() -> None:
+    """After an outage, a Go leader sends only heartbeats for some seconds."""
+    follower = Solo("a", "b", "c", log=[LogEntry(Index(2), Term(2))])
+    follower.answered("b", heartbeat(2))
+    assert (follower.status.has_heard_leader, follower.machine.is_replaying) == (False, True)
+
+    follower.answered("b", append(2, (2, 2), [], commit=0))
+    assert (follower.status.has_heard_leader, follower.machine.is_replaying) == (True, False)

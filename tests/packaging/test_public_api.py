@@ -138,6 +138,7 @@ PUBLIC = {
         "NoState",
         "NotAMember",
         "NotLeader",
+        "NotReady",
         "PeerNotAdded",
         "OpCodec",
         "OpLog",

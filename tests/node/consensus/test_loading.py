@@ -53,3 +53,15 @@ async def test_peer_that_loads_its_first_pinset_says_so(autojump_clock, monkeypa
         monkeypatch.setattr("raft_over_libp2p.Raft.is_loading", True)
         with pytest.raises(NotReady, match="still loading"):
             new.state()
+
+
+async def test_member_that_restarts_in_an_idle_cluster_hears_the_leader(autojump_clock) -> None:
+    async with a_world() as world, world.peer(PEERS[0], []) as leader:
+        async with world.peer(PEERS[1], None) as member:
+            await leader.add_non_voter(member.peer_id)
+            await leader.log_pin(pin("logged"))
+            await trio.sleep(5)
+        async with world.peer(PEERS[1], None) as member:
+            assert not member.status().core.has_heard_leader
+            await trio.sleep(2)
+            assert member.status().core.has_heard_leader

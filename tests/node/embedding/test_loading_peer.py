@@ -95,7 +95,8 @@ async def check_reads(late: ClusterPeer, http: httpx.AsyncClient, proxy: int) ->
 
 
 async def check_calls(asking: ClusterPeer, late: ClusterPeer) -> None:
-    assert "still loading" in (await asking.status(cid("new"))).peers[late.peer_id].error
+    # An error would end each wait for the pin, and the pinning service would call it failed.
+    assert "pin_queued" == (await asking.status(cid("new"))).peers[late.peer_id].status
     for method in (PIN_TRACKER_STATUS_ALL, PINSET):
         peer, argument = PeerID.parse(late.peer_id), go_msgpack.pack_int(0)
         with pytest.raises(RemoteError, match="still loading"):

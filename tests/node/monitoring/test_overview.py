@@ -364,7 +364,7 @@ async def test_member_that_has_not_heard_from_the_leader_does_not_look_up_to_dat
         leader, (asked, restarted) = overviews.world.leader, overviews.world.followers
         await overviews.until(asked.peer_id, lambda body: not body["problems"])
         before = restarted.status()
-        core = replace(before.core, leader=None, last_leader_contact_s=None)
+        core = replace(before.core, leader=None, last_leader_contact_s=None, has_heard_leader=False)
         restarted.status = lambda: replace(before, core=core)
 
         for member in (leader, asked, restarted):
