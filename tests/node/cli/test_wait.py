@@ -67,6 +67,7 @@ def test_pin_add_waits_for_a_go_member_that_applies_the_pin_late(
     run: Run, daemon: FakeDaemon
 ) -> None:
     statuses = ["unpinned"] * 3 + ["unexpectedly_unpinned", "pinning", "pinned"]
+    daemon.answers[f"POST /pins/{CID_V0}"] = ndjson({"cid": CID_V0, "replication_factor_min": 1})
     daemon.answers[STATUS] = lambda _: _status(statuses.pop(0))
 
     ran = run("--host", daemon.url, "pin", "add", CID_V0, "--wait")
