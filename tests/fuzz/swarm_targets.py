@@ -122,7 +122,7 @@ class _Bytes:
             raise MuxedStreamError("the end")
         return self.pieces.pop(0)
 
-    async def write(self, data: bytes) -> None:
+    def send_at_once(self, data: bytes) -> None:
         self.written += data
 
     def unread(self, data: bytes) -> None:

@@ -87,7 +87,7 @@ class Consensus(FakeConsensus):
             may_apply_soon=lambda cid: cid in (self.unseen or ()),
             is_in_sync=self.is_in_sync,
             has_partial_state=False,
-            last_contact=lambda: 0.0,
+            status=lambda: SimpleNamespace(core=SimpleNamespace(has_heard_leader=True)),
             is_disk_full=self.is_disk_full,
             configuration=lambda: Configuration.of_voters(
                 *(str(p) for p in self.early_voters or self.members if p not in self.non_voters)

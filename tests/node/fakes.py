@@ -97,7 +97,7 @@ class FakeConsensus:
         return SimpleNamespace(
             is_in_sync=self.leader is not None,
             has_partial_state=False,
-            last_contact=lambda: 0.0,
+            status=lambda: SimpleNamespace(core=SimpleNamespace(has_heard_leader=True)),
             applied_index=self.applied,
             wait_applied=wait_applied,
         )

@@ -61,7 +61,10 @@ class FakeConsensus:
     known_history: History = HISTORY
     raft: SimpleNamespace = field(
         default_factory=lambda: SimpleNamespace(
-            is_in_sync=True, applied_index=5, has_partial_state=False, last_contact=lambda: 0.0
+            is_in_sync=True,
+            applied_index=5,
+            has_partial_state=False,
+            status=lambda: SimpleNamespace(core=SimpleNamespace(has_heard_leader=True)),
         )
     )
     unseen: list[LogOp] = field(default_factory=list)

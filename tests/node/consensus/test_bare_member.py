@@ -233,7 +233,7 @@ async def test_handler_that_the_program_gives_to_the_host_itself_is_used(pair: P
 async def test_stranger_may_add_itself_only_on_a_host_with_a_secret(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, secret: ClusterSecret | None
 ) -> None:
-    monkeypatch.setattr("node.consensus.services.SERVED_S", 0.1)
+    monkeypatch.setattr("node.consensus.services.served_timeout_s", lambda _: 0.1)
     async with (
         open_swarm(Identity.generate(), secret, [ANY]) as served,
         open_swarm(Identity.generate(), secret, [ANY]) as calling,
