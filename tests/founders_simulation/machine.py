@@ -210,7 +210,9 @@ class Process:
         consensus.set_client(client)
         places = Places(self._files, _RAFT, tuple(sorted(self.machine.entries)))
         founders = Founders(consensus, places, FounderCalls(self, client), addresses, self._say)
-        config = SimpleNamespace(join_multiaddrs=(), is_non_voter=self.machine.is_non_voter)
+        config = SimpleNamespace(
+            join_multiaddrs=(), is_non_voter=self.machine.is_non_voter, consensus=_CONFIG
+        )
         membership = OwnMembership(
             SimpleNamespace(config=config, peerstore=Peerstore({})),
             self, addresses, consensus, client, SimpleNamespace(add=self._say),

@@ -12,7 +12,7 @@ from pathlib import Path
 import trio
 from libp2p.abc import IMuxedStream
 from libp2p.kad_dht.pb.kademlia_pb2 import Message as DHTMessage
-from libp2p.stream_muxer.exceptions import MuxedConnUnavailable, MuxedStreamError
+from libp2p.stream_muxer.exceptions import MuxedConnUnavailable, MuxedStreamError, MuxedStreamReset
 from multiaddr import Multiaddr
 from zeroconf import DNSOutgoing, DNSPointer, DNSText
 
@@ -199,7 +199,11 @@ async def a_flood_by_a_member(world: World) -> None:
 
 async def open_and_drop(swarm: PeerSwarm, victim: Victim, count: int) -> None:
     for _ in range(count // 50):
-        opened = [await open_stream(swarm, victim, RAFT) for _ in range(50)]
+        opened = []
+        for _ in range(50):
+            # The victim may refuse a stream while its first bytes wait for the connection.
+            with contextlib.suppress(MuxedStreamReset):
+                opened.append(await open_stream(swarm, victim, RAFT))
         for stream in opened:
             await stream.reset()
 

@@ -123,6 +123,8 @@ async def test_loading_voter_is_not_ready_and_nothing_relies_on_it(
         for name in ("new", "newer", "newest"):
             await leader.pin(cid(name))
         await leader.consensus.raft.snapshot()
+        # A call that still waits for its dial would bring the entries, and no snapshot would follow.
+        await until(lambda: not leader.consensus.status().peers[late.peer_id].inflight_calls)
         late = await enter(ClusterPeer.open(tmp_path / "2", **local(settings=SETTINGS, **own)))
         http = await enter(httpx.AsyncClient(base_url=f"http://127.0.0.1:{api}", timeout=60))
         await until(lambda: leader.consensus.status().peers[late.peer_id].is_loading)
