@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from contextlib import ExitStack, asynccontextmanager
-from dataclasses import replace
+from contextlib import asynccontextmanager
 from typing import Final, NoReturn
 
 import trio
@@ -21,12 +20,12 @@ from node.http.server.server import APIServer
 from raft_over_libp2p.errors import NotReady
 
 USUAL_START_S: Final = 3.0
-"""Requests wait this long for the start to end, before they are refused."""
+"""Questions about the peer's state wait this long for the start to end, before they get "not ready"."""
 
 
 @asynccontextmanager
 async def explaining_slow_start(server: APIServer | None) -> AsyncIterator[Callable[[], None]]:
-    """Refuse the requests to ``server`` with the reason, until the yielded function is called."""
+    """Let ``server`` say why the peer is not ready, unless the yielded function is called in time."""
     has_started = trio.Event()
     async with trio.open_nursery() as nursery:
         if server is not None:
@@ -40,10 +39,16 @@ async def _explain(server: APIServer, has_started: trio.Event) -> None:
         await has_started.wait()
     if has_started.is_set():
         return
-    with ExitStack() as stack:  # A server closes its sockets when it ends, so this one gets copies.
-        copies = [replace(b, socket=stack.enter_context(b.socket.dup())) for b in server.bindings]
-        interim = APIServer(server.config, copies, server.tls, server.max_connections)
-        await interim.run(_application(server.config), has_started)
+    await server.run_early(_application(server.config), _is_explained)
+
+
+def _is_explained(path: str) -> bool:
+    """Tell whether ``path`` is about the peer's state. Other requests wait until the start has ended."""
+    return path in {"/health/ready", "/raft/overview"} or _is_page(path)
+
+
+def _is_page(path: str) -> bool:
+    return path == "/" or path.startswith("/page/")
 
 
 def _application(config: APIConfig) -> ASGIApp:
@@ -62,7 +67,7 @@ def _only_the_page(app: ASGIApp) -> ASGIApp:
         if path == "/health/ready":
             body = {"ready": False, "reason": "catching-up", "message": NOT_LOADED}
             handler = JSONResponse(body, status_code=503)
-        elif path != "/" and not path.startswith("/page/"):
+        elif not _is_page(path):
             handler = Failure.of(NotReady(NOT_LOADED)).response()
         await handler(scope, receive, send)
 

@@ -45,6 +45,7 @@ class APIServer:
     """Clients that the server waits for, and when it gives up. The longest wait is first."""
     _accept_stream: Callable[[trio.abc.Stream], None] | None = None
     """Serves a libp2p stream while the server runs."""
+    _has_started: trio.Event = field(default_factory=trio.Event)
 
     @classmethod
     def bind(
@@ -123,16 +124,8 @@ class APIServer:
                 connections.start_soon, partial(self._serve, "libp2p", None)
             )
             async with trio.open_nursery() as accepting:
-                for bound in self.bindings:
-                    # If the process has no free file descriptor, trio waits and tries again.
-                    await accepting.start(
-                        partial(
-                            trio.serve_listeners,
-                            partial(self._serve_socket, bound.address),
-                            [BatchListener(bound.socket, self._accept_batch_size)],
-                            handler_nursery=connections,
-                        )
-                    )
+                await self._accept(self.bindings, accepting, connections)
+                self._has_started.set()
                 task_status.started()
                 await stop.wait()
                 accepting.cancel_scope.cancel()
@@ -140,6 +133,44 @@ class APIServer:
             connections.cancel_scope.deadline = trio.current_time() + limits.API_GRACE_S
             for connection in self._connections:
                 connection.stop()
+
+    async def run_early(self, app: ASGIApp, is_for_app: Callable[[str], bool]) -> None:
+        """Accept clients before :meth:`run`, and let ``app`` answer the paths that ``is_for_app``.
+
+        Other requests wait, and then go to the application of :meth:`run`.
+        """
+
+        async def answer(scope: Scope, receive: Receive, send: Send) -> None:
+            if is_for_app(scope["path"]):
+                await app(scope, receive, send)
+            else:
+                await self._has_started.wait()
+                await self._app(scope, receive, send)
+
+        self._app = answer
+        async with trio.open_nursery() as connections:
+            with ExitStack() as stack:  # A listener closes its socket when it ends.
+                copies = [
+                    replace(b, socket=stack.enter_context(b.socket.dup())) for b in self.bindings
+                ]
+                async with trio.open_nursery() as accepting:
+                    await self._accept(copies, accepting, connections)
+                    await self._has_started.wait()
+                    accepting.cancel_scope.cancel()
+
+    async def _accept(
+        self, bindings: list[Binding], accepting: trio.Nursery, connections: trio.Nursery
+    ) -> None:
+        for bound in bindings:
+            # If the process has no free file descriptor, trio waits and tries again.
+            await accepting.start(
+                partial(
+                    trio.serve_listeners,
+                    partial(self._serve_socket, bound.address),
+                    [BatchListener(bound.socket, self._accept_batch_size)],
+                    handler_nursery=connections,
+                )
+            )
 
     async def serve_stream(self, stream: trio.abc.Stream) -> None:
         """Serve a libp2p stream that another machine opened, if the server runs.

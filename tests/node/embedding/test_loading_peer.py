@@ -177,14 +177,24 @@ async def test_peer_that_loads_its_own_snapshot_says_so_and_denies_no_pin(
                 except httpx.ConnectError:
                     await trio.sleep(0.05)
 
+    async def wait_for_pin() -> None:
+        """A program that starts a daemon and asks at once gets its answer when the start has ended."""
+        assert (await get(f"/allocations/{cid('old')}")).status_code == 200
+        has_answer.set()
+
     async def ask_meanwhile() -> None:
-        for path in ("/health/ready", "/raft/overview", f"/allocations/{cid('old')}"):
+        await get("/")
+        nursery.start_soon(wait_for_pin)
+        for path in ("/health/ready", "/raft/overview"):
             response = await get(path)
             assert (response.status_code, "still loading" in response.text) == (503, True)
         assert (await get("/")).status_code == 200
+        assert not has_answer.is_set()
         may_decode.set()
 
+    has_answer = trio.Event()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(ask_meanwhile)
         async with ClusterPeer.open(tmp_path, **arguments):
-            assert (await get(f"/allocations/{cid('old')}")).status_code == 200
+            await has_answer.wait()
+            assert (await get("/raft/overview")).status_code == 200
