@@ -16,7 +16,7 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     # About twice the time of the stages in docs/testing.md. Downloads and an empty cache of Go add to them.
-    timeout-minutes: 90
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
         with:
