@@ -1,17 +1,21 @@
-"""Checks a host before its first use, and keeps the errors of its inbound streams from ending it."""
+"""Checks a host before its first use, and keeps the errors of its streams and connections from ending it."""
 
 from __future__ import annotations
 
 import logging
-from typing import Final
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, cast
 
+import trio
 from libp2p.abc import INetStream
 from libp2p.custom_types import StreamHandlerFn
 from libp2p.network.swarm import Swarm
 from libp2p.security.insecure.transport import PLAINTEXT_PROTOCOL_ID
 from libp2p.stream_muxer.mplex.mplex import MPLEX_PROTOCOL_ID
+from libp2p.transport.websocket.transport import WebsocketTransport
 
 from raft_over_libp2p.errors import LocalProtocolError
+from raft_over_libp2p.transport.boundary import Boundary, describe
 
 NO_MPLEX: Final = "py-libp2p's mplex cannot write to a stream while a read waits"
 _BUILT_IN: Final = ("/ipfs/id/", "/ipfs/ping/")
@@ -44,6 +48,28 @@ class StreamGuard:
             await stream.reset()
 
 
+class _WebSocketTasks:
+    """Stands for the nursery in which py-libp2p reads the WebSocket connections that it dials.
+
+    The reader raises an error if the answer to its handshake is not HTTP. That would end the whole host.
+    """
+
+    def __init__(self, nursery: trio.Nursery) -> None:
+        self._nursery = nursery
+
+    def start_soon(self, task: Callable[[], Awaitable[None]]) -> None:
+        self._nursery.start_soon(self._run, task)
+
+    async def _run(self, task: Callable[[], Awaitable[None]]) -> None:
+        try:
+            with Boundary(lambda error: ConnectionError(describe(error))):
+                await task()
+        except ConnectionError as error:
+            _log.debug("a WebSocket connection failed: %s", error)
+            if stream := getattr(getattr(task, "__self__", None), "_stream", None):
+                await trio.aclose_forcefully(stream)
+
+
 def prepare_host(swarm: Swarm) -> None:
     """Check the host of ``swarm``, and give it a :class:`StreamGuard`. A second call does nothing.
 
@@ -65,4 +91,7 @@ def prepare_host(swarm: Swarm) -> None:
                 "the host accepts unencrypted connections, in which a peer can claim any ID; "
                 "pass new_host a sec_opt with only Noise or TLS"
             )
+    for transport in swarm.transport_manager.get_transports():
+        if isinstance(transport, WebsocketTransport) and swarm.background_nursery is not None:
+            transport.set_background_nursery(cast("Any", _WebSocketTasks(swarm.background_nursery)))
     swarm.set_stream_handler(StreamGuard(swarm.common_stream_handler, guards_program=False))

@@ -6,6 +6,7 @@ import itertools
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,9 @@ import trio
 import trio.testing
 from libp2p.abc import IHost, INetStream
 from libp2p.network.stream.exceptions import StreamError
+from multiaddr import Multiaddr
 
+from keys import Identity
 from node import Consensus
 from node.consensus import component
 from raft_over_libp2p.core.events import CallFailed, PeerConnected
@@ -244,6 +247,22 @@ async def test_failed_dial_does_not_block_the_programs_dials() -> None:
         await connect(one, two, address_of(two))
 
         assert [two.get_id()] == one.get_connected_peers()
+
+
+async def test_websocket_address_that_speaks_no_http_does_not_end_the_programs_host() -> None:
+    async def answer(stream: trio.SocketStream) -> None:
+        await stream.receive_some()
+        await stream.send_all(b"SSH-2.0-server\r\n\r\n")
+        await stream.receive_some()
+
+    async with program_on("websocket") as program, trio.open_nursery() as nursery:
+        [listener] = await nursery.start(partial(trio.serve_tcp, answer, 0, host="127.0.0.1"))
+        address = Multiaddr(f"/ip4/127.0.0.1/tcp/{listener.socket.getsockname()[1]}/ws")
+        with pytest.raises(PeerUnreachable):
+            await HostAdapter(program.one).dial_at(str(Identity.generate().peer_id), [address], 0.5)
+
+        await program.check_stream()
+        nursery.cancel_scope.cancel()
 
 
 async def test_invalid_protocol_name_does_not_end_the_programs_host() -> None:
