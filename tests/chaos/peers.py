@@ -361,6 +361,8 @@ class GoPeer(Peer):
             commit_timeout="50ms", wait_for_leader_timeout="3s",
             # Go also retries operations with an unknown outcome, and so may write twice.
             commit_retries=0,
+            # Go would keep a pin whose removal it has missed, and pass it on in its snapshots.
+            replace_on_restore=True,
             trailing_logs=100, snapshot_threshold=200, snapshot_interval="1s",
         )  # fmt: skip
         command = [*member.namespace.command[3:], str(binary)]

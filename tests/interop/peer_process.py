@@ -67,6 +67,8 @@ class PeerOptions:
     wait_for_leader_timeout: str | None = None
     commit_retries: int | None = None
     commit_retry_delay: str | None = None
+    replace_on_restore: bool | None = None
+    """A snapshot replaces a Go peer's pins (mode ``cluster``). IPFS Cluster merges it into them."""
     lose_snapshot_answers: bool | None = None
     """Drop this peer's responses to InstallSnapshot until the command ``lose_no_more`` (mode ``raft``)."""
     trace: str | None = None

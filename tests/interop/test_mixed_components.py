@@ -108,6 +108,34 @@ async def test_a_rollback_heals_and_gives_every_peer_the_same_pinset(
     assert expected[leading] == set(pinsets[leader.name])
 
 
+@pytest.mark.parametrize(
+    ("replaces", "expected"), [(False, {_KEPT, _REMOVED}), (True, {_KEPT})], ids=["stock", "chaos"]
+)
+async def test_go_keeps_a_pin_whose_removal_it_missed_unless_a_snapshot_replaces_its_pins(
+    launch: Launch, replaces: bool, expected: set[str]
+) -> None:
+    """The chaos runs compare the pinsets of all peers, so their Go peers must not have this fault."""
+    names = ("python1", "python2", "go3")
+    options = replace(_OPTIONS, voters=[id_of(name) for name in names], trailing_logs=0)
+    python = [await launch(name, options) for name in names[:2]]
+    go = await launch("go3", replace(options, replace_on_restore=replaces))
+    await introduce(*python, go)
+    leader, *followers = await led_by("python", [*python, go])
+    await leader.ask("log_pin", pin=_pin(_REMOVED, "before"))
+    await _sync(leader, followers)
+    await go.ask("snapshot")
+    await go.kill()
+    await leader.ask("log_pin", pin=_pin(_KEPT, "meanwhile"))
+    await leader.ask("log_unpin", pin={"cid": _REMOVED})
+    await leader.ask("snapshot")
+
+    await go.start()
+
+    await _sync(leader, followers)
+    pinsets = await _pinsets([*python, go])
+    assert [{_KEPT}, {_KEPT}, expected] == [set(pinsets[name]) for name in names]
+
+
 async def test_a_peer_of_plain_raft_applies_at_once_under_a_python_component(
     launch: Launch,
 ) -> None:

@@ -44,6 +44,9 @@ func (p *peerNode) startCluster(o *options) error {
 	if err != nil {
 		return err
 	}
+	if o.replaceOnRestore {
+		replaceOnRestore(consensus, store)
+	}
 	p.raft, p.logs = insides(consensus)
 	client, err := serveRPC(p.host, consensus)
 	if err != nil {

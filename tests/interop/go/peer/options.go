@@ -37,6 +37,7 @@ type options struct {
 	waitForLeader    time.Duration
 	commitRetries    int
 	commitRetryDelay time.Duration
+	replaceOnRestore bool
 }
 
 func parseOptions(args []string) (*options, error) {
@@ -71,6 +72,7 @@ func parseOptions(args []string) (*options, error) {
 	f.DurationVar(&o.waitForLeader, "wait-for-leader-timeout", 15*time.Second, "")
 	f.IntVar(&o.commitRetries, "commit-retries", 1, "")
 	f.DurationVar(&o.commitRetryDelay, "commit-retry-delay", 200*time.Millisecond, "")
+	f.BoolVar(&o.replaceOnRestore, "replace-on-restore", false, "a snapshot replaces the pins")
 	if err := f.Parse(args); err != nil {
 		return nil, err
 	}
