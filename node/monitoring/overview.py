@@ -241,7 +241,10 @@ class Overview:
             and not any(core.server_id in members for members in lists)
         )
         body["problems"] = problems_of(
-            body, is_removed=self._raft_monitor.is_removed, is_excluded=is_excluded
+            body,
+            is_removed=self._raft_monitor.is_removed,
+            is_excluded=is_excluded,
+            is_loading=core.is_loading,
         )
         if not core.has_heard_leader and core.last_index > 1:
             has_applied = core.applied_index >= core.last_index
@@ -472,11 +475,13 @@ def _advice(status: RaftStatus) -> str:
     return "no majority is left: see `recover-cluster`"
 
 
-def problems_of(body: OverviewBody, *, is_removed: bool, is_excluded: bool) -> list[str]:
+def problems_of(
+    body: OverviewBody, *, is_removed: bool, is_excluded: bool, is_loading: bool = False
+) -> list[str]:
     """Return one sentence for each problem, the most likely cause first.
 
     ``is_excluded`` tells that other peers do not accept this peer as a member, although its log says
-    that it is one.
+    that it is one. ``is_loading`` tells that this peer still loads its pinset.
     """
     if not body["members"]:
         return ["this peer is in no cluster yet; run `raft-node peers add` on a member"]
@@ -507,9 +512,6 @@ def problems_of(body: OverviewBody, *, is_removed: bool, is_excluded: bool) -> l
         if each.get("is_disk_low") and each["disk"] != "full"
     ]
     pins = body["pins"]
-    is_loading = any(
-        each["is_self"] and each.get("not_ready") == "loading" for each in body["members"]
-    )
     if pins["total"] is None and not is_loading:
         problems.append("the pinset of this peer is inconsistent; see `raft-node status --verbose`")
     damaged = sum(checks["damaged"] for each, checks in checked_members(body) if each["is_self"])

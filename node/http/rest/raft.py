@@ -48,14 +48,14 @@ class RaftHandlers:
         try:
             state = pinset_of(self._consensus)
             pins = len(state)
-            if request.query_params.get("digest") == "true":
+            if request.query_params.get("digest") == "true" and not is_loading:
                 async for _ in reading(state, state.digest_steps()):
                     await trio.lowlevel.checkpoint()
                 digest = state.digest()
         except InconsistentState as error:
             problem = str(error)
         if is_loading:
-            pins, digest, problem = None, None, NOT_LOADED
+            pins, problem = None, NOT_LOADED
         try:
             self._consensus.index.check_complete()
         except IndexesUnfinished as error:
