@@ -130,6 +130,22 @@ async def test_a_python_voter_is_preferred_to_a_go_voter(autojump_clock, python)
         assert cluster.leader == MEMBERS[python]
 
 
+async def test_a_voter_is_not_asked_to_lead_while_it_loads(autojump_clock, monkeypatch):
+    one, two, hub = MEMBERS[:3]
+    async with a_cluster(3) as cluster:
+        state = cluster.world.peers[hub].raft._driver.core._state
+        monkeypatch.setattr(state, "is_restoring", True)
+        cluster.set_cuts([(one, two)])
+        await trio.sleep(30)
+
+        assert (cluster.leader, cluster.reports) == (one, [])
+
+        monkeypatch.undo()
+        await trio.sleep(120)
+
+        assert cluster.leader == hub
+
+
 @pytest.mark.slow
 async def test_a_short_interruption_moves_nothing(autojump_clock):
     async with a_cluster(3) as cluster:
