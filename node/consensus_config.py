@@ -9,7 +9,7 @@ from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.errors import LocalProtocolError
 
 DIAL_TIMEOUT_S: Final = 3.0
-"""The default of ``dial_peer_timeout``."""
+"""The default timeout of one dial, as in IPFS Cluster's setting ``dial_peer_timeout``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -66,7 +66,7 @@ class ServedConsensus(Protocol):
 def pinset_of(consensus: ServedConsensus) -> PinState:
     """Return this peer's pinset, which is empty before the first commit.
 
-    A peer that still loads returns what it has. See ``node.consensus.loading`` before you call a pin absent.
+    While the peer loads a snapshot, pins may be missing. Await ``until_loaded`` before you report one absent.
 
     Raises:
         InconsistentState: a committed entry could not be applied.

@@ -1,4 +1,4 @@
-"""Keeps a peer from calling a pin absent that it has yet to load.
+"""Keeps a peer from answering "not pinned" for a pin that it has not loaded yet.
 
 Each answer from this peer's own pinset first passes :func:`until_loaded`. Decisions, such as an unpin or a
 garbage collection, wait for a sync instead, which includes the loading.
@@ -23,7 +23,7 @@ _WAIT_S: Final = 1.0
 
 
 def may_lack_pins(consensus: ServedConsensus, cids: Collection[bytes] | None = None) -> bool:
-    """Tell whether this peer has yet to load one of ``cids``, or with None, any pins.
+    """Tell whether one of ``cids`` may be among the pins that are not loaded yet. None means any pin.
 
     A peer without a leader since its start cannot apply the rest of its log. It still lists its pins,
     because the cluster may have lost its majority.

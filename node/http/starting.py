@@ -25,7 +25,10 @@ USUAL_START_S: Final = 3.0
 
 @asynccontextmanager
 async def explaining_slow_start(server: APIServer | None) -> AsyncIterator[Callable[[], None]]:
-    """Let ``server`` say why the peer is not ready, unless the yielded function is called in time."""
+    """Make ``server`` answer "not ready" if the peer needs more than ``USUAL_START_S`` to start.
+
+    Call the yielded function when the peer has loaded its pinset.
+    """
     has_started = trio.Event()
     async with trio.open_nursery() as nursery:
         if server is not None:

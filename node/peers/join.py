@@ -60,7 +60,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 _ANSWER_S: Final = 5.0
-"""For the answer to arrive after a member has worked on a call for as long as it may."""
+"""A call waits this much longer than the member's own timeout, so that the answer can arrive."""
 FIRST_PAUSE_S: Final = 1.0
 LONGEST_PAUSE_S: Final = 15.0
 _REPORT_EVERY_S: Final = 2.0

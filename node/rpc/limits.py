@@ -46,5 +46,8 @@ MAX_GARBAGE_REPLY_BYTES: Final = 16 * 1024 * 1024
 
 
 def served_timeout_s(network_timeout_s: float) -> float:
-    """Return how long a member works on a forwarded change. The caller may have the default timeout."""
+    """Return how long a member works on a forwarded change.
+
+    It is at least ``SERVED_S``, because the caller may have a longer ``network_timeout`` than this member.
+    """
     return max(SERVED_S, network_timeout_s)

@@ -142,9 +142,9 @@ class Replication:
         return self.removal is not None
 
     def note_loading(self, *, is_loading: bool, sent_at: float) -> None:
-        """Record what the response to a call of ``sent_at`` says.
+        """Record whether the peer is loading, from its response to a call that was sent at ``sent_at``.
 
-        Responses overtake each other. Only a call that was sent after the latest report can revoke it.
+        Responses can arrive out of order. So only a call sent after the latest "loading" can clear the flag.
         """
         if is_loading:
             self.is_loading, self._loading_seen_at = True, self._state.now

@@ -1,4 +1,4 @@
-"""Limits the data that is on its way through a relay.
+"""A send window that limits the unacknowledged data of a relayed connection.
 
 A relay takes data as fast as the sender's link brings it, and queues it for the receiver's link. It cannot
 read the data, so a heartbeat cannot overtake that queue. Therefore the sender keeps the queue short. It
@@ -7,7 +7,7 @@ pings, so neither the relay nor the receiver takes part in this.
 
 Invariants:
 
-1. While there is no room, a ping is on its way. A lost answer is replaced by that to a later ping.
+1. While the window is full, a ping is in flight. The answer to a ping also acknowledges earlier pings.
 2. The window grows only after half of it was used, and at most doubles with each round trip.
 3. The window is never below ``MIN_IN_FLIGHT_BYTES``, so other traffic cannot stop a transfer.
 """
@@ -16,22 +16,22 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from raft_over_libp2p.host import limits
 
-_PINGS_PER_WINDOW = 4
-_MAX_PINGS = 64
-_PING_NUMBERS = 2**32
+_PINGS_PER_WINDOW: Final = 4
+_MAX_PINGS: Final = 64
+_PING_NUMBERS: Final = 2**32
 
 
 class _Ping(NamedTuple):
     number: int
     sent_at: float
     sent_bytes: int
-    """All data before the ping."""
+    """All data that the connection sent before the ping."""
     in_flight_bytes: int
-    """The part of that data that was not known to have arrived."""
+    """The data that was unacknowledged when the ping was sent."""
     is_periodic: bool
 
 

@@ -78,7 +78,7 @@ class Circuits:
         self.call_protocols: Collection[str] = ()
         """The protocols with one stream for each call. A replaced circuit stays open for such streams."""
         self.dial_timeout_s = limits.CIRCUIT_DIAL_S
-        """For a direct dial of a relayed peer. A circuit gets this time or ``CIRCUIT_DIAL_S``, if more."""
+        """The timeout of a direct dial of a relayed peer. A circuit gets at least ``CIRCUIT_DIAL_S``."""
         self._swarm = swarm
         self._transport = transport
         self._dialler = dialler

@@ -2,12 +2,12 @@
 
 TCP finds a link's speed by overflowing its router's queue. All streams then wait until the lost packets are
 sent again. At 6 Mbit/s and a queue of 50 ms that takes up to half a second, which is a leader's whole lease.
-So a connection keeps in flight only what the link delivers in one *round*. A round lasts one and a half of
-the *base*, plus ``ROUTER_QUEUE_S``. The base is the round trip without this connection's own queue.
+So a connection keeps in flight only what the link delivers in one *round*. The *base* is the round-trip time
+without this connection's own queue. A round lasts 1.5 times the base, plus ``ROUTER_QUEUE_S``.
 
 Other programs, a radio link or a new route can make the round trip longer than a round. The limit then falls
-to its minimum, and that does not help. So the round trip at the minimum becomes the new base. Three or more
-connections that share a slow link may take each other for such a cause, and then behave as plain TCP.
+to its minimum without shortening the round trip, so that round trip becomes the new base. If three or more
+connections share a slow link, each may mistake the others' queue for its base. They then behave as plain TCP.
 
 Invariants:
 

@@ -46,26 +46,26 @@ py-libp2p grows windows to 16 MiB by the number of reads, whatever they carry.""
 MAX_WINDOWS_BYTES: Final = 64 * MIB
 """All windows of one connection together. At this limit no window is enlarged."""
 MAX_DATA_FRAME_BYTES: Final = 64 * KIB
-"""One sent frame, and one turn of the writes that wait for a connection."""
+"""The most data in one sent frame. A class of waiting writes also sends at most this much in one turn."""
 BATCH_S: Final = 0.015
-"""The time that the link may need for one batch of frames. A heartbeat waits for two batches, and for the
-one that the socket holds."""
+"""A connection sizes each batch of frames so that the link sends it in this time. At most three batches are
+ahead of a heartbeat: one in the socket, one that is being written, and one in the queue."""
 MIN_BATCH_BYTES: Final = 8 * KIB
-"""The room in a batch while the link is slow, or its speed is unknown. 6 Mbit/s carry it in 11 ms."""
+"""The size of a batch while the link is slow, or its speed is unknown. It takes 11 ms at 6 Mbit/s."""
 MAX_BATCH_BYTES: Final = 320 * KIB
 LINK_SPEED_KNOWN_S: Final = 1.0
 """After this time without a full batch, the link's speed counts as unknown."""
 SHORT_WRITE_BYTES: Final = 4 * KIB
 """A write up to this size, such as a call for a status, does not wait in line with longer ones."""
 ROUTER_QUEUE_S: Final = 0.025
-"""The queue that one connection may cause in a router, beyond half a round trip."""
+"""One connection may delay packets in a router's queue by this time, plus half a round trip."""
 SLOW_LINK_BYTES_PER_S: Final = 750_000
 """The speed that a new connection assumes for its link: 6 Mbit/s."""
 FLIGHT_CHECK_S: Final = 0.003
-"""How often a connection with too much data in flight looks again. No event reports an acknowledgement."""
+"""How often a connection at its limit of data in flight polls the kernel, which signals no TCP ACK."""
 MAX_QUEUED_BYTES: Final = MAX_BATCH_BYTES + 4 * MIB
-"""One batch, and the frames that never wait for room. Above this, the connection ends: the peer sends
-requests and does not read the answers."""
+"""The limit of a connection's send queue: one batch, plus urgent and control frames. Above it, the
+connection ends, because the peer sends requests and does not read the answers."""
 MAX_STREAMS: Final = 1024
 """Open streams of one connection, opened by either side."""
 ACCEPT_BACKLOG: Final = 256
@@ -103,11 +103,11 @@ STRANGER_CIRCUIT_S: Final = 60.0
 CIRCUIT_WINDOW_BYTES: Final = 512 * KIB
 """The largest window of a stream that carries a circuit. A relay buffers this much in each direction."""
 CIRCUIT_QUEUE_S: Final = 0.1
-"""The delay that a relayed connection's data may add to its round trip, or half of that if it is more."""
+"""Data in a relay's queue may lengthen the round trip by this time, or by half if that is more."""
 MIN_IN_FLIGHT_BYTES: Final = 16 * KIB
-"""Data that a relayed connection may always have on its way."""
+"""The smallest send window of a relayed connection."""
 IDLE_ROUND_TRIPS: Final = 60
-"""Pings of an idle circuit whose shortest round trip counts as that of the route. They span five minutes."""
+"""A circuit's base round trip is the shortest of this many pings while it is idle. They span five minutes."""
 MAX_CIRCUIT_HANDSHAKES: Final = 32
 """Incoming circuits whose handshakes run at the same time."""
 RELAY_AFTER_S: Final = 0.5

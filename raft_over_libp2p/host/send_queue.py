@@ -1,4 +1,4 @@
-"""Decides which frames a connection sends next, so that Raft's messages wait behind little other data.
+"""The send queue of a yamux connection. It lets Raft's messages overtake bulk data.
 
 Frames leave in batches, in the order in which they were queued. A batch has room for what the link carries in
 about ``BATCH_S``. Data that finds no room waits outside the queue, where urgent frames overtake it.
@@ -8,7 +8,8 @@ Invariants:
 1. Control frames and urgent data never wait for room. Ahead of them are at most the batch that is being
    written, one more batch, and what the socket holds (``sockets.UnsentLimit``).
 2. The data of one stream keeps its order. No data follows the FIN or RST of its stream.
-3. No write starves. The three lines of waiting writes take turns, and so do the writes in a line.
+3. No write starves. Writes wait in three lines: high priority, short, and long. The lines take turns, and so
+   do the writes in a line.
 4. The room at most doubles with each batch, and only after the link has taken a full batch in time.
 """
 
@@ -63,18 +64,18 @@ class SendQueue:
         self._has_work.unpark()
 
     def has_room(self, size_bytes: int, priority: Priority) -> bool:
-        """Tell whether so much data may be queued now. Otherwise it needs :meth:`wait_in_line`."""
+        """Tell whether a write of this size may be queued now. If not, call :meth:`wait_in_line`."""
         if priority is Priority.URGENT:
             return True
         return not self._waiting_count and size_bytes <= self._room_bytes()
 
     def put_data(self, stream_id: int, data: bytes) -> None:
-        """Queue one frame of ``data``."""
+        """Queue ``data`` as one DATA frame of the stream, whether or not the batch has room."""
         self.put(header(DATA, 0, stream_id, len(data)), data)
         self.count(len(data))
 
     def count(self, size_bytes: int) -> None:
-        """Record data that was queued, or was written to the socket directly."""
+        """Count sent data against the window of a relayed connection, and queue a ping if one is due."""
         if self._pacer is not None:
             self._pacer.count(size_bytes)
             if self._pacer.is_ping_due:
@@ -97,7 +98,7 @@ class SendQueue:
                 self.withdraw(stream_id)
 
     def withdraw(self, stream_id: int) -> None:
-        """Queue no more of the stream's waiting write, if it has one, and end its wait."""
+        """Remove the stream's waiting write from its line, if there is one, and wake the writer."""
         if self._waiting_count:
             for line in self._lines:
                 if write := line.pop(stream_id, None):

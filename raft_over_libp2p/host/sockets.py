@@ -73,5 +73,8 @@ class UnsentLimit:
 
     @property
     def is_reached(self) -> bool:
-        """Whether the socket is full. Linux would still append up to 64 KiB to its last segment."""
+        """Whether the unsent data has reached the limit.
+
+        Check this before a write, because Linux accepts up to 64 KiB beyond the limit.
+        """
         return self._poll is not None and not self._poll.poll(0)

@@ -69,9 +69,8 @@ async def ask_founder(host: HostAdapter, peer: ServerID) -> FounderReport | str:
     try:
         stream = await host.open_stream(peer, ASK_FOUNDER_S, PROTOCOL_ID)
     except PeerUnreachable as error:
-        if not isinstance(
-            error, NotServed
-        ):  # A blank server makes no other call that would notice.
+        # A server without a log makes no other call that would detect a dead connection.
+        if not isinstance(error, NotServed):
             await host.close_dead_connections(peer, ASK_FOUNDER_S)
         return str(error)
     data = b""

@@ -49,7 +49,7 @@ class StreamGuard:
 
 
 class _WebSocketTasks:
-    """Stands for the nursery in which py-libp2p reads the WebSocket connections that it dials.
+    """Wraps the nursery in which py-libp2p reads the WebSocket connections that it dials.
 
     The reader raises an error if the answer to its handshake is not HTTP. That would end the whole host.
     """

@@ -6,10 +6,10 @@ from enum import Enum, auto
 
 
 class Priority(Enum):
-    """Only the muxer in ``raft_over_libp2p.host`` obeys a stream's priority."""
+    """The send priority of a stream. Only the muxer in ``raft_over_libp2p.host`` obeys it."""
 
     URGENT = auto()
-    """Never waits for other streams. Use it only for small messages: heartbeats, votes, responses."""
+    """Heartbeats, votes and responses. They overtake all waiting writes, so they must be small."""
     HIGH = auto()
     """Entries, snapshots and circuits. Their share of the link does not shrink as other streams open."""
     NORMAL = auto()

@@ -135,7 +135,7 @@ class APIServer:
                 connection.stop()
 
     async def run_early(self, app: ASGIApp, is_for_app: Callable[[str], bool]) -> None:
-        """Accept clients before :meth:`run`, and let ``app`` answer the paths that ``is_for_app``.
+        """Accept clients before :meth:`run`, and pass a request to ``app`` if ``is_for_app(path)``.
 
         Other requests wait, and then go to the application of :meth:`run`.
         """
