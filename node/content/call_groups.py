@@ -19,7 +19,7 @@ from typing import Any, Final, TypeVar
 
 import trio
 
-from node.content.pin_survey import CALL_FAILED
+from node.rpc.errors import CALL_FAILED
 
 T = TypeVar("T")
 R = TypeVar("R")

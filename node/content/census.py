@@ -30,13 +30,13 @@ from node.content.census_round import CensusRound
 from node.content.copy_counts import NEVER_S, CopyCounts, decode_counts, encode_counts
 from node.content.member_trackers import SILENCE_PER_PIN_S, MemberTrackers
 from node.content.missing_copies import MissingCopies
-from node.content.pin_survey import CALL_FAILED
 from node.content.pinset_versions import Versions
 from node.content.placement_counts import PlacementCounts
 from node.content.shortages import Shortages
 from node.content.status_table import StatusTable
 from node.content.surveyor import ALWAYS_FRESH_PINS
 from node.rpc.client import RemoteError, RpcClient
+from node.rpc.errors import CALL_FAILED
 from node.rpc.server import Method
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID, encode_object
 from node.tracker.interface import PinTracker

@@ -17,7 +17,7 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.content.member_trackers import MemberTrackers
-from node.content.pin_survey import CALL_FAILED
+from node.rpc.errors import CALL_FAILED
 from node.tracker.interface import CLOCK_CID, TrackerStatus
 from pinstate.pin import NANOSECONDS_PER_S
 from raft_over_libp2p.errors import ProposalRefused, RaftError

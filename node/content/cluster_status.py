@@ -19,18 +19,13 @@ from node.content.holders import Holders, Inquiry
 from node.content.member_trackers import MemberTrackers, has_no_tracker
 from node.content.orphans import Orphans
 from node.content.pin_sizes import PinSizes
-from node.content.pin_survey import (
-    CALL_FAILED,
-    GlobalPinInfo,
-    PinSurvey,
-    reason_of,
-    status_without_asking,
-)
+from node.content.pin_survey import GlobalPinInfo, PinSurvey, status_without_asking
 from node.content.shards import needed_parts
 from node.content.surveyor import Surveyor
 from node.errors import IPFSError
 from node.pinset.search import PinIndex
 from node.rpc.client import RpcClient
+from node.rpc.errors import CALL_FAILED, reason_of
 from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType

@@ -27,7 +27,6 @@ from node.content.block_sending import BLOCK_S, Parcel, send_parcels
 from node.content.call_groups import CallGroups
 from node.content.copies import distinct, is_copy, is_verified, needed_everywhere
 from node.content.member_trackers import lacks_method
-from node.content.pin_survey import CALL_FAILED, reason_of
 from node.content.settling import Settled
 from node.content.shared_read import Batches, SharedRead
 from node.content.upload_content import AlteredBlock, UploadContent
@@ -35,6 +34,7 @@ from node.errors import IPFSError
 from node.ipfs.repo_info import decode_repo_stat
 from node.ipfs.store import TAKES_NO_BLOCKS
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.errors import CALL_FAILED, reason_of
 from node.rpc.methods import BLOCK_STREAM, PIN_TRACKER_STATUSES, REPO_STAT
 from node.rpc.wire import EMPTY_STRUCT
 from node.tracker.interface import QUEUED, PinInfo, TrackerStatus

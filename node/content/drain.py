@@ -25,7 +25,6 @@ from node.content.copies import is_holder, needed_to_be_safe
 from node.content.drain_checks import DrainChecks, Stored
 from node.content.holders import Inquiry
 from node.content.known_copies import KnownCopies
-from node.content.pin_survey import CALL_FAILED, reason_of
 from node.content.planner import Goal, Plan
 from node.content.progress import (
     BATCH_PINS,
@@ -40,6 +39,7 @@ from node.content.progress import (
 from node.content.reconciler import LACKING, Reconciler
 from node.pinset.stored_state import reading
 from node.rpc.client import CallOutcomeUnknown
+from node.rpc.errors import CALL_FAILED, reason_of
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NotAMember, OutcomeUnknown, ProposalRefused

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import trio
 
 from keys.peer_id import PeerID
-from node.content.pin_survey import CALL_FAILED
 from node.pinset.scratch_tables import ScratchFailed, ScratchTables
+from node.rpc.errors import CALL_FAILED
 from node.tracker.verification import Finding
 from pinstate.pin import Pin
 

@@ -33,12 +33,13 @@ from node import limits
 from node.consensus.interface import pinset_of
 from node.content.copies import FETCHING, is_holder
 from node.content.member_trackers import lacks_method
-from node.content.pin_survey import CALL_FAILED, Survey, reason_of
+from node.content.pin_survey import Survey
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
 from node.ipfs.repo_info import PeerGarbage, decode_garbage, encode_garbage
 from node.pinset.stored_state import pages_of, reading
 from node.rpc.client import RemoteError
+from node.rpc.errors import CALL_FAILED, reason_of
 from node.rpc.iteration import closing
 from node.rpc.limits import MAX_GARBAGE_REPLY_BYTES, MAX_LISTED_GARBAGE
 from node.rpc.methods import REPO_GC_LOCAL

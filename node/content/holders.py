@@ -30,8 +30,8 @@ from node.content.copies import (
     needed_copies,
 )
 from node.content.member_trackers import MemberTrackers, has_no_tracker
-from node.content.pin_survey import CALL_FAILED
 from node.content.settling import Settled
+from node.rpc.errors import CALL_FAILED
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError

@@ -11,8 +11,8 @@ from pathlib import Path
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.pin_survey import CALL_FAILED
 from node.rpc.client import RemoteError, RpcClient
+from node.rpc.errors import CALL_FAILED
 from node.rpc.methods import ALLOCATES, SET_DRAINING
 from node.rpc.server import Method
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, decode_bytes, encode_bytes

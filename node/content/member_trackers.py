@@ -12,11 +12,11 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.pin_survey import CALL_FAILED
 from node.content.settling import Settled, decode_settled, settled, settled_at_once
 from node.content.status_service import decode_infos
 from node.content.verify_service import verify
 from node.rpc.client import RemoteError, RpcClient
+from node.rpc.errors import CALL_FAILED
 from node.rpc.iteration import closing
 from node.rpc.methods import (
     PIN_TRACKER_RECOVER,

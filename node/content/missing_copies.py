@@ -23,12 +23,13 @@ from node.consensus.interface import pinset_of
 from node.consensus.lineage import is_one_history, lineage_of
 from node.content.copies import FAILED, FETCHING, has_applied, is_holder, is_outage, is_without_ipfs
 from node.content.member_trackers import SILENCE_PER_PIN_S, MemberTrackers, has_no_tracker
-from node.content.pin_survey import CALL_FAILED, Surveyed, reason_of
+from node.content.pin_survey import Surveyed
 from node.content.status_table import Reports, StatusTable
 from node.content.survey_round import Plan, SurveyRound
 from node.content.unusual import ListsUnusual, answer, report_of
 from node.pinset.search import PinSearch
 from node.rpc.client import RemoteError
+from node.rpc.errors import CALL_FAILED, reason_of
 from node.rpc.methods import PIN_TRACKER_UNUSUAL
 from node.rpc.unusual import Opening, Question, decode_answer, encode_message
 from node.rpc.wire import ErrorType

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from keys.peer_id import PeerID
-from node.content.pin_survey import CALL_FAILED
 from node.content.services import cid_of, in_time
 from node.errors import IPFSError
 from node.ipfs.blocks import codec_and_multihash
@@ -26,6 +25,7 @@ from node.ipfs.car import MAX_BLOCK_BYTES
 from node.ipfs.dag_pb import Link
 from node.ipfs.links import RAW
 from node.rpc.client import RpcClient
+from node.rpc.errors import CALL_FAILED
 from node.rpc.pin_size import PIN_SIZE, SIZE_S, PinSize, decode_size, encode_size
 from node.rpc.server import Method
 from node.rpc.wire import encode_bytes

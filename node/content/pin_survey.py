@@ -24,34 +24,16 @@ from typing import Final, NamedTuple, Self
 import trio
 
 from keys.peer_id import PeerID
-from node import limits
 from node.content.copies import is_holder
 from node.content.orphans import Orphans
 from node.content.status_table import Reports, StatusTable
-from node.errors import IPFSError
 from node.pinset.stored_state import reading
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
 from node.rpc.pin_size import PinSize
-from node.rpc.wire import ErrorType
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from pinstate.pin import Pin, PinType
 from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
-from raft_over_libp2p.errors import RaftError
 
-CALL_FAILED: Final = (
-    CallNotSent,
-    CallOutcomeUnknown,
-    RemoteError,
-    IPFSError,
-    RaftError,
-    trio.TooSlowError,
-)
-"""Why a member, or this peer, cannot tell the status of a pin."""
-_REFUSALS: Final = {
-    ErrorType.SERVER: "it runs an earlier version, which holds no content",
-    ErrorType.AUTHORISATION: "it does not accept this peer as a member",
-}
 _NO_PIN: Final = Pin()
 _PAGE_REPORTED: Final = 32
 """A reported pin takes ten times as long as another one."""
@@ -270,12 +252,3 @@ def status_without_asking(peer: PeerID, pin: Pin) -> TrackerStatus | None:
     if pin.type == PinType.META:
         return TrackerStatus.SHARDED
     return None if is_holder(peer, pin) else TrackerStatus.REMOTE
-
-
-def reason_of(error: Exception) -> str:
-    """Return why a member did not answer, for an operator."""
-    if isinstance(error, RemoteError) and error.error_type in _REFUSALS:
-        return _REFUSALS[error.error_type]
-    if isinstance(error, trio.TooSlowError):
-        return f"it did not answer within {limits.SURVEY_S:g} s"
-    return str(error)

@@ -30,10 +30,10 @@ from node.content.allocation import nearest_peers
 from node.content.copy_counts import CopyCounts
 from node.content.delivery import Delivery, TooFewCopies
 from node.content.member_trackers import silence_s
-from node.content.pin_survey import CALL_FAILED
 from node.content.upload_content import UploadContent
 from node.errors import IPFSError
 from node.ipfs.repo_info import decode_repo_stat
+from node.rpc.errors import CALL_FAILED
 from node.rpc.methods import REPO_STAT
 from node.rpc.wire import EMPTY_STRUCT
 from node.tracker.custody import covers

@@ -16,7 +16,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.content.member_trackers import MemberTrackers
-from node.content.pin_survey import CALL_FAILED
+from node.rpc.errors import CALL_FAILED
 from node.tracker.interface import TrackerStatus
 from node.tracker.verification import Finding
 from pinstate.cid import cid_text

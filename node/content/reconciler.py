@@ -23,9 +23,9 @@ from node.content.holders import Holders
 from node.content.known_copies import KnownCopies
 from node.content.member_trackers import MemberTrackers
 from node.content.moves import Moves
-from node.content.pin_survey import CALL_FAILED
 from node.content.planner import Goal, Plan, plan
 from node.content.replacing import marked, predecessor_of, successor_of, unmarked
+from node.rpc.errors import CALL_FAILED
 from node.tracker.interface import TrackerStatus
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState

@@ -36,12 +36,13 @@ from node.content.member_trackers import (
     may_be_stored_directly,
     silence_s,
 )
-from node.content.pin_survey import CALL_FAILED, Surveyed, reason_of, status_without_asking
+from node.content.pin_survey import Surveyed, status_without_asking
 from node.content.status_table import StatusTable
 from node.content.unusual import ListsUnusual, answer, report_of
 from node.pinset.scratch_tables import ScratchFailed
 from node.pinset.stored_state import look_up
 from node.rpc.client import RemoteError
+from node.rpc.errors import CALL_FAILED, reason_of
 from node.rpc.methods import PIN_TRACKER_UNUSUAL
 from node.rpc.unusual import (
     Answer,

@@ -15,15 +15,12 @@ from node.consensus.loading import until_loaded
 from node.content.copies import FAILED, FETCHING, UNPINNING, is_without_ipfs
 from node.content.member_trackers import MemberTrackers
 from node.content.orphans import Orphans
-from node.content.pin_survey import (
-    CALL_FAILED,
-    Survey,
-    Surveyed,
-)
+from node.content.pin_survey import Survey, Surveyed
 from node.content.status_table import StatusTable
 from node.content.survey_round import Plan, SurveyRound
 from node.pinset.search import PinIndex, PinSearch
 from node.rpc.client import RpcClient
+from node.rpc.errors import CALL_FAILED
 from node.tracker.interface import USUAL, PinTracker, TrackerStatus
 from pinstate.pin import Pin, PinType
 from raft_over_libp2p.raft.single_error import single_error

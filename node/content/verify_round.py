@@ -23,10 +23,10 @@ from node import limits
 from node.content.copies import FETCHING, as_holder_of, is_holder, is_without_ipfs
 from node.content.member_trackers import has_no_tracker
 from node.content.orphans import Orphans
-from node.content.pin_survey import CALL_FAILED, reason_of
 from node.content.shards import needed_parts
 from node.errors import IPFSError
 from node.pinset.stored_state import look_up, pages_of
+from node.rpc.errors import CALL_FAILED, reason_of
 from node.rpc.verify import MAX_VERIFY_PINS
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.verification import DAMAGED, NO_PIN, Finding, Verification

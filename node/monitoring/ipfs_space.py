@@ -17,10 +17,10 @@ import trio
 
 from keys.peer_id import PeerID
 from node.content.member_trackers import MemberTrackers
-from node.content.pin_survey import CALL_FAILED
 from node.ipfs.blocks import RepoStat
 from node.ipfs.repo_info import decode_repo_stat
 from node.rpc.client import RpcClient
+from node.rpc.errors import CALL_FAILED
 from node.rpc.methods import REPO_STAT
 from node.rpc.peer_report import MAX_BYTES, SpaceReport
 from node.rpc.wire import EMPTY_STRUCT

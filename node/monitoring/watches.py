@@ -37,8 +37,8 @@ from node.api.events import (
 from node.api.results import PinStatus
 from node.content.cluster_status import ClusterStatus
 from node.content.pin_status import pin_status_of
-from node.content.pin_survey import CALL_FAILED
 from node.monitoring.events import NAME_WAIT_S
+from node.rpc.errors import CALL_FAILED
 from node.rpc.iteration import closing
 from node.tracker.backlog import Backlog
 from node.tracker.interface import TrackerStatus

@@ -98,6 +98,11 @@ class ScratchTables:
             raise ScratchFailed(self._failure) from error
 
 
+def marks(count: int, mark: str = "?") -> str:
+    """Return the SQL for ``count`` parameters, or for as many rows of the form ``mark``."""
+    return ",".join([mark] * count)
+
+
 def _connect(path: str) -> sqlite3.Connection:
     # The garbage collector may close the database in any thread.
     database = connect(path, check_same_thread=False, cached_statements=16)

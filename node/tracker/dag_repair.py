@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from itertools import islice
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import Final
 
 import trio
 
@@ -27,12 +27,10 @@ from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Fault, Flaw
 from node.ipfs.links import RAW, links_of
+from node.pinset.scratch_tables import ScratchTables, marks
 from node.tracker.block_sources import BlockSearch
-from node.tracker.limits import PAGE_PINS
-from node.tracker.record import marks
-from node.tracker.scratch import Scratch
-from raft_over_libp2p.errors import StorageError
 
+_SCHEMA: Final = "CREATE TABLE blocks (cid BLOB UNIQUE);"
 _PAGE_BLOCKS: Final = 64
 _FETCH_S: Final = 5.0
 """For the daemon to find the next of a page of blocks by itself."""
@@ -47,34 +45,27 @@ class BlockList:
     @asynccontextmanager
     async def open(cls, folder: Path) -> AsyncIterator[BlockList]:
         """Use an empty list until the block ends."""
-        scratch = Scratch(folder, "CREATE TABLE blocks (cid BLOB UNIQUE);", _raise)
-        try:
+        async with aclosing(ScratchTables(_SCHEMA, folder)) as scratch:
             yield cls(scratch)
-        finally:
-            await scratch.aclose()
 
-    def __init__(self, scratch: Scratch) -> None:
+    def __init__(self, scratch: ScratchTables) -> None:
         self._scratch = scratch
         self._taken = 0
 
     async def add(self, cids: Iterable[bytes]) -> None:
         """Append those of ``cids`` that were never in the list."""
         rest = iter(cids)
-        while page := list(islice(rest, PAGE_PINS)):
+        while page := list(islice(rest, _PAGE_BLOCKS)):
             rows = marks(len(page), "(?)")
-            self._scratch.run(f"INSERT OR IGNORE INTO blocks VALUES {rows}", page)
+            self._scratch.write(f"INSERT OR IGNORE INTO blocks VALUES {rows}", [page])
             await trio.lowlevel.checkpoint()
 
     def take(self) -> list[bytes]:
         """Return the next page of blocks to visit."""
         query = "SELECT rowid, cid FROM blocks WHERE rowid > ? ORDER BY rowid LIMIT ?"
-        rows = self._scratch.run(query, (self._taken, _PAGE_BLOCKS))
+        rows = self._scratch.read(query, self._taken, _PAGE_BLOCKS)
         self._taken = rows[-1][0] if rows else self._taken
         return [cid for _, cid in rows]
-
-
-def _raise(error: StorageError) -> NoReturn:
-    raise error
 
 
 async def find_altered_node(ipfs: IPFSDaemon, blocks: BlockList) -> Fault | None:

@@ -16,8 +16,9 @@ from typing import Final, NamedTuple
 
 import trio
 
+from node.pinset.scratch_tables import marks
 from node.tracker import limits
-from node.tracker.record import PinRecord, marks
+from node.tracker.record import PinRecord
 from node.tracker.verification import NO_SOURCE
 from pinstate.cid import cid_text
 from raft_over_libp2p.errors import StorageError

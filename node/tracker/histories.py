@@ -20,8 +20,9 @@ from node import limits
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.pinlist.owner_mark import NAME_PREFIX
+from node.pinset.scratch_tables import marks
 from node.pinset.stored_state import look_up
-from node.tracker.record import Entry, PinRecord, marks
+from node.tracker.record import Entry, PinRecord
 from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoState, StorageError

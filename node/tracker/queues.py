@@ -22,10 +22,10 @@ from typing import Any, Final
 import msgspec
 import trio
 
+from node.pinset.scratch_tables import marks
 from node.tracker import limits
 from node.tracker.interface import TrackerStatus
 from node.tracker.operations import Operation
-from node.tracker.record import marks
 from node.tracker.scratch import Scratch
 from pinstate.pin_protobuf import decode_pin, encode_pin
 from raft_over_libp2p.errors import StorageError

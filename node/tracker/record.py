@@ -20,6 +20,7 @@ from node.config.folder import PINNED_BY_GO
 from node.consensus.history import History
 from node.pinset.connections import connect
 from node.pinset.database import is_disk_full
+from node.pinset.scratch_tables import marks
 from pinstate.cid import parse_cid
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import DiskFull, StorageError
@@ -430,11 +431,6 @@ def has_entries(path: Path) -> bool:
 def for_each(statement: str, parameters: Sequence[object], cids: Sequence[bytes]) -> Write:
     """Return ``statement`` with a table of ``cids``, which must not be empty, in place of ``{cids}``."""
     return statement.format(cids=f"VALUES {marks(len(cids), '(?)')}"), (*parameters, *cids)
-
-
-def marks(count: int, mark: str = "?") -> str:
-    """Return the SQL for ``count`` parameters, or for as many rows of the form ``mark``."""
-    return ",".join([mark] * count)
 
 
 def storage_error(what: str, cause: Exception) -> StorageError:

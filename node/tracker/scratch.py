@@ -8,9 +8,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from node.pinset.scratch_tables import ScratchFailed, ScratchTables
+from node.pinset.scratch_tables import ScratchFailed, ScratchTables, marks
 from node.tracker import limits
-from node.tracker.record import marks
 from raft_over_libp2p.errors import StorageError
 
 _CID_TABLE: Final = "CREATE TABLE cids (cid BLOB PRIMARY KEY) WITHOUT ROWID;"

@@ -23,8 +23,9 @@ from typing import Final
 
 import trio
 
+from node.pinset.scratch_tables import marks
 from node.tracker.histories import AFTER_ALL_CIDS
-from node.tracker.record import PinRecord, Write, for_each, marks
+from node.tracker.record import PinRecord, Write, for_each
 from pinstate.pin import NANOSECONDS_PER_S
 
 NEVER: Final = -math.inf

@@ -12,7 +12,6 @@ from starlette.types import ASGIApp
 from keys.peer_id import PeerID
 from node import limits
 from node.content.garbage import UNLISTED, Refusal
-from node.content.pin_survey import CALL_FAILED
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.concurrent import call_each
@@ -22,6 +21,7 @@ from node.http.proxy.command import Command
 from node.http.proxy.replies import streamed
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import decode_repo_stat
+from node.rpc.errors import CALL_FAILED
 from node.rpc.methods import REPO_STAT
 from node.rpc.wire import EMPTY_STRUCT
 from pinstate.cid import cid_text
