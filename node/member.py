@@ -10,29 +10,29 @@ import trio
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.api.allocator import Allocator
+from node.blocks.sources import BlockSources, block_methods
 from node.config import NodeConfig
 from node.consensus import Consensus
 from node.consensus.digests import digests_method
 from node.consensus.policy import policy_of
 from node.consensus.services import VERSION, member_methods, member_streams
-from node.content.call_groups import CallGroups
-from node.content.census import Census
 from node.content.cluster_pins import ClusterPins
-from node.content.duties import Duties
-from node.content.holders import Holders
-from node.content.informer import Informer, publishing_interval_s
-from node.content.intake import Intake
-from node.content.member_trackers import MemberTrackers
-from node.content.metric_store import TOPIC, MetricStore
-from node.content.own_allocator import OwnAllocator
-from node.content.pushes import Pushes
-from node.content.reading import HeldBlocks
-from node.content.services import ContentServices
-from node.content.settling import settled_method
-from node.content.shortages import Shortages
-from node.content.status_service import statuses_method
-from node.content.unusual import unusual_stream
-from node.content.verify_service import verify_method
+from node.content.counts.counter import CopyCounter
+from node.content.counts.repair_queue import RepairQueue
+from node.content.members.go_services import ContentServices
+from node.content.members.holders import Holders
+from node.content.members.member_trackers import MemberTrackers
+from node.content.members.new_pin_status import settled_method
+from node.content.members.status_service import statuses_method
+from node.content.members.survey_service import unusual_stream
+from node.content.members.verify_service import verify_method
+from node.content.placement.cordon import Cordon
+from node.content.placement.custom_allocator import CustomAllocator
+from node.content.placement.informer import Informer, publishing_interval_s
+from node.content.placement.metric_store import TOPIC, MetricStore
+from node.content.replication.automatic_repair import Duties
+from node.content.transfer.block_pushes import BlockPushes
+from node.content.transfer.reads import HeldBlocks
 from node.http.backend import Backend
 from node.http.server.http_stream import HTTP_PROTOCOL, HTTPStream
 from node.http.server.server import APIServer
@@ -68,10 +68,10 @@ from node.swarm.dht import DHT
 from node.swarm.floodsub import Floodsub
 from node.swarm.mdns import discover
 from node.swarm.stream_host import SwarmStreams
-from node.tracker.block_sources import BlockSources, block_methods
 from node.tracker.interface import PinTracker
-from node.tracker.keeper import Keeper
+from node.tracker.ownership.temporary_pins import TemporaryPins
 from node.tracker.tracker import IPFSTracker
+from node.work.call_groups import CallGroups
 from raft_over_libp2p.errors import ProposalRefused
 from raft_over_libp2p.host.host import PeerSwarm
 from raft_over_libp2p.storage.filesystem import RealFileSystem
@@ -143,14 +143,14 @@ class Member:
         self._tracker = tracker or IPFSTracker(
             consensus, ipfs, config.tracker, peername=peername, record=record
         )
-        custody = None
+        owned_pins = None
         sources = BlockSources(consensus.peer_id, consensus.peers, self.client)
         if isinstance(self._tracker, IPFSTracker):
             trackers = MemberTrackers(consensus.peer_id, self._tracker, self.client)
             self._tracker.rely_on(Holders(consensus, trackers))
             self._tracker.heal_from(sources)
-            custody = self._tracker.custody
-        self._keeper = Keeper(consensus, custody, ipfs) if custody else None
+            owned_pins = self._tracker.owned_pins
+        self._temporary_pins = TemporaryPins(consensus, owned_pins, ipfs) if owned_pins else None
         self._space = IPFSSpace(consensus.peer_id, self._tracker, ipfs, self.client)
         self._informer = Informer(
             self._monitor,
@@ -163,7 +163,7 @@ class Member:
             is_closed=self._is_closed_to_pins,
             on_measured=self._space.note,
         )
-        self._intake = Intake(
+        self._cordon = Cordon(
             consensus.peer_id,
             self.client,
             config.folder.draining,
@@ -179,10 +179,11 @@ class Member:
             self._tracker,
             ipfs,
             allocate_by=config.metrics.allocate_by,
-            rank=allocator and OwnAllocator(allocator, self._monitor, self._directory.name_of).rank,
+            rank=allocator
+            and CustomAllocator(allocator, self._monitor, self._directory.name_of).rank,
             scratch=config.folder.path,
             is_follower=config.cluster.follower_mode,
-            keeper=self._keeper,
+            temporary_pins=self._temporary_pins,
         )
         absence = AbsenceNote(RealFileSystem(), config.data_folder)
         self._disk = DiskSpace(consensus, (config.folder.path, config.data_folder))
@@ -196,9 +197,9 @@ class Member:
             is_joining=lambda: absence.exists,
             disk=self._disk.report,
         )
-        shortages = None
+        repair_queue = None
         if not config.cluster.follower_mode:
-            shortages = Shortages(consensus, config.cluster.repair_after_s, config.folder.path)
+            repair_queue = RepairQueue(consensus, config.cluster.repair_after_s, config.folder.path)
         self._duties = Duties(
             consensus,
             self._pins,
@@ -207,19 +208,23 @@ class Member:
             self._tracker,
             ipfs,
             config.cluster,
-            shortages,
+            repair_queue,
         )
-        self._pushes = Pushes(
+        self._pushes = BlockPushes(
             consensus,
             self._pins,
             ipfs,
             self.client,
             self._directory,
             version=VERSION,
-            counts=lambda: self._census.counts,
+            counts=lambda: self._counter.counts,
         )
-        self._census = Census(
-            consensus, self._tracker, self.client, scratch=config.folder.path, shortages=shortages
+        self._counter = CopyCounter(
+            consensus,
+            self._tracker,
+            self.client,
+            scratch=config.folder.path,
+            repair_queue=repair_queue,
         )
         self._overview = Overview(
             consensus,
@@ -235,15 +240,15 @@ class Member:
             relay=relay,
             conflict=lambda: self.founders.conflict if self.founders else "",
             content=ContentSources(
-                counts=lambda: self._census.counts,
-                leftovers=lambda: custody.leftover_count if custody else None,
-                is_draining=lambda: self._intake.is_draining,
+                counts=lambda: self._counter.counts,
+                leftovers=lambda: owned_pins.leftover_count if owned_pins else None,
+                is_draining=lambda: self._cordon.is_draining,
                 clock_offsets_s=lambda: self._pins.clocks.offsets_s,
                 space=self._space,
                 checks=self._checks,
                 ipfs_error=lambda: ipfs.recent.error,
                 refresh_space=self._space.refresh,
-                refresh_counts=self._census.refresh,
+                refresh_counts=self._counter.refresh,
                 repair_after_s=None
                 if config.cluster.follower_mode
                 else config.cluster.repair_after_s,
@@ -258,8 +263,8 @@ class Member:
             call_groups=CallGroups(),
             duties=self._duties,
             tracker=self._tracker,
-            custody=custody,
-            intake=self._intake,
+            owned_pins=owned_pins,
+            cordon=self._cordon,
             ipfs=ipfs,
             held_blocks=HeldBlocks(
                 consensus, ipfs, sources, self._pins.trackers, self._directory.name_of
@@ -298,7 +303,7 @@ class Member:
 
     def _is_closed_to_pins(self) -> bool:
         is_full = self._space.why_full(self._consensus.peer_id) == DISK_FULL
-        return is_full or self._intake.is_draining
+        return is_full or self._cordon.is_draining
 
     def _serve_rpc(self) -> None:
         backend = self.backend
@@ -317,9 +322,9 @@ class Member:
             | settled_method(backend.consensus, backend.tracker)
             | statuses_method(backend.consensus, backend.tracker)
             | verify_method(backend.tracker)
-            | self._intake.methods()
+            | self._cordon.methods()
             | self._overview.methods()
-            | self._census.methods()
+            | self._counter.methods()
             | self._pins.sizes.methods()
             | digests_method(backend.consensus)
             | (self.founders.methods() if self.founders else {})
@@ -366,15 +371,15 @@ class Member:
             nursery.start_soon(self._floodsub.run)
             nursery.start_soon(self._monitor.run)
             nursery.start_soon(self._tracker.run)
-            if self._keeper:
-                nursery.start_soon(self._keeper.run)
+            if self._temporary_pins:
+                nursery.start_soon(self._temporary_pins.run)
             nursery.start_soon(self.backend.call_groups.run)
             nursery.start_soon(self._informer.run)
             nursery.start_soon(self._overview.run)
             nursery.start_soon(self.backend.history.run)
             nursery.start_soon(self.backend.held_blocks.run)
             nursery.start_soon(self.backend.watches.run)
-            nursery.start_soon(self._census.run)
+            nursery.start_soon(self._counter.run)
             nursery.start_soon(self._space.run)
             nursery.start_soon(self._disk.run)
             nursery.start_soon(self._digests.run)

@@ -13,7 +13,7 @@ from node.api.errors import ClusterError, NotDone, OutcomeUnknown
 from node.api.pin_lists import RETRIED, after_unknown, failure_in_list
 
 Line: TypeAlias = dict[str, Any]
-"""One line of a round. In a drain or a repair, it has the fields of ``node.content.progress.Progress``."""
+"""One line of a round. In a drain or a repair, it has the fields of the member's ``Progress``."""
 
 STALL_S: Final = 600.0
 """How long a drain or a repair waits by default while no pin finishes."""

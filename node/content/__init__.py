@@ -18,13 +18,13 @@ Copies
 
 Surveys and counts
     ``surveyor`` and ``survey_round`` ask all members about all pins. ``status_table`` and ``pin_survey``
-    hold the answers. ``census`` repeats a count: ``missing_copies`` asks, and ``census_round`` adds up
+    hold the answers. ``counter`` repeats a count: ``missing_copies`` asks, and ``census_round`` adds up
     ``copy_counts`` from ``placement_counts``, ``placements`` and ``pinset_versions``. ``pinset_check``
     compares the pinsets of the members.
 
 Changing holders
     ``planner`` is pure, and chooses the holders for a goal. ``reconciler`` carries out the plans for a
     batch, with ``known_copies`` and the two commits of ``moves``. The other files supply its pins:
-    ``repair`` and ``drain`` on request (with ``progress``, ``intake`` and ``drain_checks``), ``handovers``
-    for unfinished moves, and ``duties`` for lost holders and for the ``shortages`` that the counts find.
+    ``repair`` and ``drain`` on request (with ``progress``, ``cordon`` and ``drain_checks``), ``handovers``
+    for unfinished moves, and ``duties`` for lost holders and for the ``repair_queue`` that the counts find.
 """

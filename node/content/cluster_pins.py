@@ -1,8 +1,8 @@
 """The pins of the whole cluster: adds and removes them.
 
 ``ClusterPins`` does the same as the methods about pins of IPFS Cluster's ``Cluster`` object. The HTTP
-APIs use it, and ``node.content.duties``. A peer that is not in sync decides no write from its own copy
-of the pinset. It waits, or lets the leader check that copy.
+APIs use it, and ``node.content.replication.automatic_repair``. A peer that is not in sync decides no write
+from its own copy of the pinset. It waits, or lets the leader check that copy.
 """
 
 from __future__ import annotations
@@ -17,19 +17,19 @@ from weakref import WeakValueDictionary
 import trio
 
 from node import limits
-from node.content.allocation import CannotAllocate, Rank
-from node.content.clocks import Clocks
-from node.content.cluster_status import ClusterStatus
-from node.content.follower import FollowerMode
-from node.content.garbage import GarbageCollection
+from node.content.members.clocks import Clocks
 from node.content.moves import Moves, has_surplus
-from node.content.replacing import marked, unmarked
-from node.content.shards import parts_of
+from node.content.placement.allocation import CannotAllocate, Rank
+from node.content.placement.follower_mode import FollowerMode
+from node.content.placement.replaced_pins import marked, unmarked
+from node.content.status.cluster_status import ClusterStatus
+from node.content.status.shards import parts_of
+from node.content.upkeep.garbage_collection import GarbageCollection
 from node.ipfs.repo_info import PeerGarbage
 from node.pinset.stored_state import look_up
 from node.rpc.client import RpcClient
-from node.tracker.adoption import CannotAdopt
 from node.tracker.interface import PinTracker
+from node.tracker.ownership.adoption import CannotAdopt
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import (
@@ -43,11 +43,11 @@ from raft_over_libp2p.errors import (
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
-    from node.content.metric_store import MetricStore
+    from node.content.placement.metric_store import MetricStore
     from node.ipfs.daemon import IPFSDaemon
     from node.peers.directory import Directory
-    from node.tracker.custody import Custody
-    from node.tracker.keeper import Keeper
+    from node.tracker.ownership.owned_pins import OwnedPins
+    from node.tracker.ownership.temporary_pins import TemporaryPins
 
 _FIND_EVERY_S: Final = 0.01
 _AFTER_KEEPING_S: Final = 1.0
@@ -87,15 +87,15 @@ class ClusterPins(ClusterStatus):
         clock: Callable[[], int] = time.time_ns,
         scratch: Path | None = None,
         is_follower: bool = False,
-        keeper: Keeper | None = None,
+        temporary_pins: TemporaryPins | None = None,
     ) -> None:
-        """``allocate_by`` and ``rank`` are those of ``Moves``. A program's own tracker has no ``keeper``."""
+        """``allocate_by`` and ``rank`` are those of ``Moves``. Only ``IPFSTracker`` has ``temporary_pins``."""
         super().__init__(consensus, directory, client, tracker, ipfs, clock=clock, scratch=scratch)
         self.moves = Moves(consensus, monitor, self.holders, allocate_by, rank)
         self.clocks = Clocks(consensus, self.trackers, clock=clock)
         self.garbage = GarbageCollection(consensus, directory, client, ipfs, self)
         self.is_follower = is_follower
-        self._keeper = keeper
+        self._temporary_pins = temporary_pins
         self._is_go_in_term: dict[int, bool] = {}
         self._turns: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
 
@@ -132,8 +132,8 @@ class ClusterPins(ClusterStatus):
         await self.keep(new, deadline)
         return new
 
-    async def adopt(self, pin: Pin, custody: Custody, *, timeout_s: float) -> Pin:
-        """Do as :meth:`pin`, and hand this peer's own copy over to the cluster (``node.tracker.adoption``).
+    async def adopt(self, pin: Pin, owned_pins: OwnedPins, *, timeout_s: float) -> Pin:
+        """Do as :meth:`pin`, and hand this peer's own copy over to the cluster.
 
         This peer is preferred as a holder of a new pin that names none.
 
@@ -148,7 +148,7 @@ class ClusterPins(ClusterStatus):
             await self._check_clock(deadline)
         await self._sync(deadline)
         try:
-            async with custody.adopting(pin, deadline) as hand_over:
+            async with owned_pins.adopting(pin, deadline) as hand_over:
                 new = await self._commit(pin, self._allocate_here, deadline)
                 try:
                     await self._sync(deadline)
@@ -170,10 +170,10 @@ class ClusterPins(ClusterStatus):
     async def keep(self, pin: Pin, deadline: float) -> None:
         """Keep the content of a committed ``pin`` on this peer's IPFS daemon until the holders have it.
 
-        The methods that pin do this themselves. ``node.tracker.keeper`` has the rules.
+        The methods that pin do this themselves. ``node.tracker.ownership.temporary_pins`` has the rules.
         """
-        if self._keeper is not None:
-            await self._keeper.keep(pin, deadline - _AFTER_KEEPING_S)
+        if self._temporary_pins is not None:
+            await self._temporary_pins.keep(pin, deadline - _AFTER_KEEPING_S)
 
     async def ensure(self, pin: Pin, *, timeout_s: float) -> Pin:
         """Return the stored pin of the CID of ``pin``. If there is none, do as :meth:`pin`."""

@@ -17,15 +17,21 @@ from typing import TYPE_CHECKING
 import trio
 
 from node import limits
-from node.content.allocation import CannotAllocate, Metrics, Rank, able_peers, choose_allocations
-from node.content.copies import needed_to_drop
-from node.content.holders import Holders
-from node.content.planner import Candidates
+from node.content.members.holders import Holders
+from node.content.placement.allocation import (
+    CannotAllocate,
+    Metrics,
+    Rank,
+    able_peers,
+    choose_allocations,
+)
+from node.content.placement.copy_rules import needed_to_drop
+from node.content.placement.planner import Candidates
 from pinstate.pin import Pin
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
-    from node.content.metric_store import MetricStore
+    from node.content.placement.metric_store import MetricStore
 
 
 class Moves:

@@ -27,7 +27,7 @@ from node.api.upload import Upload
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
 from node.content.cluster_pins import NotPinned
-from node.content.pin_status import pin_status_of, pin_statuses
+from node.content.status.api_results import pin_status_of, pin_statuses
 from node.embedding.local_content import LocalContent
 from node.embedding.local_errors import as_cluster_error, limited
 from node.embedding.local_lists import LocalLists, needs_of

@@ -33,7 +33,7 @@ from node.peers.returning import HistoryUnproven, replace_log
 from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import SwarmAddresses
 from node.swarm.stream_host import SwarmStreams
-from node.tracker.record import has_entries
+from node.tracker.ownership.pin_record import has_entries
 from raft_over_libp2p.host import PeerSwarm, open_swarm
 from raft_over_libp2p.host.limits import MAX_CONNECTIONS
 from raft_over_libp2p.raft.single_error import single_error

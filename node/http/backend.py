@@ -11,12 +11,11 @@ from node.config.settings import APIConfig
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
-    from node.content.call_groups import CallGroups
     from node.content.cluster_pins import ClusterPins
-    from node.content.duties import Duties
-    from node.content.intake import Intake
-    from node.content.metric_store import MetricStore
-    from node.content.reading import HeldBlocks
+    from node.content.placement.cordon import Cordon
+    from node.content.placement.metric_store import MetricStore
+    from node.content.replication.automatic_repair import Duties
+    from node.content.transfer.reads import HeldBlocks
     from node.ipfs.daemon import IPFSDaemon
     from node.monitoring.overview import Overview
     from node.monitoring.watches import Watches
@@ -24,8 +23,9 @@ if TYPE_CHECKING:
     from node.peers.directory import Directory
     from node.peers.transfer import LeadershipTransfer
     from node.rpc.client import RpcClient
-    from node.tracker.custody import Custody
     from node.tracker.interface import PinTracker
+    from node.tracker.ownership.owned_pins import OwnedPins
+    from node.work.call_groups import CallGroups
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,9 +40,9 @@ class Backend:
     call_groups: CallGroups
     duties: Duties
     tracker: PinTracker
-    custody: Custody | None
+    owned_pins: OwnedPins | None
     """None if a program stores the content with its own tracker."""
-    intake: Intake
+    cordon: Cordon
     ipfs: IPFSDaemon
     held_blocks: HeldBlocks
     monitor: MetricStore

@@ -17,10 +17,10 @@ from starlette.datastructures import QueryParams
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.cluster_status import ClusterStatus
-from node.content.outcomes import OUTCOMES, Exceptions, Outcomes, outcome_of
-from node.content.pin_survey import GlobalPinInfo, Survey
-from node.content.replacing import successor_of
+from node.content.placement.replaced_pins import successor_of
+from node.content.status.cluster_status import ClusterStatus
+from node.content.status.pinning_service_status import OUTCOMES, Exceptions, Outcomes, outcome_of
+from node.content.status.survey_result import GlobalPinInfo, Survey
 from node.http.concurrent import call_each
 from node.http.errors import APIError, bad_request
 from node.http.json_objects import in_batches, parse_object

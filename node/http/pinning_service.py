@@ -25,10 +25,10 @@ from starlette.routing import Route
 
 from node.config.settings import APIConfig
 from node.content.cluster_pins import ClusterPins, NotPinned, wait_for_change
-from node.content.copies import FAILED, FETCHING
-from node.content.outcomes import outcome_of
-from node.content.pin_survey import GlobalPinInfo
-from node.content.replacing import predecessor_of, successor_of
+from node.content.placement.copy_rules import FAILED, FETCHING
+from node.content.placement.replaced_pins import predecessor_of, successor_of
+from node.content.status.pinning_service_status import outcome_of
+from node.content.status.survey_result import GlobalPinInfo
 from node.http.application import build_application
 from node.http.body import read_body
 from node.http.errors import APIError, Failure, bad_request

@@ -12,8 +12,8 @@ from node.rpc.peer_report import MAX_NAMED_PINS, ChecksReport
 from pinstate.cid import cid_text
 
 if TYPE_CHECKING:
-    from node.tracker.damage import Damage
-    from node.tracker.scrub import Scrub
+    from node.tracker.integrity.scrub import Scrub
+    from node.tracker.ownership.damage_marks import Damage
 
 _OVERDUE_GRACE_S: Final = 3600.0
 _MAX_NAME_CHARS: Final = 60

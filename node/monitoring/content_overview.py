@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import trio
 
 from keys.peer_id import PeerID
-from node.content.copy_counts import CopyCounts
+from node.content.counts.copy_counts import CopyCounts
 from node.limits import OVERVIEW_CALL_S
 from node.monitoring.block_checks import (
     check_problems,

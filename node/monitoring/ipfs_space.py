@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from keys.peer_id import PeerID
-from node.content.member_trackers import MemberTrackers
+from node.content.members.member_trackers import MemberTrackers
 from node.ipfs.blocks import RepoStat
 from node.ipfs.repo_info import decode_repo_stat
 from node.rpc.client import RpcClient

@@ -35,13 +35,13 @@ from node.api.events import (
     StatusChanged,
 )
 from node.api.results import PinStatus
-from node.content.cluster_status import ClusterStatus
-from node.content.pin_status import pin_status_of
+from node.content.status.api_results import pin_status_of
+from node.content.status.cluster_status import ClusterStatus
 from node.monitoring.events import NAME_WAIT_S
 from node.rpc.errors import CALL_FAILED
 from node.rpc.iteration import closing
-from node.tracker.backlog import Backlog
 from node.tracker.interface import TrackerStatus
+from node.work.backlog import Backlog
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Change, Changes

@@ -59,7 +59,7 @@ PIN_TRACKER_UNUSUAL: Final = ServiceID("PinTracker", "Unusual")
 PIN_TRACKER_STATUSES: Final = ServiceID("PinTracker", "Statuses")
 """Return the status of many CIDs (``node.rpc.statuses``)."""
 PIN_TRACKER_SETTLED: Final = ServiceID("PinTracker", "Settled")
-"""Return the status of a new pin after a short wait for its end (``node.content.settling``)."""
+"""Return the status of a new pin after a short wait for its end (``node.content.members.new_pin_status``)."""
 PIN_TRACKER_VERIFY: Final = ServiceID("PinTracker", "Verify")
 """Verify and heal a batch of copies (``node.rpc.verify``)."""
 FOUNDER_REPORT: Final = ServiceID("Cluster", "FounderReport")

@@ -11,10 +11,10 @@ import trio
 from node import limits
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon, short_question
-from node.tracker.comparisons import Comparisons
-from node.tracker.histories import Histories
+from node.tracker.ownership.pinset_histories import Histories
+from node.tracker.pinning.daemon_comparison import Comparisons
+from node.tracker.pinning.scheduler import Workers
 from node.tracker.statuses import Statuses
-from node.tracker.workers import Workers
 from raft_over_libp2p.errors import ProposalRefused, StorageError
 
 if TYPE_CHECKING:

@@ -21,13 +21,13 @@ from node.ipfs.daemon import HeldPin, IPFSDaemon, short_question
 from node.pinset.stored_state import look_up, pages_of
 from node.rpc.peer_description import IPFSDescription
 from node.tracker import limits
-from node.tracker.comparisons import Comparisons
-from node.tracker.custody import Custody, covers
-from node.tracker.damage import Mark
-from node.tracker.histories import AFTER_ALL_CIDS
 from node.tracker.interface import CLOCK_CID, QUEUED, USUAL, PinInfo, TrackerStatus
-from node.tracker.operations import Operation
-from node.tracker.queues import Operations
+from node.tracker.ownership.damage_marks import Mark
+from node.tracker.ownership.owned_pins import OwnedPins, covers
+from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS
+from node.tracker.pinning.daemon_comparison import Comparisons
+from node.tracker.pinning.operation import Operation
+from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.pin_protobuf import decode_pin
@@ -98,7 +98,7 @@ class Statuses:
         self,
         consensus: Consensus,
         ipfs: IPFSDaemon,
-        custody: Custody,
+        owned_pins: OwnedPins,
         share: Share,
         operations: Operations,
         *,
@@ -111,7 +111,7 @@ class Statuses:
         """Why the daemon does not answer."""
         self._consensus = consensus
         self._ipfs = ipfs
-        self._custody = custody
+        self._owned_pins = owned_pins
         self._share = share
         self._operations = operations
         self._comparisons = comparisons
@@ -131,7 +131,7 @@ class Statuses:
 
     def _checked(self, info: PinInfo) -> PinInfo:
         """Return ``info``, with a changed status if the copy is or may be damaged."""
-        if info.status == TrackerStatus.PINNED and not self._custody.damage.is_open:
+        if info.status == TrackerStatus.PINNED and not self._owned_pins.damage.is_open:
             error = "the record of pins is not open"
             return replace(info, status=TrackerStatus.CLUSTER_ERROR, error=error)
         return self.with_damage(info)
@@ -139,7 +139,7 @@ class Statuses:
     def with_damage(self, info: PinInfo) -> PinInfo:
         """Return ``info``, unless the copy is damaged or suspect."""
         try:
-            return self._with_mark(info, self._custody.damage.get(info.cid))
+            return self._with_mark(info, self._owned_pins.damage.get(info.cid))
         except StorageError as error:
             return replace(info, status=TrackerStatus.CLUSTER_ERROR, error=str(error))
 
@@ -149,7 +149,7 @@ class Statuses:
         if mark.error:
             return replace(info, status=TrackerStatus.PIN_ERROR, error=mark.error, since=mark.since)
         if info.status == TrackerStatus.PINNED:
-            error = self._custody.damage.unchecked.get(info.cid, "")
+            error = self._owned_pins.damage.unchecked.get(info.cid, "")
             status = TrackerStatus.PIN_ERROR if error else TrackerStatus.PINNING
             return replace(info, status=status, error=error, since=mark.since)
         return info
@@ -202,9 +202,9 @@ class Statuses:
             return replace(
                 info, status=TrackerStatus.CLUSTER_ERROR, error="this peer is not in sync"
             )
-        if held and (reason := self._custody.why_it_stays(info.cid, held)):
+        if held and (reason := self._owned_pins.why_it_stays(info.cid, held)):
             return replace(info, error=f"it stays pinned on the IPFS daemon: {reason}")
-        if held or (outage and self._ipfs.is_configured and self._custody.is_recorded(info.cid)):
+        if held or (outage and self._ipfs.is_configured and self._owned_pins.is_recorded(info.cid)):
             return replace(info, status=TrackerStatus.UNPIN_QUEUED, error=outage)
         if outage and self.identity.id:  # The operator may have a pin there.
             return replace(info, error=f"the IPFS daemon was not checked: {outage}")
@@ -297,8 +297,8 @@ class Statuses:
         others = self._operations.after(after, with_queued=bool(wanted & QUEUED))
         if wanted & _OF_MISSING_PINS:
             others = sorted({*others, *self._comparisons.lost.after(after)})
-        if self._custody.damage:
-            others = sorted({*others, *self._custody.damage.after(after)})
+        if self._owned_pins.damage:
+            others = sorted({*others, *self._owned_pins.damage.after(after)})
         return others
 
     async def _await_list(self, *, is_fresh: bool) -> AsyncGenerator[str]:
@@ -314,7 +314,7 @@ class Statuses:
         self, wanted: TrackerStatus, after: bytes, scan: _Scan | None, outage: str
     ) -> tuple[list[PinInfo], bytes]:
         """Return statuses of CIDs that follow ``after``, and the CID up to which that is all."""
-        lost, damage = self._comparisons.lost, self._custody.damage
+        lost, damage = self._comparisons.lost, self._owned_pins.damage
         others = self._others(wanted, after)
         most = min(_SCAN_PINS, limits.PAGE_PINS)
         last = others[most - 1] if len(others) >= most else AFTER_ALL_CIDS

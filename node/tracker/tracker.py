@@ -11,22 +11,22 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from node import limits
+from node.blocks.sources import BlockSources
 from node.config.settings import TrackerConfig
 from node.ipfs.daemon import IPFSDaemon
-from node.tracker.block_sources import BlockSources
-from node.tracker.comparisons import Comparisons
-from node.tracker.custody import Custody
 from node.tracker.daemon_watch import DaemonWatch
-from node.tracker.healer import Healer
+from node.tracker.integrity.healer import Healer
+from node.tracker.integrity.scrub import Scrub
+from node.tracker.integrity.verifier import Verifier
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
-from node.tracker.queues import Operations
-from node.tracker.releases import Witnesses
-from node.tracker.scrub import Scrub
+from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.pinning.daemon_comparison import Comparisons
+from node.tracker.pinning.operation_queue import Operations
+from node.tracker.pinning.scheduler import Workers
+from node.tracker.pinning.unpin_evidence import Witnesses
 from node.tracker.share import Share
 from node.tracker.statuses import Statuses
 from node.tracker.verification import DAMAGED, Finding, Verification
-from node.tracker.verifier import Verifier
-from node.tracker.workers import Workers
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -59,7 +59,7 @@ class IPFSTracker:
         inline: bool = False,
     ) -> None:
         """``record`` and ``inline`` are for ``PinRecord.open``."""
-        self.custody = Custody(
+        self.owned_pins = OwnedPins(
             consensus, ipfs, pinset=self._catch_up, review=self._review, clock=clock
         )
         self._consensus = consensus
@@ -71,7 +71,7 @@ class IPFSTracker:
         scratch = record.parent
         self._operations = Operations(scratch, self._report_loss)
         self._workers = Workers(
-            self.custody,
+            self.owned_pins,
             ipfs,
             config,
             self._share,
@@ -82,7 +82,7 @@ class IPFSTracker:
             clock=clock,
         )
         self._comparisons = Comparisons(
-            self.custody.histories,
+            self.owned_pins.histories,
             ipfs,
             self._share,
             self._operations,
@@ -93,7 +93,7 @@ class IPFSTracker:
         self._statuses = Statuses(
             consensus,
             ipfs,
-            self.custody,
+            self.owned_pins,
             self._share,
             self._operations,
             comparisons=self._comparisons,
@@ -103,14 +103,14 @@ class IPFSTracker:
         self._watch = DaemonWatch(
             consensus,
             ipfs,
-            self.custody.histories,
+            self.owned_pins.histories,
             comparisons=self._comparisons,
             statuses=self._statuses,
             workers=self._workers,
         )
         self.scrub = Scrub(
             self,
-            self.custody.histories,
+            self.owned_pins.histories,
             self._share,
             self._operations,
             interval_s=config.scrub_interval_s if ipfs.is_configured and ipfs.can_verify else 0,
@@ -119,10 +119,10 @@ class IPFSTracker:
             clock=clock,
         )
         self._watch.on_stop.append(self.scrub.note_stop)
-        self.damage = self.custody.damage
+        self.damage = self.owned_pins.damage
         self._verifier = Verifier(ipfs, self._share, self.damage)
         self._healer = Healer(
-            self.custody,
+            self.owned_pins,
             ipfs,
             self._share,
             self._verifier,
@@ -130,11 +130,11 @@ class IPFSTracker:
             on_healed=self._retry_operation,
             clock=clock,
         )
-        self.custody.on_change = self._healer.note_change
+        self.owned_pins.on_change = self._healer.note_change
         self._watch.on_stop.append(self._healer.note_stop)
         self._workers.on_success = self._healer.note_idle
         self._workers.on_failure = self._healer.note_failure
-        self._watch.on_stop += [self._verifier.forget_all, self.custody.made.clear]
+        self._watch.on_stop += [self._verifier.forget_all, self.owned_pins.made.clear]
 
     @property
     def failures(self) -> tuple[int, str]:
@@ -181,7 +181,7 @@ class IPFSTracker:
         try:
             async with AsyncExitStack() as stack:
                 await self._open_record(stack)
-                record = self.custody.histories.record
+                record = self.owned_pins.histories.record
                 await self.damage.open(record, can_verify=self._ipfs.can_verify)
                 stack.callback(self.damage.close)
                 nursery = await stack.enter_async_context(trio.open_nursery())
@@ -206,7 +206,7 @@ class IPFSTracker:
         """
         while True:
             try:
-                opening = self.custody.histories.open(self._record_path, inline=self._is_inline)
+                opening = self.owned_pins.histories.open(self._record_path, inline=self._is_inline)
                 return await stack.enter_async_context(opening)
             except DiskFull as error:
                 self._statuses.outage = str(error)
@@ -224,7 +224,7 @@ class IPFSTracker:
     async def _enter_history(self) -> None:
         while True:
             try:
-                return await self.custody.histories.enter_history()
+                return await self.owned_pins.histories.enter_history()
             except StorageError as error:
                 self._statuses.outage = str(error)
                 await trio.sleep(limits.IPFS_CHECK_INTERVAL_S)
@@ -336,7 +336,7 @@ class IPFSTracker:
             rest = Verification(Finding.PENDING)
         except StorageError as error:
             rest = Verification(Finding.NOT_CHECKED, str(error))
-        if self._statuses.outage or not self.custody.histories.has_entered.is_set():
+        if self._statuses.outage or not self.owned_pins.histories.has_entered.is_set():
             # The verifications make no progress, so callers must not wait for them.
             reason = self._statuses.outage or "this peer is not in sync with a leader yet"
             rest = Verification(Finding.NOT_CHECKED, reason)
@@ -353,7 +353,7 @@ class IPFSTracker:
     def has_made(self, cid: bytes) -> bool:
         """See ``Verifies.has_made``."""
         self._catch_up()
-        return cid in self.custody.made
+        return cid in self.owned_pins.made
 
     # -- following the pinset
 
@@ -368,14 +368,14 @@ class IPFSTracker:
         self._share.state = change.state
         if change.ops is None:
             self._comparisons.doubt()
-            self.custody.made.clear()
+            self.owned_pins.made.clear()
             self._workers.plan_running()
             return
         wanted: dict[bytes, Pin | None] = {}
         for op in change.ops:
             if op.type in _PIN_TYPES:
                 is_wanted = op.type == LogOpType.PIN and self._share.contains(op.subject)
-                self.custody.note_write(op.subject.cid)
+                self.owned_pins.note_write(op.subject.cid)
                 wanted[op.subject.cid] = op.subject if is_wanted else None
         self._workers.plan_changed(wanted)
 

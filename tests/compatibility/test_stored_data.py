@@ -19,8 +19,8 @@ from keys import Identity
 from node import ClusterPeer, open_host
 from node.config import Folder, load_config
 from node.peers.places import Places
-from node.tracker.record import PinRecord
-from node.tracker.scrub_record import ScrubRecord
+from node.tracker.integrity.scrub_record import ScrubRecord
+from node.tracker.ownership.pin_record import PinRecord
 from pinstate import PinMode, cid_text, parse_cid, raw_sha256_cid
 from raft_over_libp2p import DataFolder, Raft, RaftConfig, RequestID, ServerID, StateLost
 from raft_over_libp2p.replicated import Add, Store

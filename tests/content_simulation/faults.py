@@ -12,7 +12,7 @@ _fault = partial(fault_of, package="node", within_seeds=20)
 _LOST = ("the last copy stays", "make before break", "an upload has its copies")
 _UNREADABLE = ("the last readable copy stays", "an upload has its copies")
 _NO_VERIFICATION = (
-    "content.holders:Holders.verified",
+    "content.members.holders:Holders.verified",
     "nursery.start_soon(verify, peer)",
     "whole = reported",
 )
@@ -45,7 +45,7 @@ FAULTS = (
     # Unpin only on evidence.
     _fault(
         "a new history counts as the old one",
-        "tracker.record:PinRecord.enter",
+        "tracker.ownership.pin_record:PinRecord.enter",
         "if not is_same:",
         "if False:",
         *_LOST,
@@ -53,7 +53,7 @@ FAULTS = (
     ),
     _fault(
         "a member unpins while it catches up",
-        "tracker.histories:Histories.is_in_sync",
+        "tracker.ownership.pinset_histories:Histories.is_in_sync",
         "self._consensus.raft.is_in_sync",
         "True",
         *_LOST,
@@ -61,8 +61,8 @@ FAULTS = (
         with_=(
             _fault(
                 "no sync",
-                "tracker.releases:Releases._check",
-                "await self._custody.histories.sync()",
+                "tracker.pinning.unpin_evidence:Releases._check",
+                "await self._owned_pins.histories.sync()",
                 "pass",
             ),
             _fault(
@@ -75,7 +75,7 @@ FAULTS = (
     ),
     _fault(
         "a removed pin stays on Kubo",
-        "tracker.custody:Custody._remove",
+        "tracker.ownership.owned_pins:OwnedPins._remove",
         "await self._ipfs.unpin(*ours)",
         "pass",
         "no pin stays behind",
@@ -84,7 +84,7 @@ FAULTS = (
     # Make before break.
     _fault(
         "allocated counts as stored",
-        "content.holders:Holders._reporting",
+        "content.members.holders:Holders._reporting",
         "self._is_copy(info, allocated[info.cid])",
         "True",
         *_LOST,
@@ -101,7 +101,7 @@ FAULTS = (
     ),
     _fault(
         "a replaced pin goes at once",
-        "content.reconciler:Reconciler._remove_replaced",
+        "content.replication.reconciler:Reconciler._remove_replaced",
         "len(verified[new.cid]) >=",
         "99 >=",
         *_LOST,
@@ -109,7 +109,7 @@ FAULTS = (
     ),
     _fault(
         "a member removes the pin of an operator",
-        "tracker.custody:Custody._remove",
+        "tracker.ownership.owned_pins:OwnedPins._remove",
         " and _is_ours(entry, held)",
         "",
         "an operator's pin stays",
@@ -128,7 +128,7 @@ FAULTS = (
     # Batches, and queues on disk.
     _fault(
         "a batch pins what is pinned already",
-        "tracker.custody:Custody.pin_present",
+        "tracker.ownership.owned_pins:OwnedPins.pin_present",
         "await self._ipfs.pinned_among(list(free))",
         "{}",
         "an operator's pin stays",
@@ -137,7 +137,7 @@ FAULTS = (
     ),
     _fault(
         "a batch does not record its pins",
-        "tracker.custody:Custody.pin_present",
+        "tracker.ownership.owned_pins:OwnedPins.pin_present",
         "self._record.add(new,",
         "self._record.add([],",
         "no pin stays behind",
@@ -145,7 +145,7 @@ FAULTS = (
     ),
     _fault(
         "a failed batch counts as pinned",
-        "tracker.batches:Batches._pin",
+        "tracker.pinning.pin_batches:Batches._pin",
         "pin.cid not in stored",
         "False",
         "progress",
@@ -153,7 +153,7 @@ FAULTS = (
     ),
     _fault(
         "a listing skips parked operations",
-        "tracker.queues:Operations.after",
+        "tracker.pinning.operation_queue:Operations.after",
         "parked + [",
         "[",
         "status is true",
@@ -163,7 +163,7 @@ FAULTS = (
     # A successful upload is safe.
     _fault(
         "an upload does not wait for its holders",
-        "content.uploads:Uploads._pin",
+        "content.transfer.uploads:Uploads._pin",
         "if is_safe_here else",
         "if True else",
         "an upload has its copies",
@@ -171,7 +171,7 @@ FAULTS = (
     ),
     _fault(
         "an upload makes no pin of its own",
-        "tracker.custody:Custody.keep",
+        "tracker.ownership.owned_pins:OwnedPins.keep",
         "if not (pin_together and await pin_together(cid)):",
         "if False:",
         "an upload has its copies",
@@ -195,8 +195,8 @@ FAULTS = (
         world=_world("pin", "read_status", faults=("empty_kubo",), files=40),
     ),
     _fault(
-        "the census counts allocations",
-        "content.census_round:CensusRound._correct_lacks",
+        "the count takes allocations for copies",
+        "content.counts.tally:Tally._correct_lacks",
         "self._missing.lacks()",
         "()",
         "status is true",
@@ -215,7 +215,7 @@ FAULTS = (
     # One wrong clock removes nothing.
     _fault(
         "a member expires pins by its own clock",
-        "content.clocks:Clocks.agreed_time",
+        "content.members.clocks:Clocks.agreed_time",
         "None if agreed is None else agreed + _elapsed_ns()",
         "self._clock()",
         "nothing expires early",
@@ -250,7 +250,7 @@ FAULTS = (
     # Heal.
     _fault(
         "a restart forgets damage",
-        "tracker.damage:Damage.open",
+        "tracker.ownership.damage_marks:Damage.open",
         "self._record, self.latest_error, self.is_open =",
         "self._count = 0; self._record, self.latest_error, self.is_open =",
         "known damage is reported",
@@ -268,7 +268,7 @@ FAULTS = (
         with_=(
             _fault(
                 "no check after a stop",
-                "tracker.scrub:Scrub._next_batch",
+                "tracker.integrity.scrub:Scrub._next_batch",
                 "record.due(PAGE_PINS)",
                 "[]",
             ),
@@ -276,7 +276,7 @@ FAULTS = (
     ),
     _fault(
         "healing drops blocks without a check",
-        "tracker.altered_blocks:AlteredBlocks.replace",
+        "tracker.integrity.altered_blocks:AlteredBlocks.replace",
         "await self._check_repository()",
         "pass",
         "healing removes no good block",
@@ -286,7 +286,7 @@ FAULTS = (
     ),
     _fault(
         "healing needs a connection between the Kubos",
-        "tracker.healer:Healer._heal_blocks",
+        "tracker.integrity.healer:Healer._heal_blocks",
         "BlockSearch(self.sources,",
         "BlockSearch(None,",
         "copies heal",
@@ -297,7 +297,7 @@ FAULTS = (
     # Repair without an operator.
     _fault(
         "no pin is repaired",
-        "content.shortages:Shortages._enqueue",
+        "content.counts.repair_queue:RepairQueue._enqueue",
         "if rows:",
         "if False:",
         "pins get their copies",
@@ -308,7 +308,7 @@ FAULTS = (
     ),
     _fault(
         "a short outage moves pins",
-        "content.shortages:Shortages.end",
+        "content.counts.repair_queue:RepairQueue.end",
         ">= self.after_s",
         ">= 0",
         "a short restart moves nothing",
@@ -327,14 +327,14 @@ FAULTS = (
         "content.cluster_pins:ClusterPins.adopt",
         "new = await self._commit(",
         "(held := hand_over.args[1]) and "
-        "await custody._record.adopt(pin.cid, held.mode, held.name, is_upload=False); "
+        "await owned_pins._record.adopt(pin.cid, held.mode, held.name, is_upload=False); "
         "new = await self._commit(",
         "an operator's pin stays",
         world=_world("adopt", faults=("crash",), files=40, faults_s=30, kubo_s=0.002),
     ),
     _fault(
         "a member forgets the name of an adopted pin",
-        "tracker.custody:Custody._adopt",
+        "tracker.ownership.owned_pins:OwnedPins._adopt",
         "held.name",
         "None",
         "no pin stays behind",
@@ -343,7 +343,7 @@ FAULTS = (
     # Our own commands destroy nothing.
     _fault(
         "a member does not keep content for its holders",
-        "tracker.keeper:Keeper._pin_of",
+        "tracker.ownership.temporary_pins:TemporaryPins._pin_of",
         "return pin if pin and self._is_for_others(pin) else None",
         "return None",
         "content stays until it is stored",
@@ -351,7 +351,7 @@ FAULTS = (
     ),
     _fault(
         "the garbage collection ignores pins without a copy",
-        "content.garbage:GarbageCollection._risk_of",
+        "content.upkeep.garbage_collection:GarbageCollection._risk_of",
         "if is_damaged or not copies:",
         "if False:",
         "our garbage collection keeps the last block",

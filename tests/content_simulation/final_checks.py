@@ -6,7 +6,7 @@ from collections import Counter
 
 import trio
 
-from node.content.replacing import successor_of
+from node.content.placement.replaced_pins import successor_of
 from pinstate.cid import cid_text
 from pinstate.pin import Pin
 from tests.content_simulation.cluster import Cluster
@@ -97,12 +97,12 @@ async def check_repaired(cluster: Cluster, running: list[Machine]) -> None:
 
 
 async def _check_kubo(cluster: Cluster, machine: Machine) -> None:
-    custody = machine.backend.custody
-    leftovers = [cid async for batch in custody.leftovers() for cid, _ in batch]
-    if custody.leftover_count != len(leftovers):
+    owned_pins = machine.backend.owned_pins
+    leftovers = [cid async for batch in owned_pins.leftovers() for cid, _ in batch]
+    if owned_pins.leftover_count != len(leftovers):
         violated(
             "status is true",
-            f"{machine} counts {custody.leftover_count} of {len(leftovers)} leftovers",
+            f"{machine} counts {owned_pins.leftover_count} of {len(leftovers)} leftovers",
         )
     for cid in leftovers:
         if (
@@ -176,7 +176,7 @@ def _check_counts(cluster: Cluster, asked: Machine) -> None:
         copies = _copies(cluster, pin)
         is_complete = copies >= (len(cluster.machines) if pin.is_everywhere else wanted)
         expected["complete" if is_complete else "too_few" if copies else "none"] += 1
-    counts = asked.process.member._census.counts
+    counts = asked.process.member._counter.counts
     names = ("complete", "too_few", "none", "unknown", "new")
     if not counts or any(getattr(counts, name) != expected[name] for name in names):
         violated("status is true", f"{asked} has {counts} instead of {dict(expected)}")

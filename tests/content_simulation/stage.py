@@ -17,7 +17,7 @@ import pytest
 import trio
 import trio.testing
 
-from node.tracker.transfers import Transfers
+from node.work.transfers import Transfers
 from pinstate.cid import cid_text, raw_sha256_cid
 from tests.content_simulation import seams
 from tests.content_simulation.asgi import Reply

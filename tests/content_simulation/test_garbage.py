@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import trio
 
-from node.content import garbage
+from node.content.upkeep import garbage_collection
 from node.ipfs.repo_info import decode_garbage
 from node.rpc.methods import REPO_GC_LOCAL
 from node.rpc.wire import EMPTY_STRUCT
@@ -45,32 +45,32 @@ async def stored(file: File, *holders: Machine) -> File:
 
 def serves_only_the_method_of_go(monkeypatch: pytest.MonkeyPatch, machine: Machine) -> None:
     """Give ``machine`` the collection of a Go peer, from its next start on."""
-    streams = garbage.GarbageCollection.streams
+    streams = garbage_collection.GarbageCollection.streams
 
-    def of_go(self: garbage.GarbageCollection) -> dict[str, Any]:
+    def of_go(self: garbage_collection.GarbageCollection) -> dict[str, Any]:
         if self._consensus.peer_id != machine.peer:
             return streams(self)
 
         async def serve(_caller, arguments):
             await anext(arguments)
-            yield garbage.encode_garbage(await self._collect_here_unless([]))
+            yield garbage_collection.encode_garbage(await self._collect_here_unless([]))
 
         return {str(REPO_GC_LOCAL): serve}
 
-    monkeypatch.setattr(garbage.GarbageCollection, "streams", of_go)
+    monkeypatch.setattr(garbage_collection.GarbageCollection, "streams", of_go)
 
 
 @scenario()
 async def test_collection_of_another_member_gets_the_repogc_timeout(
     cluster: Cluster, monkeypatch
 ) -> None:
-    collect_here = garbage.GarbageCollection._collect_here_unless
+    collect_here = garbage_collection.GarbageCollection._collect_here_unless
 
     async def slowly(self, cids):
         await trio.sleep(5)
         return await collect_here(self, cids)
 
-    monkeypatch.setattr(garbage.GarbageCollection, "_collect_here_unless", slowly)
+    monkeypatch.setattr(garbage_collection.GarbageCollection, "_collect_here_unless", slowly)
     monkeypatch.setattr("node.limits.GARBAGE_COLLECTION_S", 1)
 
     assert dict.fromkeys(cluster.machines) == await collect(cluster.machines[0])
@@ -79,8 +79,8 @@ async def test_collection_of_another_member_gets_the_repogc_timeout(
 @scenario()
 async def test_lost_pins_are_restored_before_a_collection(cluster: Cluster, monkeypatch) -> None:
     first, second = cluster.machines
-    monkeypatch.setattr(garbage, "MAX_EXPOSED_PINS", 1)
-    monkeypatch.setattr(garbage, "MAX_RESTORING_PINS", 1)
+    monkeypatch.setattr(garbage_collection, "MAX_EXPOSED_PINS", 1)
+    monkeypatch.setattr(garbage_collection, "MAX_RESTORING_PINS", 1)
     files = [await stored(File(str(n)), *cluster.machines[n % 2 :]) for n in range(4)]
 
     for asked, query in ((first, ""), (second, "local=true"), (first, "force=true")):
@@ -139,7 +139,7 @@ async def test_pin_of_one_block_stops_only_members_that_may_have_it(cluster: Clu
     source.kubo.unreadable.add(block)
     assert {source: {cid_text(block)}, holder: None} == await collect(holder)
 
-    monkeypatch.setattr(garbage, "MAX_EXPOSED_PINS", 1)
+    monkeypatch.setattr(garbage_collection, "MAX_EXPOSED_PINS", 1)
     assert None not in (await collect(holder)).values()
 
 
@@ -230,5 +230,5 @@ async def test_collection_asks_about_no_single_pin_of_a_healthy_cluster(cluster:
     await stored(File("elsewhere"), second)
     first.backend.pins.status = None
 
-    with trio.fail_after(garbage.SETTLE_S / 2):
+    with trio.fail_after(garbage_collection.SETTLE_S / 2):
         assert {first: None, second: None} == await collect(first)

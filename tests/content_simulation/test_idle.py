@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 import trio
 
-from node.content.census import IDLE_PAUSE_S, LIST_PAUSE_S
+from node.content.counts.counter import IDLE_PAUSE_S, LIST_PAUSE_S
 from node.ipfs.recent import SIGN_OF_LIFE_S
 from node.monitoring.ipfs_space import CHECK_S
 from pinstate.cid import cid_text

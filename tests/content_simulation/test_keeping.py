@@ -7,7 +7,7 @@ import json
 import pytest
 import trio
 
-from node.tracker import keeper
+from node.tracker.ownership import temporary_pins
 from pinstate.pin import Pin
 from pinstate.pin_json import pin_to_json
 from tests.content_simulation.cluster import Cluster
@@ -93,7 +93,7 @@ async def test_dead_or_hung_kubo_stalls_no_pins(cluster: Cluster, is_frozen: boo
         asked.kubo.add_blocks(file.blocks)
     asked.kubo.is_up, asked.kubo.is_frozen = False, is_frozen
 
-    with trio.fail_after(1 + keeper.PATIENCE_S * is_frozen):
+    with trio.fail_after(1 + temporary_pins.PATIENCE_S * is_frozen):
         for file in files:
             await pin(asked, file.cid, holder)
     await asked.request(f"DELETE /pins/{files.pop().text}")

@@ -8,14 +8,14 @@ from unittest.mock import patch
 import pytest
 import trio
 
+from node.blocks import dag_repair
 from node.consensus import Consensus
-from node.content.delivery import Delivery
+from node.content.transfer.delivery import Delivery
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.peers.directory import Directory
 from node.rpc.peer_description import IPFSDescription
-from node.tracker import dag_repair
-from node.tracker.transfers import Transfers
+from node.work.transfers import Transfers
 from raft_over_libp2p.errors import InconsistentState
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine

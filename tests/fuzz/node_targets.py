@@ -26,8 +26,8 @@ from node.config import Folder, ServiceJSON, load_config
 from node.config.durations import parse_duration
 from node.config.peer_multiaddr import split_peer_address
 from node.consensus.services import cluster_methods, consensus_methods
-from node.content.metric_store import TOPIC, decode_metric, encode_metric
-from node.content.settling import decode_settled
+from node.content.members.new_pin_status import decode_settled
+from node.content.placement.metric_store import TOPIC, decode_metric, encode_metric
 from node.errors import ConfigError
 from node.http.errors import APIError
 from node.http.pinning_service import build_pinning_service

@@ -120,7 +120,7 @@ async def test_uploaded_folder_is_pinned_with_the_cid_of_ipfs_cluster(
     api = api_config(tmp_path)
     config = replace(load_config(Folder(tmp_path), {}).ipfs, node_multiaddr=kubo.api_multiaddr)
     cluster = Cluster(block_count=1)
-    consensus, parts = cluster.consensus, dict.fromkeys(("custody", "rpc", "directory"), cluster)
+    consensus, parts = cluster.consensus, dict.fromkeys(("owned_pins", "rpc", "directory"), cluster)
 
     async with IPFSDaemon.open(config) as ipfs:
         app = build_app(fake_backend(consensus, api, ipfs=ipfs, pins=cluster.pins(), **parts))

@@ -23,7 +23,7 @@ from pinstate.cid import cid_text, parse_cid, raw_sha256_cid
 from tests.interop.go_build import build_ipfs
 from tests.interop.kubo import Kubo
 from tests.node.fake_ipfs import CONFIG
-from tests.node.tracker.test_healer import Holder, holder
+from tests.node.tracker.integrity.test_healer import Holder, holder
 from tests.node.tracker_rig import pin
 from tests.system.daemons import made_peers
 

@@ -12,10 +12,10 @@ import trio
 
 from keys.peer_id import PeerID
 from node.content.cluster_pins import ClusterPins
-from node.content.metric_store import Metric
-from node.content.settling import Settled
-from node.content.status_service import encode_infos
-from node.content.verify_service import verify
+from node.content.members.new_pin_status import Settled
+from node.content.members.status_service import encode_infos
+from node.content.members.verify_service import verify
+from node.content.placement.metric_store import Metric
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
 from node.rpc.client import CallNotSent, RemoteError

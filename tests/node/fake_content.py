@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.content.services import ContentServices
+from node.content.members.go_services import ContentServices
 from node.ipfs.activity import Activity
 from node.ipfs.daemon import RemovedBlock, RepoStat
 from node.rpc.peer_description import PeerDescription, encode_description

@@ -16,14 +16,13 @@ from starlette.types import ASGIApp
 from keys.peer_id import PeerID
 from node.config import Folder, ServiceJSON, load_config
 from node.config.settings import APIConfig
-from node.content.allocation import NotEnoughPeers
-from node.content.call_groups import CallGroups
 from node.content.cluster_pins import NotPinned
-from node.content.metric_store import Alert, Metric
-from node.content.pin_survey import GlobalPinInfo, PinSurvey, Survey, Surveyed
-from node.content.replacing import marked
-from node.content.status_table import StatusTable
-from node.content.unusual import report_of
+from node.content.members.survey_service import report_of
+from node.content.placement.allocation import NotEnoughPeers
+from node.content.placement.metric_store import Alert, Metric
+from node.content.placement.replaced_pins import marked
+from node.content.status.status_table import StatusTable
+from node.content.status.survey_result import GlobalPinInfo, PinSurvey, Survey, Surveyed
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.rest.app import build_app
@@ -40,6 +39,7 @@ from node.rpc.client import CallNotSent
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.pin_size import PinSize
 from node.tracker.interface import PinInfo, TrackerStatus
+from node.work.call_groups import CallGroups
 from pinstate.cid import parse_cid
 from pinstate.log_op import LogOp, OpCodec
 from pinstate.pin import Pin
@@ -595,8 +595,8 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
         "call_groups": CallGroups(),
         "duties": FakeDuties(),
         "tracker": tracker,
-        "custody": None,
-        "intake": None,
+        "owned_pins": None,
+        "cordon": None,
         "held_blocks": None,
         "scratch_folder": Path(tempfile.gettempdir()),
         "ipfs": FakeIPFS(),

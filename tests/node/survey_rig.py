@@ -14,9 +14,9 @@ from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.consensus.services import consensus_methods
 from node.content.cluster_pins import ClusterPins
-from node.content.pin_survey import status_without_asking
-from node.content.services import ContentServices
-from node.content.unusual import unusual_stream
+from node.content.members.go_services import ContentServices
+from node.content.members.survey_service import unusual_stream
+from node.content.status.survey_result import status_without_asking
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID

@@ -15,7 +15,7 @@ from keys.peer_id import PeerID
 from node.config.settings import TrackerConfig
 from node.consensus.history import History
 from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
-from node.tracker.record import PinRecord
+from node.tracker.ownership.pin_record import PinRecord
 from node.tracker.tracker import IPFSTracker
 from pinstate.cid import raw_sha256_cid
 from pinstate.log_op import LogOp

@@ -11,9 +11,9 @@ import trio
 
 from keys.peer_id import PeerID
 from node.content.cluster_pins import ClusterPins
-from node.content.settling import Settled
-from node.content.status_service import encode_infos
-from node.content.verify_service import verify
+from node.content.members.new_pin_status import Settled
+from node.content.members.status_service import encode_infos
+from node.content.members.verify_service import verify
 from node.errors import IPFSError
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
@@ -92,7 +92,7 @@ class Holder:
 
 @dataclass
 class Cluster(FakeIPFS):
-    """Stands in for the IPFS daemon, custody, tracker, RPC client and directory."""
+    """Stands in for the IPFS daemon, owned_pins, tracker, RPC client and directory."""
 
     consensus: Consensus = field(default_factory=Consensus)
     monitor: MetricStore = field(default_factory=lambda: MetricStore({OTHER: 3, THIRD: 2, OWN: 1}))

@@ -18,9 +18,9 @@ import trio
 
 from keys.identity import Identity
 from node.api.events import EventsMissed, event_to_json
-from node.content.garbage import Refusal
-from node.content.pinset_check import Difference
-from node.content.progress import Progress
+from node.content.replication.progress import Progress
+from node.content.status.pinset_check import Difference
+from node.content.upkeep.garbage_collection import Refusal
 from node.http.rest import check, health, moves
 from node.ipfs.daemon import RemovedBlock
 from pinstate.cid import cid_text, parse_cid, raw_sha256_cid

@@ -17,7 +17,7 @@ from starlette.types import ASGIApp
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
 from node.content.cluster_pins import NotPinned, wait_for_change
-from node.content.replacing import successor_of
+from node.content.placement.replaced_pins import successor_of
 from node.http.backend import Backend
 from node.http.body import read_body
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure

@@ -11,7 +11,7 @@ from starlette.types import ASGIApp
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.garbage import UNLISTED, Refusal
+from node.content.upkeep.garbage_collection import UNLISTED, Refusal
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.concurrent import call_each

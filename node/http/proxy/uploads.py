@@ -1,7 +1,7 @@
 """``add``, and ``block/put`` and ``dag/put`` with ``pin=true``: store content, and pin it in the cluster.
 
 The IPFS daemon is told not to pin. Its own pin would have no name, so the peer would take it for the
-user's, and never remove it. ``node.content.uploads`` makes the pins instead, as for ``POST /add``.
+user's, and never remove it. ``node.content.transfer.uploads`` makes the pins instead, as for ``POST /add``.
 A response names no CID until all content is stored.
 """
 

@@ -42,6 +42,6 @@ class AdoptHandlers:
         """Do as ``ClusterPins.adopt``. Raises ``APIError``, too."""
         if pin.pin_update:
             raise APIError(400, "pin-update cannot be combined with adopting")
-        if (custody := self._backend.custody) is None:
+        if (owned_pins := self._backend.owned_pins) is None:
             raise APIError(501, "this peer has a tracker of its own, which cannot adopt a copy")
-        return await self._backend.pins.adopt(pin, custody, timeout_s=timeout_s)
+        return await self._backend.pins.adopt(pin, owned_pins, timeout_s=timeout_s)

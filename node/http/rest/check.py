@@ -20,7 +20,7 @@ from starlette.routing import Route
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.pinset_check import Difference, PinsetCheck
+from node.content.status.pinset_check import Difference, PinsetCheck
 from node.http.backend import Backend
 from node.http.json_objects import JSONObject, StreamResponse
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError

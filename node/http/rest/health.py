@@ -9,8 +9,8 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from node.content.garbage import Refusal
-from node.content.metric_store import Metric
+from node.content.placement.metric_store import Metric
+from node.content.upkeep.garbage_collection import Refusal
 from node.http.backend import Backend
 from node.http.errors import APIError
 from node.http.json_objects import JSONObject, json_response

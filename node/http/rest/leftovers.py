@@ -29,7 +29,7 @@ from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, PinMode
 
 if TYPE_CHECKING:
-    from node.tracker.custody import Custody
+    from node.tracker.ownership.owned_pins import OwnedPins
 
 MAX_CONCURRENT_LEFTOVERS: Final = 32
 """Leftovers of one request that are adopted or removed at the same time."""
@@ -70,18 +70,18 @@ class LeftoverHandlers:
         return self._respond(_named(await read_body(request)), adopt)
 
     async def _remove(self, request: Request) -> StreamResponse:
-        custody, named = self._custody(), _named(await read_body(request))
-        return self._respond(named, lambda cid, _: custody.remove_leftover(cid))
+        owned_pins, named = self._owned_pins(), _named(await read_body(request))
+        return self._respond(named, lambda cid, _: owned_pins.remove_leftover(cid))
 
     def _respond(self, named: set[bytes] | None, action: _Action | None) -> StreamResponse:
-        custody = self._custody() if self._backend.ipfs.is_configured else None
-        return StreamResponse(_results(custody, named, action))
+        owned_pins = self._owned_pins() if self._backend.ipfs.is_configured else None
+        return StreamResponse(_results(owned_pins, named, action))
 
-    def _custody(self) -> Custody:
-        custody = self._backend.custody
-        if custody is None:
+    def _owned_pins(self) -> OwnedPins:
+        owned_pins = self._backend.owned_pins
+        if owned_pins is None:
             raise APIError(501, "this peer has a tracker of its own, which records no leftovers")
-        return custody
+        return owned_pins
 
 
 def _named(body: bytes) -> set[bytes] | None:
@@ -97,7 +97,7 @@ def _named(body: bytes) -> set[bytes] | None:
 
 
 async def _results(
-    custody: Custody | None, named: set[bytes] | None, action: _Action | None
+    owned_pins: OwnedPins | None, named: set[bytes] | None, action: _Action | None
 ) -> AsyncGenerator[list[JSONObject]]:
     missing = set(named or ())
 
@@ -113,8 +113,8 @@ async def _results(
             return line | {"outcome": failure.outcome, "error": failure.message}
         return line | {"outcome": "done", "error": ""}
 
-    if custody is not None:  # A peer without an IPFS daemon has no leftovers.
-        leftovers = custody.leftovers()
+    if owned_pins is not None:  # A peer without an IPFS daemon has no leftovers.
+        leftovers = owned_pins.leftovers()
         async with closing(leftovers):
             async for found in leftovers:
                 chosen = (each for each in found if named is None or each[0] in named)

@@ -4,9 +4,9 @@
 - ``GET /raft/drain/{peer}`` only counts the pins that no other member stores, as ``without_copy``.
 - ``POST /raft/repair`` runs one round of a repair, and ``GET`` a dry run.
 
-Each line of a round is a :class:`node.content.progress.Progress` with the counts so far. The last one has
-``is_complete``, or is an ``error`` with its ``outcome``. Repeat a round until ``is_done``, with
-``?retry=false``, so that holders do not begin their fetches again. IPFS Cluster has no such paths.
+Each line of a round is a :class:`node.content.replication.progress.Progress` with the counts so far. The
+last one has ``is_complete``, or is an ``error`` with its ``outcome``. Repeat a round until ``is_done``,
+with ``?retry=false``, so that holders do not begin their fetches again. IPFS Cluster has no such paths.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from keys.peer_id import PeerID
-from node.content.drain import Drain
-from node.content.progress import Progress
-from node.content.repair import Repair
+from node.content.replication.drain import Drain
+from node.content.replication.manual_repair import Repair
+from node.content.replication.progress import Progress
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, Failure
 from node.http.json_objects import JSONObject, StreamResponse
@@ -34,7 +34,7 @@ class MoveHandlers:
     """Handlers of requests that change the holders of many pins."""
 
     def __init__(self, backend: Backend) -> None:
-        self._drain = Drain(backend.consensus, backend.pins, backend.intake)
+        self._drain = Drain(backend.consensus, backend.pins, backend.cordon)
         self._repair = Repair(backend.consensus, backend.pins)
         self._timeout_s = backend.config.operation_timeout_s
 

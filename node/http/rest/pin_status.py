@@ -12,8 +12,8 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from node import limits
-from node.content.copies import FAILED
-from node.content.pin_survey import GlobalPinInfo
+from node.content.placement.copy_rules import FAILED
+from node.content.status.survey_result import GlobalPinInfo
 from node.http.backend import Backend
 from node.http.concurrent import call_each
 from node.http.errors import APIError

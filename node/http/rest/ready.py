@@ -58,7 +58,7 @@ def content_obstacle(backend: Backend) -> Obstacle | None:
     if backend.tracker.outage:
         # This route needs no password, so the message leaves out the IPFS daemon's address.
         return Obstacle("no-ipfs", "this peer cannot use its IPFS daemon; see `raft-node status`")
-    if backend.intake.is_draining:
+    if backend.cordon.is_draining:
         return Obstacle("draining", "this peer is drained; remove it, or cancel the drain")
     if backend.duties.is_restoring:
         return Obstacle("restoring", "this peer is new, and is still fetching its pins")

@@ -15,8 +15,8 @@ import msgspec
 from msgspec import Raw
 
 from keys.peer_id import PeerID
-from node.content.pin_status import PIN_TIME, Templates, status_text
-from node.content.pin_survey import GlobalPinInfo, PinSurvey, Survey
+from node.content.status.api_results import PIN_TIME, Templates, status_text
+from node.content.status.survey_result import GlobalPinInfo, PinSurvey, Survey
 from node.http.json_objects import JSONObject, in_batches, json_line, marked_if_broken
 from node.tracker.interface import PinInfo
 from pinstate import pin_pb2

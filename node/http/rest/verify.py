@@ -18,7 +18,7 @@ from typing import Final
 from starlette.requests import Request
 from starlette.routing import Route
 
-from node.content.verify_round import Condition, Copy, PinResult, VerifyRound
+from node.content.upkeep.verify_round import Condition, Copy, PinResult, VerifyRound
 from node.http.backend import Backend
 from node.http.body import read_body
 from node.http.errors import APIError, Failure, bad_request

@@ -7,7 +7,7 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from node.content.upload_content import MissingBlocks
+from node.blocks.upload_content import MissingBlocks
 from node.errors import IPFSError
 from node.http.upload.held_lines import HeldLines
 from node.ipfs.multipart import BadUpload

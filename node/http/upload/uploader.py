@@ -14,8 +14,8 @@ from typing import Final
 import trio
 
 from keys.peer_id import PeerID
-from node.content.upload_content import MissingBlocks
-from node.content.uploads import Uploads
+from node.blocks.upload_content import MissingBlocks
+from node.content.transfer.uploads import Uploads
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
@@ -39,7 +39,7 @@ def uploads_of(backend: Backend) -> Uploads:
     return Uploads(
         backend.consensus,
         backend.pins,
-        backend.custody,
+        backend.owned_pins,
         backend.ipfs,
         backend.rpc,
         backend.directory,

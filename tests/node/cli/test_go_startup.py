@@ -351,7 +351,7 @@ def test_the_level_of_a_component_outlasts_a_reload(
     log.set_levels(LogLevels.parse("pintracker:debug,raft:error"), "warning")
     log.set_level("info")
 
-    names = ("node.tracker.workers", "raft_over_libp2p.core", "node.http")
+    names = ("node.tracker.pinning.scheduler", "raft_over_libp2p.core", "node.http")
     levels = [logging.getLogger(name).getEffectiveLevel() for name in names]
     assert [logging.DEBUG, logging.ERROR, logging.INFO] == levels
     assert 2 == run("daemon", "--loglevel", "a:b:debug").code

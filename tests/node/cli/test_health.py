@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.content.garbage import UNLISTED
+from node.content.upkeep.garbage_collection import UNLISTED
 from tests.node.cli_runner import Run
 from tests.node.fake_daemon import Answer, FakeDaemon, ndjson
 

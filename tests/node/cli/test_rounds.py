@@ -9,7 +9,7 @@ import pytest
 
 from node import limits
 from node.api import rounds
-from node.content.progress import Progress, Unfinished
+from node.content.replication.progress import Progress, Unfinished
 from tests.node.cli_runner import Run
 from tests.node.fake_daemon import Answer, FakeDaemon, ndjson
 from tests.node.fakes import CID_V0, C

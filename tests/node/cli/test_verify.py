@@ -7,7 +7,7 @@ import json
 import pytest
 
 from node.cli.verify import MAX_NAMED_UNCHECKED
-from node.content.verify_round import Condition
+from node.content.upkeep.verify_round import Condition
 from pinstate.cid import cid_text, raw_sha256_cid
 from tests.node.cli_runner import Run
 from tests.node.fake_daemon import Answer, FakeDaemon, ndjson

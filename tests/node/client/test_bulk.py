@@ -13,7 +13,7 @@ import pytest
 from node import ClusterError, InvalidRequest, OutcomeUnknown, Unfinished, limits
 from node.api import pin_lists
 from node.client.transport import iterate_now, run_now
-from node.content.progress import Progress
+from node.content.replication.progress import Progress
 from pinstate.pin import Pin
 from tests.node.client.simulation import CIDS, FAULTS, World
 from tests.node.client.test_failover import client_of, with_faults

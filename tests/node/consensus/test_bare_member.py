@@ -22,7 +22,7 @@ from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.consensus.services import consensus_methods
 from node.consensus_config import ConsensusConfig
-from node.content.copies import is_without_ipfs
+from node.content.placement.copy_rules import is_without_ipfs
 from node.rpc import methods
 from node.rpc.client import CallNotSent, RemoteError, RpcClient
 from node.rpc.peer_description import (

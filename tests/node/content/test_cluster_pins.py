@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from node.content.allocation import CannotAllocate, NotEnoughPeers
 from node.content.cluster_pins import NotPinned, PinConflict
+from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
 from node.errors import IPFSUnavailable
 from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
 from node.rpc.server import RpcServer

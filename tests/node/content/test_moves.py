@@ -10,8 +10,8 @@ import trio
 
 from keys.peer_id import PeerID
 from node.content.cluster_pins import PinConflict
-from node.content.copies import is_version_of
-from node.content.intake import Intake
+from node.content.placement.copy_rules import is_version_of
+from node.content.placement.cordon import Cordon
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
@@ -253,21 +253,21 @@ async def test_parts_of_a_sharded_file_cannot_be_changed(autojump_clock, kind) -
             await pins.unpin(CID, timeout_s=5)
 
 
-def intake_of(peer: PeerID, client: RpcClient | None, flag: Path, able: set[bytes]) -> Intake:
+def intake_of(peer: PeerID, client: RpcClient | None, flag: Path, able: set[bytes]) -> Cordon:
     withdraw = partial(able.discard, peer.multihash)
-    return Intake(peer, client, flag, withdraw=withdraw, able=able.copy, lifetime_s=30)
+    return Cordon(peer, client, flag, withdraw=withdraw, able=able.copy, lifetime_s=30)
 
 
 async def test_member_stays_drained_after_a_restart(tmp_path, nursery, autojump_clock) -> None:
     swarm, flag = MemorySwarm(nursery), tmp_path / "draining"
     for peer, methods in ((OTHER, intake_of(OTHER, None, flag, set()).methods()), (THIRD, {})):
         swarm.host(peer).serve(PROTOCOL_ID, RpcServer(methods, lambda *_: True).handle)
-    intake = intake_of(OWN, RpcClient(swarm.host(OWN)), tmp_path / "own", set())
+    cordon = intake_of(OWN, RpcClient(swarm.host(OWN)), tmp_path / "own", set())
 
     for is_draining in (True, False):
-        assert await intake.set_draining(OTHER, is_draining=is_draining)
+        assert await cordon.set_draining(OTHER, is_draining=is_draining)
         assert is_draining == intake_of(OTHER, None, flag, set()).is_draining
-    assert not await intake.set_draining(THIRD, is_draining=True)
+    assert not await cordon.set_draining(THIRD, is_draining=True)
 
 
 async def test_member_tells_whether_it_allocates_pins_to_a_drained_one(
@@ -276,10 +276,10 @@ async def test_member_tells_whether_it_allocates_pins_to_a_drained_one(
     swarm, other = MemorySwarm(nursery), intake_of(OTHER, None, tmp_path / "a", {OTHER.multihash})
     for peer, methods in ((OTHER, other.methods()), (THIRD, {})):
         swarm.host(peer).serve(PROTOCOL_ID, RpcServer(methods, lambda *_: True).handle)
-    intake = intake_of(OWN, RpcClient(swarm.host(OWN)), tmp_path / "own", {OTHER.multihash})
-    assert await intake.allocates(OTHER, OTHER)
+    cordon = intake_of(OWN, RpcClient(swarm.host(OWN)), tmp_path / "own", {OTHER.multihash})
+    assert await cordon.allocates(OTHER, OTHER)
 
-    await intake.set_draining(OTHER, is_draining=True)
+    await cordon.set_draining(OTHER, is_draining=True)
 
-    answers = [await intake.allocates(member, OTHER) for member in (OWN, OTHER, THIRD)]
+    answers = [await cordon.allocates(member, OTHER) for member in (OWN, OTHER, THIRD)]
     assert [True, False, None] == answers

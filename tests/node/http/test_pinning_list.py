@@ -10,7 +10,7 @@ import httpx
 import pytest
 import trio
 
-from node.content.replacing import marked
+from node.content.placement.replaced_pins import marked
 from node.http.pinning_service import build_pinning_service
 from node.tracker.interface import TrackerStatus
 from raft_over_libp2p.errors import ForwardingUnsupported

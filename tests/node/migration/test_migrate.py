@@ -16,7 +16,7 @@ import pytest
 from keys.identity import Identity
 from node.config import Folder, load_config
 from node.migration.steps import Migration, begin
-from node.tracker.record import PinRecord
+from node.tracker.ownership.pin_record import PinRecord
 from raft_over_libp2p.errors import DiskFull, DurabilityLost, StorageError
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.storage.filesystem import RealFileSystem

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from node.cli.overview import print_overview
-from node.content.copy_counts import CopyCounts
+from node.content.counts.copy_counts import CopyCounts
 from node.rpc.peer_report import (
     ChecksReport,
     ContentReport,

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from keys.peer_id import PeerID
-from node.content.copy_counts import CopyCounts
+from node.content.counts.copy_counts import CopyCounts
 from node.http.rest.app import build_app
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat

@@ -20,7 +20,7 @@ from node.api.events import (
     event_from_json,
     event_to_json,
 )
-from node.content.pin_survey import GlobalPinInfo
+from node.content.status.survey_result import GlobalPinInfo
 from node.monitoring import watches
 from node.monitoring.watches import Watches
 from node.tracker.interface import PinInfo, TrackerStatus

@@ -16,7 +16,7 @@ from node.cli.folder_owner import as_owner
 from node.config import Folder
 from node.maintenance.whole_file import write_whole_file
 from node.pinset import connections, limits, loading
-from node.tracker.record import PinRecord
+from node.tracker.ownership.pin_record import PinRecord
 from pinstate.pin_protobuf import encode_pin
 from raft_over_libp2p.errors import DurabilityLost
 from raft_over_libp2p.storage.filesystem import RealFileSystem, replace_file

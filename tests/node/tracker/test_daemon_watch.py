@@ -68,8 +68,8 @@ async def test_own_pins_in_a_restored_repository_are_found(tmp_path, autojump_cl
         pinned[cid("updated")], names[cid("updated")] = PinMode.RECURSIVE, names[cid("removed")]
         await restart(peer, pinned, names)
         assert peer.ipfs.pinned.keys() == {cid("removed"), cid("taken"), cid("updated")}
-        assert peer.tracker.custody.leftover_count == 1
-        leftovers = [each async for page in peer.tracker.custody.leftovers() for each in page]
+        assert peer.tracker.owned_pins.leftover_count == 1
+        leftovers = [each async for page in peer.tracker.owned_pins.leftovers() for each in page]
         assert leftovers == [(cid("removed"), PinMode.RECURSIVE)]
 
 

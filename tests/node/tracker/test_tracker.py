@@ -15,7 +15,7 @@ import trio
 from multiaddr import Multiaddr
 
 from node.tracker.interface import TrackerStatus
-from node.tracker.record import PinRecord
+from node.tracker.ownership.pin_record import PinRecord
 from node.tracker.tracker import IPFSTracker
 from pinstate.cid import cid_text
 from pinstate.log_op import LogOp

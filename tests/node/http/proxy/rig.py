@@ -112,7 +112,7 @@ class Rig:
 
     def _build(self) -> ASGIApp:
         config, member = _config(json.dumps(self.settings)), self.member
-        parts = dict.fromkeys(("custody", "ipfs", "rpc", "directory"), member)
+        parts = dict.fromkeys(("owned_pins", "ipfs", "rpc", "directory"), member)
         backend = fake_backend(
             member.consensus, config.api, **{"pins": member.pins(), **parts, **self.parts}
         )

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from trio.testing import MockClock
 
-from node.content.garbage import UNLISTED, Refusal
-from node.content.replacing import successor_of
+from node.content.placement.replaced_pins import successor_of
+from node.content.upkeep.garbage_collection import UNLISTED, Refusal
 from node.http.proxy.limits import MAX_ARGUMENTS
 from node.ipfs.daemon import RemovedBlock, RepoStat
 from node.ipfs.repo_info import PeerGarbage

@@ -36,7 +36,7 @@ async def _add(
 ) -> tuple[int, list[Any], Cluster]:
     """Return the status and the objects of the response."""
     cluster = cluster or Cluster(added=[FILE, FOLDER])
-    parts = dict.fromkeys(("custody", "ipfs", "rpc", "directory"), cluster)
+    parts = dict.fromkeys(("owned_pins", "ipfs", "rpc", "directory"), cluster)
     backend = fake_backend(cluster.consensus, api_config(folder), pins=cluster.pins(), **parts)
     async with client_of(build_app(backend)) as client:
         answer = await client.post(

@@ -35,7 +35,7 @@ WHOLE = multipart(car(ROOT, *BLOCKS))
 class Peer:
     def __init__(self, folder: Path) -> None:
         self.cluster, self.kubo = Cluster(block_count=len(BLOCKS)), KuboModel(1, lambda: 0)
-        parts = dict.fromkeys(("custody", "rpc", "directory"), self.cluster)
+        parts = dict.fromkeys(("owned_pins", "rpc", "directory"), self.cluster)
         ipfs, pins = IPFSDaemon(KuboClient(self.kubo), CONFIG), self.cluster.pins()
         self._app = build_app(
             fake_backend(self.cluster.consensus, api_config(folder), pins=pins, ipfs=ipfs, **parts)

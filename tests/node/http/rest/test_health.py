@@ -11,7 +11,7 @@ import msgpack
 import pytest
 
 from keys.peer_id import PeerID
-from node.content.metric_store import Metric
+from node.content.placement.metric_store import Metric
 from node.http.rest.app import build_app
 from node.rpc.client import CallNotSent
 from node.rpc.peer_description import IPFSDescription, PeerDescription, encode_description
@@ -167,7 +167,7 @@ async def test_only_the_probe_for_content_needs_the_content(
         FakeConsensus(),
         api_config(tmp_path),
         tracker=SimpleNamespace(outage="10.1.2.3 refused" if reason == "no-ipfs" else ""),
-        intake=SimpleNamespace(is_draining=reason == "draining"),
+        cordon=SimpleNamespace(is_draining=reason == "draining"),
         duties=SimpleNamespace(is_restoring=reason == "restoring"),
     )
     async with client_of(build_app(backend)) as client:

@@ -28,7 +28,7 @@ from tests.node.fakes import (
 )
 
 
-class Custody:
+class OwnedPins:
     """Has two leftovers, and cannot remove the direct one."""
 
     def __init__(self) -> None:
@@ -53,7 +53,7 @@ async def test_adopted_leftover_keeps_its_mode_and_its_holder(tmp_path: Path) ->
     member = Member()
     member.monitor.space[OTHER] = 99
 
-    await ask(tmp_path, "POST", {"cids": [CID_V1]}, custody=Custody(), pins=member.pins())
+    await ask(tmp_path, "POST", {"cids": [CID_V1]}, owned_pins=OwnedPins(), pins=member.pins())
 
     [pin] = member.consensus.pins.list()
     assert (CID_V1, PinMode.DIRECT, (OWN.multihash,)) == (pin.cid_text, pin.mode, pin.allocations)
@@ -61,7 +61,7 @@ async def test_adopted_leftover_keeps_its_mode_and_its_holder(tmp_path: Path) ->
 
 async def test_each_removal_of_a_leftover_has_its_own_outcome(tmp_path: Path) -> None:
     answer = await ask(
-        tmp_path, "DELETE", {"cids": [CID_V0, CID_V1, CID_ABSENT]}, custody=Custody()
+        tmp_path, "DELETE", {"cids": [CID_V0, CID_V1, CID_ABSENT]}, owned_pins=OwnedPins()
     )
 
     errors = [json.loads(line).get("error") for line in answer.text.splitlines()]
@@ -69,12 +69,12 @@ async def test_each_removal_of_a_leftover_has_its_own_outcome(tmp_path: Path) ->
 
 
 async def test_search_ends_when_the_named_leftovers_are_found(tmp_path: Path) -> None:
-    class ManyLeftovers(Custody):
+    class ManyLeftovers(OwnedPins):
         async def leftovers(self) -> AsyncIterator[list[tuple[bytes, PinMode]]]:
             yield list(self.held.items())
             raise IPFSError("asked about further pins")
 
-    answer = await ask(tmp_path, "GET", {"cids": [CID_V0]}, custody=ManyLeftovers())
+    answer = await ask(tmp_path, "GET", {"cids": [CID_V0]}, owned_pins=ManyLeftovers())
 
     assert {"is_complete": True} == json.loads(answer.text.splitlines()[-1])
 
@@ -84,11 +84,11 @@ async def test_search_ends_when_the_named_leftovers_are_found(tmp_path: Path) ->
     [None, {}, {"cids": []}, {"all": False}, {"cids": [CID_V0, "x"]}, {"cids": [], "all": True}],
 )
 async def test_unclear_request_removes_no_leftover(tmp_path: Path, body: object) -> None:
-    custody = Custody()
+    owned_pins = OwnedPins()
 
-    await ask(tmp_path, "DELETE", body, custody=custody)
+    await ask(tmp_path, "DELETE", body, owned_pins=owned_pins)
 
-    assert 2 == len(custody.held)
+    assert 2 == len(owned_pins.held)
 
 
 @pytest.mark.parametrize("flags", [["--remove"], ["--remove", "--force", "--adopt"]])
@@ -122,6 +122,6 @@ async def test_peer_without_ipfs_has_no_leftovers(tmp_path: Path) -> None:
     ipfs = FakeIPFS()
     ipfs.is_configured = False
 
-    answer = await ask(tmp_path, "GET", None, custody=Custody(), ipfs=ipfs)
+    answer = await ask(tmp_path, "GET", None, owned_pins=OwnedPins(), ipfs=ipfs)
 
     assert {"is_complete": True} == answer.json()

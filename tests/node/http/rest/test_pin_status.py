@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from keys.peer_id import PeerID
-from node.content.pin_survey import GlobalPinInfo
+from node.content.status.survey_result import GlobalPinInfo
 from node.http.rest.status_json import pin_info_to_json
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import parse_cid

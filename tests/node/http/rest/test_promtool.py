@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.content.copy_counts import CopyCounts
+from node.content.counts.copy_counts import CopyCounts
 from node.http.rest.app import build_app
 from node.rpc.peer_report import ChecksReport
 from tests.interop.go_build import build_promtool, go_command

@@ -10,7 +10,7 @@ import trio
 from node.http.rest.app import build_app
 from pinstate.limits import PAGE_PINS
 from tests.node.cluster_fakes import THIRD, Member
-from tests.node.content.test_drain_and_repair import Intake
+from tests.node.content.replication.test_drain_and_repair import Cordon
 from tests.node.fakes import FakeConsensus, api_config, client_of, fake_backend
 from tests.node.http.rest.test_check import OneReachablePeer
 from tests.node.watched_pins import WatchedPins, numbered_pins
@@ -33,7 +33,7 @@ async def test_request_can_be_cancelled_after_a_page(
     member.consensus.pins = pinset
     # The reachable peer is the ID that this member has in other tests.
     consensus = FakeConsensus(pinset) if "check" in request_line else member.consensus
-    parts = {"pins": member.pins(), "intake": Intake(member), "rpc": OneReachablePeer([])}
+    parts = {"pins": member.pins(), "cordon": Cordon(member), "rpc": OneReachablePeer([])}
     app = build_app(fake_backend(consensus, api_config(tmp_path), **parts))
 
     class Leaves(trio.abc.Instrument):

@@ -1,0 +1,164 @@
+"""Walks through a DAG once, and gets each missing or altered block from other members.
+
+Invariants:
+
+1. Only the links of a block with the right hash are followed.
+2. A block is put only after a read of it has failed. Kubo skips the put of a key that it has cached, and
+   only a failed read corrects that cache.
+3. Nothing is removed here. The good data of an altered block is handed to ``on_altered``.
+4. The list of the blocks is on disk, so the memory does not grow with the DAG.
+"""
+
+# ruff: noqa: S608 - only constants and question marks are put into statements
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import aclosing, asynccontextmanager, suppress
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from node.blocks.sources import BlockSearch
+from node.errors import IPFSError
+from node.ipfs.blocks import codec_and_multihash
+from node.ipfs.car import Block
+from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.integrity import Fault, Flaw
+from node.ipfs.links import RAW, links_of
+from node.pinset.scratch_tables import ScratchTables, marks
+
+_SCHEMA: Final = "CREATE TABLE blocks (cid BLOB UNIQUE);"
+_PAGE_BLOCKS: Final = 64
+_FETCH_S: Final = 5.0
+"""For the daemon to find the next of a page of blocks by itself."""
+_VAIN_FETCHES: Final = 3
+"""After so many pages without a result, a walk no longer waits for the daemon."""
+
+
+class BlockList:
+    """The blocks that a walk has seen. Each is visited once. Methods raise ``StorageError``."""
+
+    @classmethod
+    @asynccontextmanager
+    async def open(cls, folder: Path) -> AsyncIterator[BlockList]:
+        """Use an empty list until the block ends."""
+        async with aclosing(ScratchTables(_SCHEMA, folder)) as scratch:
+            yield cls(scratch)
+
+    def __init__(self, scratch: ScratchTables) -> None:
+        self._scratch = scratch
+        self._taken = 0
+
+    async def add(self, cids: Iterable[bytes]) -> None:
+        """Append those of ``cids`` that were never in the list."""
+        rest = iter(cids)
+        while page := list(islice(rest, _PAGE_BLOCKS)):
+            rows = marks(len(page), "(?)")
+            self._scratch.write(f"INSERT OR IGNORE INTO blocks VALUES {rows}", [page])
+            await trio.lowlevel.checkpoint()
+
+    def take(self) -> list[bytes]:
+        """Return the next page of blocks to visit."""
+        query = "SELECT rowid, cid FROM blocks WHERE rowid > ? ORDER BY rowid LIMIT ?"
+        rows = self._scratch.read(query, self._taken, _PAGE_BLOCKS)
+        self._taken = rows[-1][0] if rows else self._taken
+        return [cid for _, cid in rows]
+
+
+async def find_altered_node(ipfs: IPFSDaemon, blocks: BlockList) -> Fault | None:
+    """Return an altered block with links below ``blocks``, of which the daemon may have only a part."""
+    while page := blocks.take():
+        for cid in filter(may_have_links, page):
+            data = await ipfs.read_checked(cid)
+            if data is Flaw.ALTERED:
+                return Fault(cid, data)
+            if isinstance(data, bytes):
+                await blocks.add(filter(may_have_links, links_of(cid, data)))
+    return None
+
+
+def may_have_links(cid: bytes) -> bool:
+    """Tell whether the daemon decodes the block ``cid`` when it pins it."""
+    return codec_and_multihash(cid)[0] != RAW
+
+
+class DagRepair:
+    """One walk. :meth:`run` raises ``IPFSError`` and ``StorageError``."""
+
+    def __init__(
+        self,
+        ipfs: IPFSDaemon,
+        search: BlockSearch,
+        blocks: BlockList,
+        *,
+        is_recursive: bool,
+        on_altered: Callable[[Block], None],
+        may_fetch: bool = True,
+    ) -> None:
+        """With ``may_fetch``, the daemon searches the network for the blocks that no member hands out."""
+        self.stored_count = 0
+        """The missing blocks that members have handed out."""
+        self.lost: Fault | None = None
+        """The first faulty block that was found nowhere."""
+        self.altered_count = 0
+        """The blocks that ``on_altered`` got."""
+        self._ipfs = ipfs
+        self._search = search
+        self._blocks = blocks
+        self._is_recursive = is_recursive
+        self._on_altered = on_altered
+        self._vain_fetches = 0 if may_fetch else _VAIN_FETCHES
+
+    async def run(self) -> None:
+        """Visit the blocks of the list that were not visited yet."""
+        while page := self._blocks.take():
+            flaws = await self._read(page)
+            async with aclosing(self._search.find(list(flaws))) as found:
+                async for blocks in found:
+                    await self._store(blocks, flaws)
+            missing = [cid for cid, flaw in flaws.items() if flaw is Flaw.MISSING]
+            if missing and self._vain_fetches < _VAIN_FETCHES:
+                await self._fetch(missing)
+                count, flaws = len(flaws), await self._read(list(flaws))
+                self._vain_fetches = self._vain_fetches + 1 if len(flaws) == count else 0
+            if flaws and self.lost is None:
+                self.lost = Fault(*next(iter(flaws.items())))
+
+    async def _read(self, cids: Sequence[bytes]) -> dict[bytes, Flaw]:
+        flaws = {}
+        for cid in cids:
+            if isinstance(data := await self._ipfs.read_checked(cid), Flaw):
+                flaws[cid] = data
+            else:
+                await self._follow(Block(cid, data))
+        return flaws
+
+    async def _store(self, blocks: Sequence[Block], flaws: dict[bytes, Flaw]) -> None:
+        missing = [block for block in blocks if flaws[block.cid] is Flaw.MISSING]
+        await self._ipfs.put_blocks(missing)
+        self.stored_count += len(missing)
+        for block in blocks:
+            if flaws.pop(block.cid) is Flaw.ALTERED:
+                self.altered_count += 1
+                self._on_altered(block)
+            await self._follow(block)
+
+    async def _follow(self, block: Block) -> None:
+        if self._is_recursive:
+            await self._blocks.add(links_of(*block))
+
+    async def _fetch(self, cids: Sequence[bytes]) -> None:
+        """Have the daemon look for blocks. Only in this way does it get those of a Go member."""
+
+        async def fetch(cid: bytes) -> None:
+            with suppress(IPFSError):
+                await self._ipfs.fetch_block(cid)
+                waiting.deadline = trio.current_time() + _FETCH_S
+
+        with trio.move_on_after(_FETCH_S) as waiting:
+            async with trio.open_nursery() as nursery:
+                for cid in cids:
+                    nursery.start_soon(fetch, cid)

@@ -1,0 +1,287 @@
+"""Answers "is my content safe?" with counts that are made in the background.
+
+A count makes each member list the pins that it lacks. So one member counts, and the others copy its result:
+the first by ID that answers and is in sync. The leader comes last, because it has the most work. If two
+members count for a while, that costs only time.
+
+The counting member also repairs what it finds (``node.content.counts.repair_queue``). So a member copies no
+counts from one that would repair later than itself, or never.
+
+Python members answer from memory, except that the IPFS daemons of a small pinset list their pins for some of
+the counts. Only such a list shows a pin that somebody has removed on a running daemon.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Callable
+from contextlib import aclosing, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import trio
+from msgspec.structs import replace
+
+from keys.peer_id import PeerID
+from node.consensus.interface import pinset_of
+from node.content.counts.copy_counts import NEVER_S, CopyCounts, decode_counts, encode_counts
+from node.content.counts.missing_copies import MissingCopies
+from node.content.counts.pinset_versions import Versions
+from node.content.counts.placement_counts import PlacementCounts
+from node.content.counts.repair_queue import RepairQueue
+from node.content.counts.tally import Tally
+from node.content.members.member_trackers import SILENCE_PER_PIN_S, MemberTrackers
+from node.content.status.status_table import StatusTable
+from node.content.status.surveyor import ALWAYS_FRESH_PINS
+from node.rpc.client import RemoteError, RpcClient
+from node.rpc.errors import CALL_FAILED
+from node.rpc.server import Method
+from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID, encode_object
+from node.tracker.interface import PinTracker
+from raft_over_libp2p.errors import ProposalRefused, RaftError
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+logger = logging.getLogger(__name__)
+
+COPY_COUNTS: Final = ServiceID("Cluster", "CopyCounts")
+"""Returns the latest counts. Go peers and earlier releases do not serve it."""
+PAUSE_FACTOR: Final = 20
+"""The pause after a count is this many times its cost."""
+IDLE_PAUSE_S: Final = 5.0
+"""The least pause while no pin is new and the pinset does not change."""
+LIST_PAUSE_S: Final = 30.0
+"""The minimum pause between two pin listings of an IPFS daemon.
+For a status request, the minimum is ``IDLE_PAUSE_S`` instead."""
+REFRESH_S: Final = 0.8
+"""The maximum time that a status request waits for a count with new pin listings."""
+BURST_ENTRIES: Final = 100
+BURST_PAUSE_S: Final = 8.0
+"""The least age of counts while more entries than that arrive each second. A count slows the writes.
+Counts of this age are not stale yet."""
+_POLL_S: Final = 1.0
+_FOR_A_STATUS: Final = encode_object({"refresh": True})
+"""The argument of ``COPY_COUNTS`` from a member that shows the counts now. Release 0.3 ignores it."""
+_CALL_S: Final = 3.0
+"""For a member to send its counts, and for this peer to sync."""
+_UNSUPPORTED_S: Final = 60.0
+"""A member that does not serve the counts is not asked again for this time."""
+
+
+class CopyCounter:
+    """Keeps counts of the pins with all their copies, too few, or none."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        tracker: PinTracker,
+        client: RpcClient,
+        *,
+        scratch: Path | None = None,
+        clock: Callable[[], int] = time.time_ns,
+        repair_queue: RepairQueue | None = None,
+    ) -> None:
+        """Large tables are files in the folder ``scratch``. A follower has no ``repair_queue``."""
+        self._repair_queue = repair_queue
+        self._repair_after_s = min(repair_queue.after_s, NEVER_S) if repair_queue else None
+        self._consensus = consensus
+        self._folder = scratch
+        self._client = client
+        self._trackers = MemberTrackers(consensus.peer_id, tracker, client)
+        self._clock = clock
+        self._counts: CopyCounts | None = None
+        self._counted_at = 0.0
+        self._last_cost_s = 0.0
+        self._obstacle = ""
+        """Why this peer could not count."""
+        self._versions = Versions(consensus)
+        self._placements = PlacementCounts()
+        self._skipped_until: dict[str, float] = {}
+        self._is_counting = False
+        """Whether this peer counts by itself, because no member responded to its last request for counts."""
+        self._listed_at, self._list_pause_s = -math.inf, 0.0
+        """The end of the latest count with new lists, and the pause that its cost requires."""
+        self._lists_wanted = trio.Event()
+        self._waiting = trio.lowlevel.ParkingLot()
+        """The tasks that wait for the next count with new lists."""
+
+    @property
+    def counts(self) -> CopyCounts | None:
+        """The latest counts with their present age; None before the first count."""
+        if self._counts is None:
+            return None
+        return replace(self._counts, age_s=trio.current_time() - self._counted_at)
+
+    def methods(self) -> dict[str, Method]:
+        """Return the RPC method that other members call."""
+
+        async def counts(_caller: PeerID, argument: bytes) -> bytes:
+            if argument == _FOR_A_STATUS:
+                await self._await_lists()
+            if self._obstacle:
+                raise ProposalRefused(self._obstacle)
+            return encode_counts(self.counts)
+
+        return {str(COPY_COUNTS): counts}
+
+    async def refresh(self) -> None:
+        """Recount a small pinset with new pin listings, unless the latest listings are only seconds old.
+
+        This waits up to ``REFRESH_S``, and only if nothing else has changed since the last count.
+        """
+        with suppress(RaftError):
+            if self._is_counting:
+                await self._await_lists()
+            elif self._counts and self._is_small():
+                with trio.move_on_after(REFRESH_S):
+                    await self._copy(_FOR_A_STATUS)
+
+    async def _await_lists(self) -> None:
+        if self._is_counting and self._is_small() and self._are_lists_due(IDLE_PAUSE_S):
+            self._lists_wanted.set()
+            if self._is_idle() and self._counts and not self._counts.unknown_members:
+                with trio.move_on_after(REFRESH_S):
+                    await self._waiting.park()
+
+    def _is_small(self) -> bool:
+        return 0 < len(pinset_of(self._consensus)) <= ALWAYS_FRESH_PINS
+
+    def _are_lists_due(self, pause_s: float) -> bool:
+        return trio.current_time() - self._listed_at >= max(pause_s, self._list_pause_s)
+
+    async def run(self) -> None:
+        """Keep :attr:`counts` up to date until cancelled, or until ``consensus`` shuts down."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._keep_counting)
+            await self._versions.run()
+            nursery.cancel_scope.cancel()
+
+    async def _keep_counting(self) -> None:
+        index = 0
+        while True:
+            self._placements.forget_outdated()
+            is_wanted = self._lists_wanted.is_set()
+            try:
+                before, index = index, self._consensus.raft.applied_index
+                counts = self.counts
+                waits = counts and counts.age_s < BURST_PAUSE_S and index - before > BURST_ENTRIES
+                # In an idle cluster, periodic counts are at least ``IDLE_PAUSE_S`` apart.
+                if is_wanted or not (counts and counts.age_s < IDLE_PAUSE_S and self._is_idle()):
+                    self._is_counting = not await self._copy()
+                    if self._is_counting and (is_wanted or self._is_due()) and not waits:
+                        is_due = is_wanted or self._are_lists_due(LIST_PAUSE_S)
+                        await self.count(with_lists=is_due)
+                self._obstacle = ""
+            except RaftError as error:
+                logger.debug("the copies of the pins were not counted: %s", error)
+                self._obstacle = str(error)
+            await self._pause(was_wanted=is_wanted)
+
+    async def _pause(self, *, was_wanted: bool) -> None:
+        if was_wanted:
+            self._lists_wanted = trio.Event()
+            self._waiting.unpark_all()
+            await trio.sleep(_POLL_S)  # The count may have failed.
+        else:
+            with trio.move_on_after(_POLL_S):
+                await self._lists_wanted.wait()
+
+    async def count(self, *, with_lists: bool = True) -> CopyCounts:
+        """Count now, and return the new counts. ``with_lists`` applies only to a small pinset.
+
+        Raises:
+            RaftError: this peer is not in sync, still builds its indexes, or cannot write its table.
+
+        """
+        consensus = self._consensus
+        await consensus.wait_for_sync(timeout_s=_CALL_S)
+        consensus.index.check_complete()  # Another member counts meanwhile.
+        started, index = trio.current_time(), consensus.raft.applied_index
+        asked = self._versions.now()
+        with_lists = with_lists and len(asked.state) <= ALWAYS_FRESH_PINS
+        async with aclosing(StatusTable(self._folder)) as table:
+            latest = self._versions.latest
+            missing = MissingCopies(consensus, self._trackers, asked.state, latest, table)
+            await missing.ask(is_fresh=with_lists)
+            # An election must not undo the work of minutes.
+            await consensus.wait_for_sync(timeout_s=_CALL_S + missing.cost_s)
+            gone = await self._gone_holders(missing)
+            if self._repair_queue:
+                self._repair_queue.begin(started)
+            counting, later = Tally(missing, self._repair_queue), self._versions.now()
+            counts = await counting.tally(self._placements, asked, later, self._clock())
+        # One slow count does not lengthen the pause. The first one reads the whole pinset.
+        expected_s = max(
+            self._last_cost_s, min(len(asked.state), ALWAYS_FRESH_PINS) * SILENCE_PER_PIN_S
+        )
+        cost_s = min(counting.cost_s, expected_s)
+        self._last_cost_s = counting.cost_s
+        took_s = trio.current_time() - started
+        counts = replace(
+            counts,
+            index=index,
+            age_s=took_s,
+            took_s=took_s,
+            pause_s=PAUSE_FACTOR * cost_s,
+            repair_after_s=self._repair_after_s,
+        )
+        if self._repair_queue:
+            self._repair_queue.end(counts, gone)
+        self._counts, self._counted_at = counts, started
+        if with_lists:
+            self._listed_at, self._list_pause_s = trio.current_time(), counts.pause_s
+        return counts
+
+    async def _gone_holders(self, missing: MissingCopies) -> set[bytes]:
+        """Return the holders that were removed, or that have no IPFS daemon. Only the repair needs them."""
+        if self._repair_after_s in {None, NEVER_S}:
+            return set()
+        storing = {peer for peer, bit in missing.bits.items() if not bit & missing.without_ipfs}
+        return await self._consensus.index.allocated_peers() - storing
+
+    def _repairs_sooner_than(self, counts: CopyCounts) -> bool:
+        own_s, other_s = self._repair_after_s, counts.repair_after_s
+        return own_s is not None and (other_s is None or own_s < other_s)
+
+    def _is_due(self) -> bool:
+        counts = self.counts
+        if counts is None:
+            return True
+        least_s = IDLE_PAUSE_S if self._is_idle() else 0
+        return counts.age_s - counts.took_s >= max(counts.pause_s, least_s)
+
+    def _is_idle(self) -> bool:
+        counts, index = self._counts, self._consensus.raft.applied_index
+        return counts is not None and not counts.new and counts.index == index
+
+    async def _copy(self, argument: bytes = EMPTY_STRUCT) -> bool:
+        """Take the counts of a member that comes before this peer, and tell whether one answered."""
+        status, now = self._consensus.status(), trio.current_time()
+        core = status.core
+        self._skipped_until = {peer: end for peer, end in self._skipped_until.items() if end > now}
+        for peer in sorted(core.configuration.ids, key=lambda peer: (peer == core.leader, peer)):
+            if peer == core.server_id:
+                break
+            link = status.links.get(peer)
+            if peer in self._skipped_until or (link and not link.is_connected):
+                continue
+            asked_at = trio.current_time()
+            try:
+                counts = decode_counts(
+                    await self._client.call(
+                        PeerID.parse(peer), COPY_COUNTS, argument, timeout_s=_CALL_S
+                    )
+                )
+            except CALL_FAILED as error:
+                if isinstance(error, RemoteError) and error.error_type is ErrorType.SERVER:
+                    self._skipped_until[peer] = now + _UNSUPPORTED_S
+                continue
+            if counts and self._repairs_sooner_than(counts):
+                continue
+            if counts and (self._counts is None or asked_at - counts.age_s > self._counted_at):
+                self._counts, self._counted_at = counts, asked_at - counts.age_s
+            return True
+        return False

@@ -1,0 +1,144 @@
+"""Counts the copies of all pins once.
+
+If no member lacks a pin, its placement decides its condition. So the count begins with the number of pins of
+each placement. It then corrects that for the pins that a member lacks, and for those that changed meanwhile.
+Its time does not grow with the number of other pins.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Final, Literal, NamedTuple
+
+import trio
+
+from node.content.counts.copy_counts import CopyCounts
+from node.content.counts.missing_copies import MissingCopies
+from node.content.counts.pinset_versions import Version, changed_pins
+from node.content.counts.placement_counts import PlacementCounts
+from node.content.counts.repair_queue import RepairQueue, Shortage
+from node.content.placement.pin_placement import PAGE_PAUSE_S, Placement, placement_of
+from node.pinset.stored_state import look_up, reading
+from pinstate.pin import NANOSECONDS_PER_S
+from pinstate.state import PinState
+
+NEW_PIN_S: Final = 600.0
+"""Until a pin has this age, a copy that is being fetched does not count as missing."""
+
+
+class _Condition(NamedTuple):
+    name: Literal["complete", "too_few", "none", "unknown", "new", "meta"]
+    copies: int
+    """The copies that holders confirmed."""
+
+
+class Tally:
+    """One count. A set of members is an integer with one bit for each."""
+
+    def __init__(self, missing: MissingCopies, repair_queue: RepairQueue | None = None) -> None:
+        """The members have told what is ``missing``. ``repair_queue`` gets those pins."""
+        self.cost_s = missing.cost_s
+        """The time that the work took, without pauses and the waits for silent members."""
+        self._missing = missing
+        self._repair_queue = repair_queue
+        self._shared = [users for users in missing.daemons.values() if users.bit_count() > 1]
+        self._lacking = 0
+        self._working_since = trio.current_time()
+
+    async def tally(
+        self, placements: PlacementCounts, asked: Version, later: Version, now_ns: int
+    ) -> CopyCounts:
+        """Return the counts for the version that the members were ``asked`` about.
+
+        The caller syncs before it takes the ``later`` version, because members may have been ahead.
+        """
+        found = Counter[_Condition]()
+        async for changes in reading(later.state, changed_pins(asked, later)):
+            for old, new in changes:
+                if old and not old.is_meta:
+                    found[self._condition(old)] -= 1
+                    found[_Condition("new", 0)] += new is not None
+            await self._rest()
+        await self._correct_lacks(found, asked.state, later.state, now_ns)
+        async for counts in reading(asked.state, placements.count(asked)):
+            for placement, count in counts:
+                found[self._condition(placement)] += count
+            await self._rest()
+        totals = Counter[str]()
+        for condition, count in found.items():
+            totals[condition.name] += count
+        return CopyCounts(
+            complete=totals["complete"],
+            too_few=totals["too_few"],
+            none=totals["none"],
+            unknown=totals["unknown"],
+            new=totals["new"],
+            certain_copies=min(
+                (each.copies for each in +found if each.name not in {"new", "meta"}), default=None
+            ),
+            unknown_members=self._missing.reasons,
+            holders=tuple(sorted(self._missing.holders)),
+            lacking=tuple(
+                str(peer)
+                for peer in self._missing.members
+                if self._lacking & self._missing.bits[peer.multihash]
+            ),
+        )
+
+    async def _correct_lacks(
+        self, found: Counter[_Condition], asked: PinState, later: PinState, now_ns: int
+    ) -> None:
+        """Move the unchanged pins that a member lacks to their conditions, and pass them on."""
+        for lacks in self._missing.lacks():
+            short = []
+            for state in (asked, later):
+                await look_up(state, [cid for cid, *_ in lacks])
+            for cid, lacking, fetching, is_unhealable in lacks:
+                self._lacking |= lacking
+                pin = asked.get(cid)
+                if pin and (later is asked or later.get(cid) == pin):
+                    placement, age_ns = placement_of(pin), abs(now_ns - (pin.timestamp or 0))
+                    excused = fetching if age_ns < NEW_PIN_S * NANOSECONDS_PER_S else 0
+                    found[self._condition(placement)] -= 1
+                    found[condition := self._condition(placement, lacking, excused)] += 1
+                    is_short = condition.copies > 0 and condition.name in {"too_few", "unknown"}
+                    short.append(Shortage(cid, condition.copies, is_short, is_unhealable))
+            if self._repair_queue:
+                self._repair_queue.note(short)
+            await self._rest()
+
+    async def _rest(self) -> None:
+        self.cost_s += trio.current_time() - self._working_since
+        await trio.sleep(PAGE_PAUSE_S)
+        self._working_since = trio.current_time()
+
+    def _copies(self, members: int) -> int:
+        """Count the IPFS daemons of ``members``."""
+        count = members.bit_count()
+        for users in self._shared:
+            count -= max((members & users).bit_count() - 1, 0)
+        return count
+
+    def _condition(self, placement: Placement, lacking: int = 0, fetching: int = 0) -> _Condition:
+        """``fetching`` are those of the ``lacking`` members that fetch a recent pin."""
+        missing = self._missing
+        if placement.is_meta:
+            return _Condition("meta", 0)
+        if placement.is_everywhere:
+            holders = ((1 << len(missing.members)) - 1) & ~missing.without_ipfs
+            wanted = max(self._copies(holders), 1)
+        else:
+            allocations = set(placement.allocations)
+            holders = sum(missing.bits.get(each, 0) for each in allocations) & ~missing.without_ipfs
+            # During a move, a pin has more holders than it needs.
+            most = min(len(allocations), placement.replication_factor_max)
+            wanted = max(most, placement.replication_factor_min, 1)
+        possible = self._copies(holders & ~lacking)
+        stored = self._copies(holders & ~lacking & ~missing.unknown)
+        if stored >= wanted:
+            return _Condition("complete", stored)
+        if stored + (holders & fetching).bit_count() >= wanted:
+            return _Condition("new", stored)
+        if not possible:
+            return _Condition("none", stored)
+        return _Condition("too_few" if stored and possible < wanted else "unknown", stored)

@@ -1,0 +1,99 @@
+"""Keeps new pins away from a member that is being drained.
+
+Such a member publishes no metrics but its ping, so neither Go nor Python peers allocate content to it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from pathlib import Path
+
+from keys.peer_id import PeerID
+from node import limits
+from node.rpc.client import RemoteError, RpcClient
+from node.rpc.errors import CALL_FAILED
+from node.rpc.methods import ALLOCATES, SET_DRAINING
+from node.rpc.server import Method
+from node.rpc.wire import EMPTY_STRUCT, ErrorType, decode_bytes, encode_bytes
+from pinstate import go_msgpack
+from raft_over_libp2p.errors import StorageError
+
+
+class Cordon:
+    """Whether members accept new pins."""
+
+    def __init__(
+        self,
+        own: PeerID,
+        client: RpcClient,
+        flag: Path,
+        *,
+        withdraw: Callable[[], object],
+        able: Callable[[], Collection[bytes]],
+        lifetime_s: float,
+    ) -> None:
+        """The file ``flag`` exists while this peer is drained.
+
+        ``withdraw`` takes back this peer's metrics. ``able`` returns the multihashes of the members to
+        which this peer would allocate a pin.
+        """
+        self.is_draining = flag.exists()
+        self.lifetime_s = lifetime_s
+        """How long a member counts metrics whose withdrawal it has missed, or does not understand."""
+        self._withdraw = withdraw
+        self._able = able
+        self._own = own
+        self._client = client
+        self._flag = flag
+
+    def methods(self) -> dict[str, Method]:
+        """Return the RPC methods that :meth:`set_draining` and :meth:`allocates` call."""
+
+        async def serve(_caller: PeerID, argument: bytes) -> bytes:
+            self._store(is_draining=bool(go_msgpack.read_int(go_msgpack.unpack_first(argument))))
+            return EMPTY_STRUCT
+
+        async def serve_allocates(_caller: PeerID, argument: bytes) -> bytes:
+            return go_msgpack.pack_int(int(decode_bytes(argument) in self._able()))
+
+        return {str(SET_DRAINING): serve, str(ALLOCATES): serve_allocates}
+
+    async def allocates(self, member: PeerID, peer: PeerID) -> bool | None:
+        """Tell whether ``member`` would allocate new pins to ``peer``. Return None if the request fails."""
+        if member == self._own:
+            return peer.multihash in self._able()
+        argument = encode_bytes(peer.multihash)
+        with suppress(*CALL_FAILED, ValueError):
+            reply = await self._client.call(member, ALLOCATES, argument, timeout_s=limits.CONFIRM_S)
+            return bool(go_msgpack.read_int(go_msgpack.unpack_first(reply)))
+        return None
+
+    async def set_draining(self, peer: PeerID, *, is_draining: bool) -> bool:
+        """Stop or resume the allocation of pins to ``peer``. Return False if it has no such switch.
+
+        Raises one of ``pin_survey.CALL_FAILED`` if the member does not answer or cannot store it.
+        """
+        if peer == self._own:
+            self._store(is_draining=is_draining)
+            return True
+        argument = go_msgpack.pack_int(int(is_draining))
+        try:
+            await self._client.call(peer, SET_DRAINING, argument, timeout_s=limits.CONFIRM_S)
+        except RemoteError as error:
+            if error.error_type is not ErrorType.SERVER:
+                raise
+            return False
+        return True
+
+    def _store(self, *, is_draining: bool) -> None:
+        try:
+            if is_draining:
+                self._flag.touch(mode=0o600)
+            else:
+                self._flag.unlink(missing_ok=True)
+        except OSError as error:
+            raise StorageError(f"cannot change {self._flag}: {error}") from error
+        self.is_draining = is_draining
+        if is_draining:
+            self._withdraw()

@@ -1,0 +1,168 @@
+"""Publishes the metrics of this peer, as the informers of IPFS Cluster do."""
+
+from __future__ import annotations
+
+import json
+import logging
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from typing import TypeVar
+
+import trio
+
+from keys.peer_id import PeerID
+from node import limits
+from node.config.settings import MetricsConfig
+from node.content.placement.metric_store import PING, WITHDRAWN, Metric, MetricStore
+from node.errors import IPFSError
+from node.ipfs.daemon import IPFSDaemon, RepoStat
+from node.ipfs.recent import RecentAnswers
+from node.rpc.peer_description import IPFSDescription
+from node.swarm.floodsub import Floodsub
+from pinstate.pin import NANOSECONDS_PER_S
+
+_AnswerT = TypeVar("_AnswerT")
+
+_log = logging.getLogger(__name__)
+
+
+def publishing_interval_s(config: MetricsConfig) -> float:
+    """Return the time between two publications. Each metric lasts at least twice as long."""
+    return min(
+        config.ping_interval_s,
+        config.disk_metric_ttl_s / 2,
+        config.pinqueue_metric_ttl_s / 2,
+        config.tags_metric_ttl_s / 2,
+    )
+
+
+class Informer:
+    """Tells the members that this peer runs, and whether it can store content.
+
+    Content is allocated only to peers with current metrics. Without an answer of the IPFS daemon,
+    and while it ``is_closed`` to new pins, this peer publishes nothing but its ping.
+    """
+
+    def __init__(
+        self,
+        monitor: MetricStore,
+        floodsub: Floodsub,
+        ipfs: IPFSDaemon | RecentAnswers,
+        queue_length: Callable[[], int],
+        config: MetricsConfig,
+        *,
+        peer_id: PeerID,
+        peername: str,
+        is_closed: Callable[[], bool] = bool,
+        on_measured: Callable[[RepoStat], None] = lambda _repo: None,
+        clock: Callable[[], int] = time.time_ns,
+    ) -> None:
+        """Publish metrics of ``ipfs`` and of the pin tracker, whose ``queue_length`` is called."""
+        self._monitor = monitor
+        self._floodsub = floodsub
+        self._ipfs = ipfs
+        self._queue_length = queue_length
+        self._config = config
+        self._peer_id = peer_id
+        self._peername = peername
+        self._clock = clock
+        self._is_closed = is_closed
+        self._on_measured = on_measured
+        self._was_closed = False
+        self._offers: dict[str, Metric] = {}
+        """The latest metrics besides the ping, until they are withdrawn."""
+        self._interval_s = publishing_interval_s(config)
+        self._last_identity = IPFSDescription()
+        """The last answer of the IPFS daemon, which may be down now."""
+
+    async def run(self) -> None:
+        """Publish the metrics regularly, and for each new subscriber, until cancelled."""
+        while True:
+            next_subscriber = self._floodsub.next_subscriber
+            next_time = trio.current_time() + self._interval_s
+            await self._publish_all()
+            await trio.sleep(limits.MIN_METRICS_INTERVAL_S)
+            with trio.move_on_at(next_time):
+                while not next_subscriber.is_set() and self._is_closed() == self._was_closed:
+                    with trio.move_on_after(limits.MIN_METRICS_INTERVAL_S):
+                        await next_subscriber.wait()
+
+    def withdraw(self) -> None:
+        """Withdraw all metrics but the ping now. Call this when ``is_closed`` has become true."""
+        for metric in self._offers.values():
+            self._monitor.publish(replace(metric, expires=WITHDRAWN, received=self._clock()))
+        self._offers, self._was_closed = {}, True
+
+    async def _publish_all(self) -> None:
+        config = self._config
+        self._last_identity = await self._ask(self._ipfs.identity) or self._last_identity
+        self._publish(PING, self._ping_value(), 2 * config.ping_interval_s)
+        if repo := await self._ask(self._ipfs.repo_stat):
+            self._on_measured(repo)
+        self._was_closed = self._is_closed()
+        if self._was_closed:
+            self.withdraw()
+        if repo is None or self._was_closed:
+            return
+        if "tags" in config.informers:
+            for tag, value in config.tags.items():
+                self._publish(f"tag:{tag}", value, config.tags_metric_ttl_s, is_partitionable=True)
+        if "pinqueue" in config.informers:
+            queued = self._queue_length()
+            weight = -(queued // (config.pinqueue_weight_bucket_size or 1))
+            self._publish("pinqueue", str(queued), config.pinqueue_metric_ttl_s, weight=weight)
+        if "disk" in config.informers:
+            # Go peers allocate content to this peer as soon as they have all of its metrics.
+            self._publish_disk(repo)
+
+    def _publish_disk(self, repo: RepoStat) -> None:
+        used, free = repo.size_bytes, repo.max_bytes - repo.size_bytes
+        lifetime_s = self._config.disk_metric_ttl_s
+        if self._config.disk_metric_type == "reposize":
+            self._publish("reposize", str(used), lifetime_s, weight=-used)
+        elif free > 0:
+            self._publish("freespace", str(free), lifetime_s, weight=free)
+
+    async def _ask(self, question: Callable[[], Awaitable[_AnswerT]]) -> _AnswerT | None:
+        """Return the answer of the IPFS daemon, or None if it is down."""
+        # A daemon that hangs must not delay the next ping until the last one has expired.
+        with trio.move_on_after(self._interval_s / 3):
+            try:
+                return await question()
+            except IPFSError as error:
+                _log.debug("the metrics of this peer lack those of its IPFS daemon: %s", error)
+        return None
+
+    def _ping_value(self) -> str:
+        """Return the names and addresses that IPFS Cluster puts into a ping, as JSON."""
+        ipfs = self._last_identity
+        fields = {
+            "peer_name": self._peername,
+            "ipfs_id": ipfs.id,
+            "ipfs_addresses": ipfs.remote_addresses,
+        }
+        return json.dumps({k: v for k, v in fields.items() if v}, separators=(",", ":"))
+
+    def _publish(
+        self,
+        name: str,
+        value: str,
+        lifetime_s: float,
+        *,
+        weight: int = 0,
+        is_partitionable: bool = False,
+    ) -> None:
+        now = self._clock()
+        metric = Metric(
+            name=name,
+            peer=self._peer_id,
+            value=value,
+            expires=now + int(lifetime_s * NANOSECONDS_PER_S),
+            weight=weight,
+            is_partitionable=is_partitionable,
+            received=now,
+        )
+        if name != PING:
+            self._offers[name] = metric
+        self._monitor.publish(metric)

@@ -1,0 +1,142 @@
+"""Decides which members are to hold a stored pin. The functions are pure, and members are multihashes.
+
+Invariants of :func:`plan`:
+
+1. It drops no member. A replaced holder stays allocated behind the others (``node.content.moves``).
+2. A holder keeps its place if it has a copy or takes new pins, unless the goal excludes it or its copy
+   cannot be healed. Only spreading replaces another holder, and only by one from a less crowded group.
+3. Planning its result again changes nothing, until a member or a copy changes. No member is allocated
+   twice, so a pin never has more allocations than the cluster has members.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+from node.content.placement.allocation import (
+    Metrics,
+    NotEnoughPeers,
+    Rank,
+    able_peers,
+    best_candidates,
+    crowding,
+)
+from node.content.placement.copy_rules import needed_copies
+from pinstate.pin import Pin
+
+
+@dataclass(frozen=True)
+class Candidates:
+    """The members at one moment."""
+
+    members: Collection[bytes]
+    metrics: Metrics
+    rank: Rank | None = None
+
+    @cached_property
+    def able(self) -> frozenset[bytes]:
+        """The members that take new pins."""
+        return frozenset(able_peers(self.metrics))
+
+    def best(self, pin: Pin, holders: Sequence[bytes], among: frozenset[bytes]) -> Sequence[bytes]:
+        """Return those of ``among`` that may join ``holders``, the best first."""
+        try:
+            return best_candidates(pin, holders, among.difference(holders), self.metrics, self.rank)
+        except NotEnoughPeers:
+            return ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Goal:
+    """What a plan is to achieve. The default is ``replication_factor_max`` holders that work."""
+
+    fills: bool = True
+    """If False, holders are added only below ``replication_factor_min``."""
+    spreads: bool = False
+    """Whether a copy moves to a group with fewer copies."""
+    excluded: frozenset[bytes] = frozenset()
+    """Members that count neither as holders nor as copies."""
+    spared: frozenset[bytes] = frozenset()
+    """Members that keep their places while they do not answer."""
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The best holders that a pin can get now."""
+
+    old: Pin
+    new: Pin
+    holders: frozenset[bytes]
+    """The members that store the content or can fetch it, and that are to keep it."""
+    copies: frozenset[bytes]
+    """The allocated members that store the content."""
+
+    @property
+    def has_too_few_holders(self) -> bool:
+        return len(self.holders) < needed_copies(self.old)
+
+    @property
+    def is_fetching(self) -> bool:
+        return not self.holders <= self.copies
+
+    @property
+    def lacks_copies(self) -> bool:
+        """Whether the pin has fewer copies than its minimum, or a holder that is to stay has none."""
+        staying = (self.old.allocations or ())[: max(1, self.old.replication_factor_max)]
+        is_short = len(self.copies) < needed_copies(self.old)
+        return is_short or self.is_fetching or not self.copies.issuperset(staying)
+
+    def can_spare(self, members: Collection[bytes]) -> bool:
+        """Tell whether the pin is allocated to some of ``members``, but other holders have all its copies."""
+        is_complete = not (self.is_fetching or self.has_too_few_holders)
+        is_named = any(peer in members for peer in self.old.allocations or ())
+        return is_complete and is_named and self.holders.isdisjoint(members)
+
+
+def plan(
+    pin: Pin,
+    copies: frozenset[bytes],
+    candidates: Candidates,
+    goal: Goal,
+    unhealable: Collection[bytes] = (),
+) -> Plan:
+    """Choose holders for a stored ``pin``, of which the members ``copies`` store the content.
+
+    The members ``unhealable`` have a damaged copy that they cannot heal. If there are too few members,
+    the pin gets as many holders as possible.
+    """
+    copies -= goal.excluded
+    able = candidates.able.difference(goal.excluded, unhealable)
+    if pin.is_everywhere:
+        return Plan(pin, pin, copies | able, copies)
+    allocated, most = pin.allocations or (), max(1, pin.replication_factor_max)
+    usable = able | copies | goal.spared.difference(unhealable)
+    # A surplus holder returns only if it takes pins. Otherwise a repair would reverse a drain.
+    surplus = sorted((p for p in allocated[most:] if p in able), key=lambda p: p not in copies)
+    holders = list(dict.fromkeys([*(p for p in allocated[:most] if p in usable), *surplus]))[:most]
+    if len(holders) < (most if goal.fills else needed_copies(pin)):
+        holders += candidates.best(pin, holders, able)[: most - len(holders)]
+    if goal.spreads and copies.issuperset(holders):
+        holders = _spread(pin, holders, candidates, able)
+    new = list(dict.fromkeys([*holders, *(p for p in allocated if p in candidates.members)]))
+    if not goal.fills and len(holders) < needed_copies(pin):
+        # Re-pinning finds a pin by its removed holder, so that holder stays until it is replaced.
+        new += [peer for peer in allocated if peer not in new][: max(0, most - len(new))]
+    if not holders or (len(new) <= most and set(new) == set(allocated)):
+        return Plan(pin, pin, frozenset(holders), copies)
+    return Plan(pin, pin.replace(allocations=tuple(new)), frozenset(holders), copies)
+
+
+def _spread(
+    pin: Pin, holders: list[bytes], candidates: Candidates, able: frozenset[bytes]
+) -> list[bytes]:
+    """Replace each holder that shares its group, if the best candidate for its place is less crowded."""
+    for holder in holders[::-1]:
+        rest = [peer for peer in holders if peer != holder]
+        if crowded := crowding(holder, rest, candidates.metrics):
+            best = candidates.best(pin, rest, able)
+            if best and crowding(best[0], rest, candidates.metrics) < crowded:
+                holders = [*rest, best[0]]
+    return holders

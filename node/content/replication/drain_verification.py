@@ -1,0 +1,108 @@
+"""Has the other members verify the pins that a drained member does not hold, each pin once.
+
+A holder remembers only its latest results, and a round ends well only if it finds all pins verified. So
+these invariants let a drain end, however large the pinset is:
+
+1. A round sets long verifications aside, so that they delay no other pin. When they fill a batch, and at
+   the end of a pass, it waits while they advance. So it collects the results before the holder forgets them.
+2. The verified copies are kept in a scratch table for the later rounds. Such a copy counts only while
+   its holder reports it, and only for the same version of the pin. A lost table costs only time.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import trio
+
+from keys.peer_id import PeerID
+from node.pinset.scratch_tables import ScratchFailed, ScratchTables
+from node.rpc.errors import CALL_FAILED
+from node.tracker.verification import Finding
+from pinstate.pin import Pin
+
+if TYPE_CHECKING:
+    from node.content.status.cluster_status import ClusterStatus
+
+PATIENCE_S: Final = 30.0
+"""A round goes on when no verification of its batch has ended for this time."""
+_PAUSE_S: Final = 0.1
+_SCHEMA: Final = """CREATE TABLE verified (
+    cid BLOB, member BLOB, timestamp INT, PRIMARY KEY (cid, member)) WITHOUT ROWID"""
+
+
+class Stored(NamedTuple):
+    """A pin of which other members report enough copies."""
+
+    pin: Pin
+    copies: frozenset[bytes]
+    needed: int
+
+
+class DrainVerification:
+    """Remembers which copies were verified during one drain, across its passes over the pinset."""
+
+    def __init__(self, cluster: ClusterStatus, began: float) -> None:
+        """Only verifications since ``began`` count."""
+        self.began = began
+        self._cluster = cluster
+        self._table = ScratchTables(_SCHEMA, cluster.scratch)
+
+    def unverified(self, batch: Sequence[Stored]) -> list[Stored]:
+        """Return the pins of ``batch`` of which too few copies were verified in earlier rounds."""
+        query = "SELECT member FROM verified WHERE cid = ? AND timestamp = ?"
+
+        def is_verified(each: Stored) -> bool:
+            rows = self._table.read(query, each.pin.cid, each.pin.timestamp or 0)
+            return sum(member in each.copies for (member,) in rows) >= each.needed
+
+        with suppress(ScratchFailed):
+            return [each for each in batch if not is_verified(each)]
+        return list(batch)
+
+    async def wait(self, batch: Sequence[Stored]) -> AsyncGenerator[None]:
+        """Have the holders verify ``batch``, and yield about once a second while that advances."""
+        pending: dict[bytes, list[bytes]] = {}
+        for each in batch:
+            for member in each.copies:
+                pending.setdefault(member, []).append(each.pin.cid)
+        fewest, until = math.inf, math.inf
+        while pending := await self._pending_among(pending):
+            if (count := sum(map(len, pending.values()))) < fewest:
+                fewest, until = count, trio.current_time() + PATIENCE_S
+            if trio.current_time() >= until:
+                return
+            yield
+            await trio.sleep(_PAUSE_S)
+
+    async def _pending_among(self, asked: Mapping[bytes, list[bytes]]) -> dict[bytes, list[bytes]]:
+        pending = {}
+
+        async def ask(member: bytes) -> None:
+            began = dict.fromkeys(asked[member], self.began)
+            with suppress(*CALL_FAILED):
+                found = await self._cluster.trackers.verify(PeerID(member), began)
+                if cids := [cid for cid, each in found.items() if each.finding is Finding.PENDING]:
+                    pending[member] = cids
+
+        async with trio.open_nursery() as nursery:
+            for member in asked:
+                nursery.start_soon(ask, member)
+        return pending
+
+    async def collect(self, batch: Sequence[Stored]) -> list[Stored]:
+        """Note the verified copies of ``batch``, and return the pins that have too few of them."""
+        staying = {each.pin.cid: each.copies for each in batch}
+        found = await self._cluster.holders.verified(
+            [each.pin for each in batch], dict.fromkeys(staying, self.began), staying=staying
+        )
+        done = [each.pin for each in batch if len(found[each.pin.cid]) >= each.needed]
+        with suppress(ScratchFailed):
+            # Rows of different rounds could name two members that share an IPFS daemon.
+            self._table.write("DELETE FROM verified WHERE cid = ?", [(pin.cid,) for pin in done])
+            rows = [(p.cid, member, p.timestamp or 0) for p in done for member in found[p.cid]]
+            self._table.write("INSERT INTO verified VALUES (?, ?, ?)", rows)
+        return [each for each in batch if len(found[each.pin.cid]) < each.needed]

@@ -1,0 +1,115 @@
+"""Tells the reconciler which members store a pin, with few questions in a large pinset.
+
+One survey at the start of a round replaces the question about a pin at a member, if all this holds:
+
+1. The member has proven that it knew the whole pinset (``node.content.status.survey_round``).
+2. Its IPFS daemon listed its pins for this survey, and the member reported nothing about the pin.
+3. The pin is the same as in the survey.
+
+In all other cases the member is asked. No holder is dropped on this evidence: ``Moves.finish`` asks again.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+from node.content.members.holders import Holders, Inquiry
+from node.content.placement.copy_rules import is_holder
+from node.content.status.survey_result import Survey
+from node.content.status.surveyor import Surveyor
+from node.pinset.scratch_tables import ScratchFailed
+from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.verification import UNHEALABLE
+from pinstate.pin import Pin
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+logger = logging.getLogger(__name__)
+
+MAX_ASKED_PINS: Final = 2000
+"""In a pinset of up to this size, the holders are asked about each pin."""
+
+
+@dataclass(slots=True)
+class _Answers(Inquiry):
+    lacks: dict[bytes, dict[bytes, PinInfo]] = field(default_factory=dict)
+    """The reports that show no copy in the latest batch, by CID and member."""
+
+    def note(self, member: bytes, info: PinInfo) -> None:
+        Inquiry.note(self, member, info)
+        if info.status is not TrackerStatus.PINNED:
+            self.lacks.setdefault(info.cid, {})[member] = info
+
+
+class KnownCopies:
+    """The copies in one round. Close it after a :meth:`survey`."""
+
+    def __init__(self, consensus: Consensus, holders: Holders) -> None:
+        self.inquiry = _Answers()
+        self._consensus = consensus
+        self._holders = holders
+        self._survey: Survey | None = None
+
+    async def survey(self, surveyor: Surveyor, pin_count: int) -> None:
+        """Ask all members for their unusual statuses, if ``pin_count`` pins make that worthwhile."""
+        if pin_count <= MAX_ASKED_PINS:
+            return
+        try:
+            self._survey = await surveyor.unusual(is_fresh=True)
+        except ScratchFailed as error:
+            logger.warning("the holders are asked about each pin, which is slow: %s", error)
+            return
+        for member in self._survey.members:
+            if member.is_proven and member.ipfs_id:
+                self.inquiry.ipfs_ids[member.peer.multihash] = member.ipfs_id
+
+    async def aclose(self) -> None:
+        """Remove the table of the survey."""
+        if self._survey:
+            await self._survey.table.aclose()
+
+    async def of(
+        self, pins: Sequence[Pin], *, without: Collection[bytes] = ()
+    ) -> dict[bytes, frozenset[bytes]]:
+        """Return, by CID, the multihashes of the holders that store each pin.
+
+        The members ``without`` do not count, and are not asked: they may be down.
+        """
+        members = self._consensus.peers()
+        found, asked = {}, []
+        for pin in pins:
+            holders = [peer.multihash for peer in members if is_holder(peer, pin)]
+            found[pin.cid] = self._surveyed(pin).intersection(holders).difference(without)
+            others = tuple(p for p in holders if p not in found[pin.cid] and p not in without)
+            if len(others) == len(holders):
+                asked.append(pin)
+            elif others:
+                asked.append(pin.replace(allocations=others, replication_factor_min=1))
+        self.inquiry.lacks.clear()
+        answers = await self._holders.reporting(asked, self.inquiry)
+        return found | {cid: found[cid] | copies for cid, copies in answers.items()}
+
+    def lacks(self, pin: Pin) -> Mapping[bytes, PinInfo]:
+        """Return the reports of the holders that lacked ``pin`` in the latest call of :meth:`of`."""
+        return self.inquiry.lacks.get(pin.cid, {})
+
+    def unhealable(self, pin: Pin) -> list[bytes]:
+        """Return those members of :meth:`lacks` that cannot heal their damaged copy."""
+        return [peer for peer, info in self.lacks(pin).items() if info.error.startswith(UNHEALABLE)]
+
+    def _surveyed(self, pin: Pin) -> frozenset[bytes]:
+        """Return the members that store ``pin`` by the survey, if they are its holders."""
+        survey = self._survey
+        if survey is None or survey.state.get(pin.cid) != pin:
+            return frozenset()
+        reports = survey.table.get(pin.cid)
+        return frozenset(
+            member.peer.multihash
+            for number, member in enumerate(survey.members)
+            if member.is_proven and member.has_ipfs and not member.failure and number not in reports
+            if member.peer.multihash not in self.inquiry.failed
+        )

@@ -1,0 +1,108 @@
+"""Brings pins up to their replication factor and spreads them over the groups, at the operator's request.
+
+A member that a repair replaces stays allocated behind the others, and the duties drop it when these store
+the content (see ``node.content.moves``). The repair itself drops only members that have no IPFS daemon.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
+from typing import TYPE_CHECKING, Final
+
+from node.content.members.holders import Inquiry
+from node.content.placement.copy_rules import needed_copies
+from node.content.placement.planner import Goal, Plan
+from node.content.replication.known_copies import KnownCopies
+from node.content.replication.progress import (
+    NO_COPY,
+    NOT_STORED,
+    NOT_VERIFIED,
+    SHARED,
+    TOO_FEW,
+    Progress,
+    Rounds,
+)
+from node.content.replication.reconciler import LACKING, Reconciler
+from node.pinset.stored_state import reading
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+    from node.content.cluster_pins import ClusterPins
+
+MEMBER_DOWN: Final = (
+    "the pin is for all members, but one or its IPFS daemon is down; start or remove it"
+)
+
+
+class Repair:
+    """Gives pins the holders that they lack."""
+
+    def __init__(self, consensus: Consensus, pins: ClusterPins) -> None:
+        self._consensus = consensus
+        self._pins = pins
+        self._reconciler = Reconciler(pins.moves, pins.holders, pins.trackers)
+        self._rounds = Rounds()
+
+    async def run_round(
+        self, *, is_dry_run: bool = False, retries: bool = True, timeout_s: float
+    ) -> AsyncGenerator[Progress]:
+        """Check each pin once, and yield the progress after each batch. Raises ``RaftError``.
+
+        With ``retries``, holders that lack content are asked to fetch it now. ``timeout_s`` limits the
+        wait for an up-to-date pinset.
+        """
+        if not is_dry_run:
+            self._pins.check_may_write()
+        state = await self._pins.latest_state(timeout_s=timeout_s)
+        progress = Progress(total=len(state))
+        rounds = Rounds() if is_dry_run else self._rounds
+        began = rounds.begin(is_first=retries)
+        async with aclosing(KnownCopies(self._consensus, self._pins.holders)) as known:
+            await known.survey(self._pins.surveyor, len(state))
+            async for batch in reading(state, progress.batches(state.unordered())):
+                plans = await self._reconciler.plan(batch, Goal(spreads=True), known)
+                leaving = known.inquiry.without_ipfs
+                shrinking = {plan.old.cid for plan in plans if plan.can_spare(leaving)}
+                if is_dry_run:
+                    changed = shrinking.union(
+                        plan.old.cid for plan in plans if plan.new != plan.old
+                    )
+                else:
+                    planned, finished = await self._reconciler.apply(
+                        plans,
+                        known,
+                        retried=LACKING if retries else None,
+                        leaving=leaving,
+                        began=began,
+                    )
+                    changed = planned | finished
+                progress.changed += len(changed)
+                self._count(plans, known.inquiry, shrinking - changed, progress)
+                rounds.note(progress)
+                yield progress
+        await progress.complete(self._pins)
+        rounds.note(progress)
+        yield progress
+
+    def _count(
+        self, plans: Sequence[Plan], inquiry: Inquiry, unverified: set[bytes], progress: Progress
+    ) -> None:
+        candidates = self._pins.moves.candidates()
+        # A member that takes no new pins still stores those for everywhere.
+        storing = frozenset(candidates.members) - inquiry.without_ipfs
+        for plan in plans:
+            pin = plan.old
+            holders = storing if pin.is_everywhere else plan.holders
+            lacking = holders - plan.copies
+            progress.without_copy += not plan.copies
+            if len(holders) < needed_copies(pin):
+                progress.add(pin, TOO_FEW, is_stuck=True, is_waiting=bool(lacking))
+            elif pin.is_everywhere and lacking and lacking <= inquiry.failed - candidates.able:
+                progress.add(pin, MEMBER_DOWN, is_stuck=True, is_waiting=False)
+            elif lacking:
+                progress.add(pin, NOT_STORED if plan.copies else NO_COPY)
+            elif not pin.is_everywhere and inquiry.distinct(holders) != holders:
+                progress.add(pin, SHARED, is_stuck=True, is_waiting=False)
+            elif pin.cid in unverified:
+                progress.add(pin, NOT_VERIFIED)

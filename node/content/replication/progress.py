@@ -1,0 +1,131 @@
+"""What one round of a drain or a repair has found."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from node.tracker.interface import TrackerStatus
+from pinstate.cid import parse_cid
+from pinstate.pin import Pin, PinType
+from raft_over_libp2p.raft.single_error import single_error
+
+if TYPE_CHECKING:
+    from node.content.status.cluster_status import ClusterStatus
+
+BATCH_PINS: Final = 128
+"""Pins that are checked and committed together."""
+MAX_EXAMPLES: Final = 3
+"""CIDs that are named for each reason."""
+ROUND_GAP_S: Final = 300.0
+"""After this time without progress, the next round begins a new drain or repair."""
+
+TOO_FEW: Final = (
+    "too few members take pins (see `status`); add one, or lower the replication factor"
+)
+SHARED: Final = "holders share an IPFS daemon, which is one copy; give each member its own"
+NOT_STORED: Final = "a holder does not store the content yet"
+NO_COPY: Final = "no holder stores the content yet; an IPFS daemon that has it must be reachable"
+NOT_VERIFIED: Final = "a holder has not verified its copy yet; if that lasts, run `pin verify CID`"
+
+
+@dataclass(slots=True)
+class Unfinished:
+    """The pins that are unfinished for the same reason."""
+
+    count: int = 0
+    examples: dict[str, str] = field(default_factory=dict)
+    """Some of their CIDs, each with the status on the holders that lack the content."""
+
+
+@dataclass(slots=True)
+class Progress:
+    """Numbers of pins in one round over the pinset."""
+
+    total: int
+    checked: int = 0
+    changed: int = 0
+    """Got other allocations, or would get them in a dry run."""
+    unfinished: int = 0
+    """Are waiting, stuck, or both."""
+    waiting: int = 0
+    """Are allocated to members that do not store them yet."""
+    stuck: int = 0
+    """Cannot finish without the operator."""
+    without_copy: int = 0
+    """No holder confirms them. A member that is drained does not count."""
+    allocated_elsewhere: int = 0
+    """In the count before a removal: those of ``without_copy`` that are not allocated to the member."""
+    reasons: dict[str, Unfinished] = field(default_factory=dict)
+    """Why pins are waiting or stuck."""
+    warning: str = ""
+    is_complete: bool = False
+    """The round has ended."""
+
+    @property
+    def is_done(self) -> bool:
+        """Whether the round has ended, and no further one is needed."""
+        return self.is_complete and not self.unfinished
+
+    def batches(self, pins: Iterator[Pin]) -> Iterator[list[Pin]]:
+        """Yield ``pins`` in batches and count them. The root of a sharded file has no content of its own."""
+        while batch := list(islice(pins, BATCH_PINS)):
+            self.checked += len(batch)
+            yield [pin for pin in batch if pin.type != PinType.META]
+
+    def add(
+        self, pin: Pin, reason: str, *, is_stuck: bool = False, is_waiting: bool = True
+    ) -> None:
+        """Count ``pin`` as unfinished. ``reason`` is one of a few fixed texts."""
+        self.stuck += is_stuck
+        self.waiting += is_waiting
+        self.unfinished += 1
+        unfinished = self.reasons.setdefault(reason, Unfinished())
+        unfinished.count += 1
+        if unfinished.count <= MAX_EXAMPLES:
+            unfinished.examples[pin.cid_text] = ""
+
+    async def complete(self, cluster: ClusterStatus) -> None:
+        """Ask the holders about the examples, and end the round."""
+
+        async def explain(examples: dict[str, str], cid: str) -> None:
+            found = await cluster.status(parse_cid(cid))
+            examples[cid] = "; ".join(
+                f"{info.peername or peer}: {info.error or str(info.status.name).lower()}"
+                for peer, info in found.peers.items()
+                if info.status not in {TrackerStatus.PINNED, TrackerStatus.REMOTE}
+            )
+
+        with single_error():
+            async with trio.open_nursery() as nursery:
+                for unfinished in self.reasons.values():
+                    for cid in unfinished.examples:
+                        nursery.start_soon(explain, unfinished.examples, cid)
+        self.is_complete = True
+
+
+class Rounds:
+    """Remembers when a series of rounds began, so that its verifications are not repeated in each round."""
+
+    def __init__(self) -> None:
+        self._began = 0.0
+        self._ends_at = -math.inf
+        self._is_verifying = False
+
+    def begin(self, *, is_first: bool) -> float:
+        """Return the start of the series. A first round joins an earlier series only while that verifies."""
+        now = trio.current_time()
+        if now > self._ends_at or (is_first and not self._is_verifying):
+            self._began = now
+        return self._began
+
+    def note(self, progress: Progress) -> None:
+        """Take the latest ``progress``. A complete round without waiting pins ends the series."""
+        is_over = progress.is_complete and not progress.waiting
+        self._ends_at = -math.inf if is_over else trio.current_time() + ROUND_GAP_S
+        self._is_verifying = NOT_VERIFIED in progress.reasons or not progress.is_complete

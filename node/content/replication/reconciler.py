@@ -1,0 +1,140 @@
+"""Changes the holders of stored pins, one batch at a time. Its callers supply the pins and a goal.
+
+:meth:`Reconciler.plan` finds the copies and asks the planner. :meth:`Reconciler.apply` commits the new
+holders and retries fetches. :meth:`Reconciler.finish` ends moves and replacements. Invariants:
+
+1. A status, or a survey, may add a holder. Only a verification drops a holder or removes a replaced pin.
+2. No call waits for a fetch or for a long verification. The caller repeats it with the same start times.
+3. A replaced pin whose successor is gone loses its mark, and stays.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+import trio
+
+from keys.peer_id import PeerID
+from node import limits
+from node.content.members.holders import Holders
+from node.content.members.member_trackers import MemberTrackers
+from node.content.moves import Moves
+from node.content.placement.copy_rules import needed_to_be_safe
+from node.content.placement.planner import Goal, Plan, plan
+from node.content.placement.replaced_pins import marked, predecessor_of, successor_of, unmarked
+from node.content.replication.known_copies import KnownCopies
+from node.rpc.errors import CALL_FAILED
+from node.tracker.interface import TrackerStatus
+from pinstate.pin import Pin, PinType
+from pinstate.state import PinState
+
+LACKING: Final = ~TrackerStatus.PINNED
+"""The statuses of a holder without a copy."""
+
+
+class Applied(NamedTuple):
+    """The CIDs whose allocations were changed."""
+
+    planned: set[bytes]
+    """They got the holders of their plans."""
+    finished: set[bytes]
+    """They lost the leaving members."""
+
+
+class Reconciler:
+    """Brings pins to their goal. The methods raise ``RaftError``."""
+
+    def __init__(self, moves: Moves, holders: Holders, trackers: MemberTrackers) -> None:
+        self._moves = moves
+        self._holders = holders
+        self._trackers = trackers
+
+    async def plan(self, pins: Sequence[Pin], goal: Goal, known: KnownCopies) -> list[Plan]:
+        """Return the plans for stored ``pins``, and change nothing. A sharded file's root needs none."""
+        pins = [pin for pin in pins if pin.type != PinType.META]
+        copies = await known.of(pins, without=goal.excluded)
+        candidates = self._moves.candidates()
+        goal = replace(goal, spared=goal.spared & known.inquiry.failed)
+        return [plan(p, copies[p.cid], candidates, goal, known.unhealable(p)) for p in pins]
+
+    async def apply(
+        self,
+        plans: Sequence[Plan],
+        known: KnownCopies,
+        *,
+        retried: TrackerStatus | None = None,
+        leaving: Collection[bytes] = (),
+        began: float = 0.0,
+    ) -> Applied:
+        """Carry out the ``plans`` of the latest call of :meth:`plan`. Pins that have changed are skipped.
+
+        Holders with a ``retried`` status are asked to fetch the content now. The ``leaving`` members are
+        dropped where the other holders have verified their copies since ``began``.
+        """
+        changing = [each for each in plans if each.new != each.old]
+        done = await self._moves.commit([(each.old, each.new) for each in changing])
+        planned = {each.old.cid for each, is_done in zip(changing, done, strict=True) if is_done}
+        if retried:  # The commit of a changed pin has the same effect.
+            await self._retry([each for each in plans if each.new == each.old], known, retried)
+        ready = [each.new for each in plans if each.can_spare(leaving)]
+        finished = await self._moves.finish(ready, {p.cid: began for p in ready}, leaving=leaving)
+        return Applied(planned, {pin.cid for pin in finished})
+
+    async def _retry(
+        self, plans: Sequence[Plan], known: KnownCopies, retried: TrackerStatus
+    ) -> None:
+        fetches = [
+            (member, each.old.cid)
+            for each in plans
+            for member, info in known.lacks(each.old).items()
+            if info.status & retried and (member in each.holders or each.old.is_everywhere)
+        ]
+        waiting, unable = iter(fetches), known.inquiry.failed | known.inquiry.without_ipfs
+
+        async def recover() -> None:
+            for member, cid in waiting:
+                try:
+                    if member not in unable:
+                        await self._trackers.recover(PeerID(member), cid)
+                except CALL_FAILED:
+                    unable.add(member)
+
+        async with trio.open_nursery() as nursery:
+            for _ in fetches[: limits.MAX_CONCURRENT_STATUSES]:
+                nursery.start_soon(recover)
+
+    async def finish(
+        self, pins: Sequence[Pin], state: PinState, began: Mapping[bytes, float]
+    ) -> bool:
+        """Drop the surplus holders of ``pins``, and remove those that are replaced, where that is safe.
+
+        Tell whether any pin was changed.
+        """
+        moved = await self._moves.finish(pins, began)
+        return await self._remove_replaced(pins, state, began) or bool(moved)
+
+    async def _remove_replaced(
+        self, pins: Sequence[Pin], state: PinState, began: Mapping[bytes, float]
+    ) -> bool:
+        changes: list[tuple[Pin, Pin | None]] = []
+        pairs: list[tuple[Pin, Pin]] = []
+        for pin in pins:
+            if cid := successor_of(pin):
+                if (new := state.get(cid)) is None:
+                    changes.append((pin, unmarked(pin)))
+                elif not successor_of(new):  # Two pins that replace each other must not both go.
+                    pairs.append((pin, new))
+        successors = {new.cid: new for _, new in pairs}
+        latest = {
+            new.cid: began[old.cid] for old, new in sorted(pairs, key=lambda p: began[p[0].cid])
+        }
+        verified = await self._holders.verified(list(successors.values()), latest)
+        copies = await self._holders.confirmed([old for old, new in pairs if new.is_everywhere])
+        for old, new in pairs:
+            if len(verified[new.cid]) >= needed_to_be_safe(new, len(copies.get(old.cid, ()))):
+                # An earlier version that waits for ``old`` must first wait for ``new`` instead.
+                earlier = predecessor_of(old, state.get)
+                changes.append((earlier, marked(earlier, new.cid)) if earlier else (old, None))
+        return any(await self._moves.commit(changes))

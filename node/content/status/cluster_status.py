@@ -1,0 +1,215 @@
+"""Asks the members what they do about pins."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import trio
+
+from keys.peer_id import PeerID
+from node.consensus.interface import pinset_of
+from node.consensus.loading import until_loaded
+from node.content.members.holders import Holders, Inquiry
+from node.content.members.member_trackers import MemberTrackers, has_no_tracker
+from node.content.members.pin_sizes import PinSizes
+from node.content.placement.copy_rules import (
+    FETCHING,
+    as_holder_of,
+    is_without_ipfs,
+    with_failure_shown,
+)
+from node.content.placement.orphaned_pins import Orphans
+from node.content.status.shards import needed_parts
+from node.content.status.survey_result import GlobalPinInfo, PinSurvey, status_without_asking
+from node.content.status.surveyor import Surveyor
+from node.errors import IPFSError
+from node.pinset.search import PinIndex
+from node.rpc.client import RpcClient
+from node.rpc.errors import CALL_FAILED, reason_of
+from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
+from pinstate.cid import cid_text
+from pinstate.pin import Pin, PinType
+from pinstate.state import PinState
+from raft_over_libp2p.raft.single_error import single_error
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+    from node.ipfs.daemon import IPFSDaemon
+    from node.peers.directory import Directory
+
+
+class ClusterStatus:
+    """The status of the cluster's pins, as any member can read it."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        directory: Directory,
+        client: RpcClient,
+        tracker: PinTracker,
+        ipfs: IPFSDaemon,
+        *,
+        clock: Callable[[], int] = time.time_ns,
+        scratch: Path | None = None,
+    ) -> None:
+        """Large surveys keep a temporary file in the folder ``scratch``."""
+        self.scratch = scratch
+        self._consensus = consensus
+        self._directory = directory
+        self._client = client
+        self._tracker = tracker
+        self._ipfs = ipfs
+        self._clock = clock
+        self.trackers = MemberTrackers(consensus.peer_id, tracker, client)
+        self.holders = Holders(consensus, self.trackers)
+        self.sizes = PinSizes(consensus, client, ipfs)
+        self.surveyor = Surveyor(consensus, directory, client, tracker, folder=scratch, clock=clock)
+
+    @property
+    def index(self) -> PinIndex:
+        """Searches in this peer's own copy of the pinset."""
+        return self._consensus.index
+
+    def find(self, cid: bytes) -> Pin | None:
+        """Return the pin of ``cid`` in this peer's own copy of the pinset."""
+        return self._state().get(cid)
+
+    def _state(self) -> PinState:
+        return pinset_of(self._consensus)
+
+    async def status(
+        self, cid: bytes, *, is_local: bool = False, failures: Mapping[PeerID, str] | None = None
+    ) -> GlobalPinInfo:
+        """Return what the members that hold ``cid`` do about it, or only this peer.
+
+        A member that does not answer gets the status CLUSTER_ERROR with the reason. So does a holder
+        that left the cluster or has no IPFS daemon. All members are asked about a CID that is not in the
+        pinset, because any of them may still hold it. If no member stores some part of a sharded
+        file, the status of this peer reports that part. The members in ``failures`` are known not
+        to answer, and are not asked.
+        """
+        return await self._ask_holders(cid, self.trackers.status, is_local, failures)
+
+    async def sized_status(self, cid: bytes, *, is_local: bool = False) -> GlobalPinInfo:
+        """Return :meth:`status` with the size of the pin. Both are asked for at the same time."""
+        infos: list[GlobalPinInfo] = []
+
+        async def ask() -> None:
+            infos.append(await self.status(cid, is_local=is_local))
+
+        with single_error():
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(ask)
+                size = await self.sizes.of(self.find(cid), is_local=is_local)
+        return replace(infos[0], size=size)
+
+    async def recover(self, cid: bytes, *, is_local: bool = False) -> GlobalPinInfo:
+        """Have the members that hold ``cid`` retry failed operations, and return the new status."""
+        return await self._ask_holders(cid, self.trackers.recover, is_local)
+
+    def status_all(
+        self,
+        wanted: TrackerStatus | None = None,
+        *,
+        is_local: bool = False,
+        most: int | None = None,
+    ) -> PinSurvey:
+        """Iterate over the status of all pins, or of those with a ``wanted`` status on a member.
+
+        ``Surveyor.statuses`` describes the arguments.
+        """
+        return PinSurvey(partial(self.surveyor.statuses, wanted, is_local=is_local, most=most))
+
+    def recover_all(self, *, is_local: bool = False) -> PinSurvey:
+        """Have all members retry failed operations, and iterate over the new status of these pins."""
+        return PinSurvey(partial(self.surveyor.recover, is_local=is_local))
+
+    async def _ask_holders(
+        self,
+        cid: bytes,
+        call: Callable[[PeerID, bytes], Awaitable[PinInfo]],
+        is_local: bool,  # noqa: FBT001 - passed on from public methods
+        failures: Mapping[PeerID, str] | None = None,
+    ) -> GlobalPinInfo:
+        """Ask the holders of ``cid`` for its status. The other members need not be asked."""
+        await until_loaded(self._consensus, [cid])
+        own = self._consensus.peer_id
+        pin = self.find(cid)
+        members = [own] if is_local else self._consensus.peers()
+        idle = {peer: pin and status_without_asking(peer, pin) for peer in members}
+        infos = {
+            peer: self._info_of(peer, cid, idle[peer] or TrackerStatus.UNPINNED) for peer in members
+        }
+        asked = [peer for peer in members if is_local or not idle[peer]]
+
+        def failure(peer: PeerID, reason: str) -> PinInfo:
+            return self._info_of(peer, cid, TrackerStatus.CLUSTER_ERROR, reason)
+
+        async def ask(peer: PeerID) -> None:
+            if failures and peer in failures:
+                infos[peer] = failure(peer, failures[peer])
+                return
+            try:
+                infos[peer] = with_failure_shown(await call(peer, cid))
+            except CALL_FAILED as error:
+                if pin or not has_no_tracker(error):
+                    infos[peer] = failure(peer, reason_of(error))
+
+        async with trio.open_nursery() as nursery:
+            for peer in asked:
+                nursery.start_soon(ask, peer)
+        if pin and not is_local:
+            without_ipfs = [peer for peer in asked if is_without_ipfs(infos[peer])]
+            infos |= {peer: as_holder_of(pin, infos[peer]) for peer in asked}
+            Orphans(own, members, without_ipfs).complete(pin, infos, failure)
+            if pin.type == PinType.META:
+                infos[own] = self._info_of(own, cid, *await self._status_of_parts(pin))
+        return GlobalPinInfo(cid, pin or Pin(), infos)
+
+    async def _status_of_parts(self, root: Pin) -> tuple[TrackerStatus, str]:
+        """Return the status and the error text of the sharded file ``root``.
+
+        The status is SHARDED if each part is stored on at least one member. Otherwise it describes the
+        first part that is not: PINNING while a member fetches that part, and else CLUSTER_ERROR.
+        """
+        try:
+            cids = await needed_parts(root, self._state(), self._ipfs)
+        except IPFSError as error:
+            return TrackerStatus.CLUSTER_ERROR, f"its parts were not checked: {error}"
+        parts = []
+        for cid in cids:
+            part = self.find(cid)
+            if part is None or part.type == PinType.META:
+                return TrackerStatus.CLUSTER_ERROR, f"its part {cid_text(cid)} is not in the pinset"
+            parts.append(part)
+        copies = await self.holders.reporting(parts, Inquiry())
+        for part in (part for part in parts if not copies[part.cid]):
+            infos = (await self.status(part.cid)).peers.values()
+            if any(info.status is TrackerStatus.PINNED for info in infos):
+                continue
+            # The part is in the pinset, so a member that reports UNPINNED lags behind the log.
+            if any(info.status & (FETCHING | TrackerStatus.UNPINNED) for info in infos):
+                return TrackerStatus.PINNING, ""
+            reasons = "".join(f"; {i.peername or i.peer}: {i.error}" for i in infos if i.error)
+            problem = f"no member reports its part {part.cid_text} as stored{reasons}"
+            return TrackerStatus.CLUSTER_ERROR, problem
+        return TrackerStatus.SHARDED, ""
+
+    def _info_of(self, peer: PeerID, cid: bytes, status: TrackerStatus, error: str = "") -> PinInfo:
+        """Return a status that ``peer`` did not report itself."""
+        known = self._directory.latest(peer)
+        return PinInfo(
+            cid=cid,
+            status=status,
+            since=self._clock(),
+            peer=peer,
+            peername=known.peername,
+            ipfs_id=known.ipfs.id,
+            ipfs_addresses=known.ipfs.remote_addresses,
+            error=error,
+        )

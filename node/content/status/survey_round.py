@@ -1,0 +1,352 @@
+"""Asks all members for the status of their pins.
+
+A Python member lists only its unusual statuses. Other members list what a filter admits. The reports go
+into a table, so memory does not grow with their number. A member that fails is one entry in the result.
+
+Invariant: a member's silence about a pin proves a usual status only if the member had this version of the
+pin during its whole listing. Three checks ensure that:
+
+1. Before it lists, the member has applied the index at which this peer began, in the same history.
+2. After the listing, this peer applies the index at which the member ended. Then it takes the pinset of
+   the result.
+3. This peer notes each CID that changes between these two moments, and asks its holders about it again.
+
+If one of them is impossible, the member is not proven. For a list of usual statuses, such a member must
+name each pin itself, as a Go member does. A list of only unusual statuses draws no conclusion from
+silence, and so waits for nobody to catch up.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import aclosing, contextmanager
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from node import limits
+from node.consensus.interface import pinset_of
+from node.consensus.lineage import catch_up, is_one_history, lineage_of
+from node.content.members.member_trackers import (
+    SILENCE_PER_PIN_S,
+    MemberTrackers,
+    may_be_stored_directly,
+    silence_s,
+)
+from node.content.members.survey_service import ListsUnusual, answer, report_of
+from node.content.placement.copy_rules import FETCHING, UNPINNING, as_holder_of, with_failure_shown
+from node.content.status.status_table import StatusTable
+from node.content.status.survey_result import Surveyed, status_without_asking
+from node.pinset.scratch_tables import ScratchFailed
+from node.pinset.stored_state import look_up
+from node.rpc.client import RemoteError
+from node.rpc.errors import CALL_FAILED, reason_of
+from node.rpc.methods import PIN_TRACKER_UNUSUAL
+from node.rpc.unusual import (
+    Answer,
+    Batch,
+    Closing,
+    Opening,
+    Question,
+    Report,
+    decode_answer,
+    encode_message,
+)
+from node.rpc.wire import ErrorType
+from node.tracker.interface import USUAL, PinInfo, TrackerStatus
+from pinstate.log_op import LogOp, LogOpType
+from pinstate.state import PinState
+from raft_over_libp2p.changes import Change, Changes
+from raft_over_libp2p.errors import MalformedMessage
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+logger = logging.getLogger(__name__)
+
+LAG_S: Final = 5.0
+"""For a peer to catch up with another one. After that, the member has to list all its pins."""
+_SHORT_LAG_S: Final = 0.5
+"""The same for a survey that can do without the proof."""
+_CONCURRENT_RECHECKS: Final = 8
+_LOST: Final = TrackerStatus.UNEXPECTEDLY_UNPINNED
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plan:
+    """What one survey asks for."""
+
+    wanted: TrackerStatus | None
+    """The statuses in the result."""
+    filter: TrackerStatus | None
+    """The statuses that a member lists if it cannot leave out the usual ones."""
+    is_local: bool = False
+    is_fresh: bool = False
+    is_recovery: bool = False
+    assumes_usual: bool = False
+    """Whether silence counts as a usual status also without proof."""
+    most: int | None = None
+    """A member is not read beyond about this many reports."""
+
+    @property
+    def lists_usual(self) -> bool:
+        return self.wanted is None or bool(self.wanted & USUAL)
+
+
+class SurveyRound:
+    """Fills in the members and the table of one survey."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        trackers: MemberTrackers,
+        plan: Plan,
+        members: Sequence[Surveyed],
+        table: StatusTable,
+    ) -> None:
+        self._consensus = consensus
+        self._trackers = trackers
+        self._plan = plan
+        self._members = members
+        self._table = table
+        self._state = pinset_of(consensus)
+        self._lag_s = _SHORT_LAG_S if plan.assumes_usual else LAG_S
+        self._question = Question(wanted=int(plan.wanted or 0), is_fresh=plan.is_fresh)
+        self._ends: dict[int, int] = {}
+        """The last index of each member that has passed check 1 and has ended its list."""
+        self._has_missed_changes = False
+
+    async def run(self) -> PinState:
+        """Ask the members, and return the pinset that their answers describe."""
+        with _first_failure():
+            return await self._run()
+
+    async def _run(self) -> PinState:
+        if not self._plan.lists_usual:
+            await self._each(range(len(self._members)), self._ask)
+            return pinset_of(self._consensus)
+        changes = self._consensus.changes()
+        changes.take()  # The first change is the current pinset.
+        self._question = Question(
+            is_fresh=self._plan.is_fresh,
+            index=self._consensus.raft.applied_index,
+            wait_s=self._lag_s,
+        )
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._follow, changes)
+            await self._each(range(len(self._members)), self._ask)
+            await catch_up(self._consensus, max(self._ends.values(), default=0), self._lag_s)
+            nursery.cancel_scope.cancel()
+        if change := changes.take():
+            self._note(change)
+        self._state, applied = pinset_of(self._consensus), self._consensus.raft.applied_index
+        for number, end in self._ends.items():
+            self._members[number].is_proven = end <= applied and not self._has_missed_changes
+        await self._each(list(self._ends), self._finish)
+        return self._state
+
+    async def _follow(self, changes: Changes[PinState, LogOp]) -> None:
+        async for change in changes:
+            self._note(change)
+
+    def _note(self, change: Change[PinState, LogOp]) -> None:
+        self._has_missed_changes |= change.ops is None
+        self._table.doubt(op.subject.cid for op in change.ops or () if op.type == LogOpType.PIN)
+
+    async def _each(self, numbers: Sequence[int], ask: Callable[[int], Awaitable[None]]) -> None:
+        """Call ``ask`` for all members at once, and record why it fails."""
+
+        async def one(number: int) -> None:
+            member = self._members[number]
+            limit_s = limits.SURVEY_S + len(self._state) * SILENCE_PER_PIN_S
+            try:
+                with trio.move_on_after(limit_s):
+                    await ask(number)
+                    return
+                member.failure = f"it did not answer within {limit_s:.0f} s"
+            except ScratchFailed:
+                raise  # The member is not to blame.
+            except CALL_FAILED as error:
+                member.failure = reason_of(error) or type(error).__name__
+            member.is_proven = False
+
+        async with trio.open_nursery() as nursery:
+            for number in numbers:
+                nursery.start_soon(one, number)
+
+    async def _ask(self, number: int) -> None:
+        member = self._members[number]
+        if self._plan.is_recovery:
+            timeout_s = silence_s(self._state)
+            async with self._trackers.recovered(member.peer, timeout_s=timeout_s) as infos:
+                await self._read(number, infos, ignored=0)
+            await self._recheck(number, self._table.doubts(number))
+        elif not await self._ask_unusual(number):
+            await self._ask_filtered(number)
+
+    async def _finish(self, number: int) -> None:
+        if self._members[number].is_proven:
+            await self._recheck(number, self._table.doubts())
+        elif not self._plan.assumes_usual:
+            peer = self._members[number].peer
+            logger.info(
+                "%s has to list all its pins, because this peer could not follow the log", peer
+            )
+            await self._ask_filtered(number)
+
+    # -- members that list only their unusual statuses
+
+    async def _ask_unusual(self, number: int) -> bool:
+        """Read the unusual statuses of a member. Return False if it must be asked in Go's way."""
+        peer, tracker = self._members[number].peer, self._trackers.own_tracker
+        if peer == self._consensus.peer_id:
+            if not isinstance(tracker, ListsUnusual):
+                return False
+            async with aclosing(answer(self._question, self._consensus, tracker)) as own:
+                return await self._read_unusual(number, own)
+        argument = encode_message(self._question)
+        try:
+            async with self._trackers.stream(
+                peer, PIN_TRACKER_UNUSUAL, argument, decode_answer, limits.SURVEY_PAUSE_S
+            ) as answers:
+                return await self._read_unusual(number, answers)
+        except RemoteError as error:
+            if error.error_type is ErrorType.SERVER:  # The member does not have the method.
+                return False
+            raise
+
+    async def _read_unusual(self, number: int, answers: AsyncIterator[Answer]) -> bool:
+        member, plan = self._members[number], self._plan
+        opening = await anext(answers, None)
+        if not isinstance(opening, Opening):
+            raise MalformedMessage("its list of statuses has no opening")
+        member.peername, member.has_ipfs = opening.peername, opening.has_ipfs
+        member.ipfs_id, member.ipfs_addresses = opening.ipfs_id, opening.ipfs_addresses
+        member.failure = opening.outage
+        if member.failure and plan.assumes_usual:
+            return True
+        needs_proof = plan.lists_usual and not member.failure
+        is_current = needs_proof and (
+            opening.applied_index >= self._question.index
+            and (
+                member.peer == self._consensus.peer_id
+                or is_one_history(opening.lineage, lineage_of(self._consensus))
+            )
+        )
+        if needs_proof and not is_current and not plan.assumes_usual:
+            logger.info(
+                "%s has to list all its pins: it is at entry %d (%s), and this peer at %d (%s)",
+                member.peer,
+                opening.applied_index,
+                opening.lineage,
+                self._question.index,
+                lineage_of(self._consensus),
+            )
+            return False
+        count = 0
+        async for reply in answers:
+            if isinstance(reply, Closing):
+                member.omits_usual = needs_proof
+                if is_current:
+                    self._ends[number] = reply.applied_index
+                return True
+            if not isinstance(reply, Batch):
+                break
+            count += len(reply.reports)
+            self._check_count(count)
+            self._table.add(number, reply.reports)
+            if plan.most is not None and count >= plan.most:
+                return True
+            await trio.lowlevel.checkpoint()
+        raise MalformedMessage("its list of statuses is incomplete")
+
+    # -- members that list what a filter admits
+
+    async def _ask_filtered(self, number: int) -> None:
+        member, wanted = self._members[number], self._plan.filter
+        member.omits_usual = self._plan.assumes_usual
+        filters, ignored = [wanted or TrackerStatus(0)], 0
+        if wanted and wanted & (_LOST | TrackerStatus.PINNED):
+            # A Go member lists as lost its direct pins, and the unfinished pins that the filter leaves
+            # out. With that filter, it also omits the CIDs that are not in the pinset.
+            ignored = (_LOST | FETCHING | TrackerStatus.PIN_ERROR) & ~wanted
+            filters = [wanted | ignored]
+            if wanted & UNPINNING and member.peer != self._consensus.peer_id:
+                filters.append(wanted & UNPINNING)
+        for each in filters:
+            timeout_s = silence_s(self._state)
+            async with self._trackers.statuses(member.peer, each, timeout_s=timeout_s) as infos:
+                await self._read(number, infos, ignored)
+        await self._recheck(number, self._table.doubts(number))
+
+    async def _read(self, number: int, infos: AsyncIterator[PinInfo], ignored: int) -> None:
+        member, count, reports = self._members[number], 0, list[Report]()
+        may_be_go = member.peer != self._consensus.peer_id
+        try:
+            async for listed in infos:
+                count += 1
+                self._check_count(count)
+                info = with_failure_shown(listed)
+                if may_be_go and may_be_stored_directly(info, self._state):
+                    self._table.doubt([info.cid], number)
+                elif not info.status & ignored:
+                    reports.append(report_of(info))
+                    member.peername = info.peername
+                    member.ipfs_id, member.ipfs_addresses = info.ipfs_id, info.ipfs_addresses
+                if count == self._plan.most:
+                    break
+                if count % limits.MAX_STREAM_CHUNK_PINS == 0:
+                    self._table.add(number, reports)
+                    reports.clear()
+                    await trio.lowlevel.checkpoint()
+        finally:
+            self._table.add(number, reports)  # They are true also if the stream broke.
+
+    def _check_count(self, count: int) -> None:
+        most = len(self._state) + limits.MAX_UNPINNED_REPORTS
+        if count > most:
+            raise MalformedMessage(f"it reported more than {most} pins")
+
+    # -- single pins
+
+    async def _recheck(self, number: int, pages: Iterator[list[bytes]]) -> None:
+        """Ask a member about each CID in ``pages`` that it is to hold."""
+        member, wanted = self._members[number], self._plan.wanted
+
+        async def ask(cids: Iterator[bytes]) -> None:
+            for cid in cids:
+                pin = self._state.get(cid)
+                if pin and member.has_ipfs and not status_without_asking(member.peer, pin):
+                    info = await self._trackers.status(member.peer, cid)
+                    info = as_holder_of(pin, with_failure_shown(replace(info, cid=cid)))
+                    # An unwanted report still overrides the usual status.
+                    if self._plan.lists_usual or (wanted and info.status & wanted):
+                        self._table.add(number, [report_of(info)])
+
+        for page in pages:
+            await look_up(self._state, page)
+            shared = iter(page)
+            with _first_failure():
+                async with trio.open_nursery() as nursery:
+                    for _ in page[:_CONCURRENT_RECHECKS]:
+                        nursery.start_soon(ask, shared)
+
+
+@contextmanager
+def _first_failure() -> Iterator[None]:
+    """Raise one error in place of a group of ``CALL_FAILED``.
+
+    A lost connection or a full disk makes several tasks fail at once.
+    """
+    try:
+        yield
+    except BaseExceptionGroup as group:
+        failures, others = group.split(CALL_FAILED)
+        if failures is None or (others and others.split(trio.Cancelled)[1]):
+            raise
+        error: BaseException = failures
+        while isinstance(error, BaseExceptionGroup):
+            error = error.exceptions[0]
+        raise error from error.__cause__

@@ -1,0 +1,177 @@
+"""Makes surveys of the status of all pins: chooses what the members are asked, and finds orphans."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack, aclosing, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from keys.peer_id import PeerID
+from node.consensus.interface import pinset_of
+from node.consensus.loading import until_loaded
+from node.content.members.member_trackers import MemberTrackers
+from node.content.placement.copy_rules import FAILED, FETCHING, UNPINNING, is_without_ipfs
+from node.content.placement.orphaned_pins import Orphans
+from node.content.status.status_table import StatusTable
+from node.content.status.survey_result import Survey, Surveyed
+from node.content.status.survey_round import Plan, SurveyRound
+from node.pinset.search import PinIndex, PinSearch
+from node.rpc.client import RpcClient
+from node.rpc.errors import CALL_FAILED
+from node.tracker.interface import USUAL, PinTracker, TrackerStatus
+from pinstate.pin import Pin, PinType
+from raft_over_libp2p.raft.single_error import single_error
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+    from node.peers.directory import Directory
+
+ALWAYS_FRESH_PINS: Final = 5000
+"""Up to this size of the pinset, the IPFS daemons list their pins for each survey that depends on them."""
+MAX_CONCURRENT_SURVEYS: Final = 16
+"""Further surveys wait. A member resets the streams above ``MAX_CONCURRENT_STREAMS_SERVED``."""
+
+
+class Surveyor:
+    """Makes surveys. Its methods raise ``RaftError`` if this peer cannot read its pinset or keep a table."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        directory: Directory,
+        client: RpcClient,
+        tracker: PinTracker,
+        *,
+        folder: Path | None,
+        clock: Callable[[], int],
+    ) -> None:
+        """Large tables are files in ``folder``."""
+        self.folder = folder
+        self._consensus = consensus
+        self._directory = directory
+        self._trackers = MemberTrackers(consensus.peer_id, tracker, client)
+        self._clock = clock
+        self._slots = trio.Semaphore(MAX_CONCURRENT_SURVEYS)
+
+    async def statuses(
+        self, wanted: TrackerStatus | None, *, is_local: bool = False, most: int | None = None
+    ) -> Survey:
+        """Ask for the ``wanted`` statuses, or all. ``most`` limits the reports of each member.
+
+        For the errors in a large pinset, the latest list of each IPFS daemon counts. ``most`` must not
+        be combined with usual statuses.
+        """
+        is_fresh = wanted is None or wanted & FAILED != FAILED or bool(wanted & USUAL)
+        is_fresh = is_fresh or self._is_small()
+        return await self._survey(
+            Plan(wanted=wanted, filter=wanted, is_local=is_local, is_fresh=is_fresh, most=most)
+        )
+
+    async def recover(self, *, is_local: bool = False) -> Survey:
+        """Ask the members to retry their failed pins and unpins, and report the new statuses."""
+        wanted = TrackerStatus.CLUSTER_ERROR
+        return await self._survey(
+            Plan(wanted=wanted, filter=None, is_local=is_local, is_recovery=True)
+        )
+
+    async def unusual(self, *, is_fresh: bool) -> Survey:
+        """Ask all members for their unusual statuses only. Close the table of the result after use.
+
+        ``Survey.reported`` yields the pins that are unusual on some member or orphaned, each with its
+        status on all members. The result assumes usual statuses also on members that are not
+        ``is_proven``. A member whose IPFS daemon is down has a ``failure``. Without ``is_fresh``, a member
+        of a cluster with many pins may not know yet that its IPFS daemon has lost a pin.
+        """
+        is_fresh = is_fresh or self._is_small()
+        # Only the search for lost pins makes a Go member read its pinset.
+        listed = (FAILED | FETCHING | UNPINNING) & ~(
+            0 if is_fresh else TrackerStatus.UNEXPECTEDLY_UNPINNED
+        )
+        return await self._survey(
+            Plan(wanted=None, filter=listed, is_fresh=is_fresh, assumes_usual=True)
+        )
+
+    def _is_small(self) -> bool:
+        return len(pinset_of(self._consensus)) <= ALWAYS_FRESH_PINS
+
+    async def _survey(self, plan: Plan) -> Survey:
+        await until_loaded(self._consensus)
+        wanted = plan.wanted or USUAL
+        lists_errors = wanted & TrackerStatus.CLUSTER_ERROR and not wanted & USUAL
+        if not plan.is_local and (plan.assumes_usual or lists_errors):
+            await self._consensus.index.wait_until_complete()  # The index finds the orphans.
+        async with self._slots, AsyncExitStack() as undo:
+            table = StatusTable(self.folder)
+            undo.push_async_callback(table.aclose)
+            with single_error():
+                survey = await self._ask(plan, table)
+            undo.pop_all()
+            return survey
+
+    async def _ask(self, plan: Plan, table: StatusTable) -> Survey:
+        peers = [self._consensus.peer_id] if plan.is_local else self._consensus.peers()
+        members = list(map(self._described, peers))
+        state = await SurveyRound(self._consensus, self._trackers, plan, members, table).run()
+        survey = Survey(
+            state=state, members=members, table=table, wanted=plan.wanted, time=self._clock()
+        )
+        wants_errors = plan.wanted is None or plan.wanted & TrackerStatus.CLUSTER_ERROR
+        if wants_errors and not plan.is_local:
+            survey.orphans = await self._orphans(members)
+            if plan.assumes_usual or not survey.needs_scan:
+                await self._mark_orphans(survey.orphans, table)
+        return survey
+
+    def _described(self, peer: PeerID) -> Surveyed:
+        known = self._directory.latest(peer)
+        return Surveyed(
+            peer=peer,
+            peername=known.peername,
+            ipfs_id=known.ipfs.id,
+            ipfs_addresses=known.ipfs.remote_addresses,
+        )
+
+    async def _orphans(self, members: Sequence[Surveyed]) -> Orphans:
+        """Find out which members have no IPFS daemon. They report no errors."""
+
+        async def ask(member: Surveyed) -> None:
+            with suppress(*CALL_FAILED):
+                cid = await self._pin_of(member.peer)
+                if cid and is_without_ipfs(await self._trackers.status(member.peer, cid)):
+                    member.has_ipfs = False
+
+        async with trio.open_nursery() as nursery:
+            for member in members:
+                known = self._directory.latest(member.peer)
+                if member.has_ipfs and not member.failure and (known.error or known.ipfs.error):
+                    nursery.start_soon(ask, member)
+        without_ipfs = [member.peer for member in members if not member.has_ipfs]
+        return Orphans(self._consensus.peer_id, self._consensus.peers(), without_ipfs)
+
+    async def _pin_of(self, peer: PeerID) -> bytes | None:
+        """Return a CID that ``peer`` is to hold. Its status tells whether ``peer`` has an IPFS daemon."""
+        async with aclosing(self._consensus.index.find(PinSearch(holder=peer.multihash))) as pages:
+            async for hits in pages:
+                for hit in hits:
+                    if hit.pin.type != PinType.META:
+                        return hit.pin.cid
+        return None
+
+    async def _mark_orphans(self, orphans: Orphans, table: StatusTable) -> None:
+        index = self._consensus.index
+        absent = await index.allocated_peers() - orphans.storing
+        searches = [PinSearch(allocated_to=peer) for peer in sorted(absent)]
+        for search in (PinSearch(lacks_holders=True), *searches):
+            await mark_hits(index, search, table)
+
+
+async def mark_hits(
+    index: PinIndex, search: PinSearch, table: StatusTable, admits: Callable[[Pin], bool] = bool
+) -> None:
+    """Mark the pins in ``table`` that ``search`` finds, if ``admits`` is true for them."""
+    async with aclosing(index.find(search)) as pages:
+        async for hits in pages:
+            table.mark(hit.pin.cid for hit in hits if admits(hit.pin))

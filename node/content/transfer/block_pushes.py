@@ -1,0 +1,257 @@
+"""Sends the blocks of stalled pins to holders that do not pull them, such as Go members.
+
+Invariants:
+
+1. This peer sends only content that its IPFS daemon has pinned, and only to a holder that reports it as
+   not stored. It checks each hash, as for an upload.
+2. It sends nothing to an IPFS daemon that is connected to its own. While the holder's repository grows by
+   other means, it sends only pins that have failed.
+3. The members begin one after another, and none begins while the holder's repository grows. A later one
+   still sends the same blocks if the holder's pin goes on waiting.
+4. A push changes no pin. All work follows from the holder's statuses, so a restart loses none.
+5. A holder is not asked while the counts of copies are current, and say that it lacks nothing.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import AsyncGenerator, Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from keys.peer_id import PeerID
+from node import limits
+from node.blocks.upload_content import UploadContent
+from node.consensus.interface import pinset_of
+from node.content.counts.copy_counts import CopyCounts
+from node.content.members.member_trackers import silence_s
+from node.content.placement.allocation import nearest_peers
+from node.content.transfer.delivery import Delivery, TooFewCopies
+from node.errors import IPFSError
+from node.ipfs.repo_info import decode_repo_stat
+from node.rpc.errors import CALL_FAILED
+from node.rpc.methods import REPO_STAT
+from node.rpc.wire import EMPTY_STRUCT
+from node.tracker.interface import TrackerStatus
+from node.tracker.limits import PAGE_PINS
+from node.tracker.ownership.owned_pins import covers
+from node.work.transfers import MAX_TRANSFERS, Transfers
+from pinstate.cid import cid_text
+from raft_over_libp2p.errors import RaftError
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+    from node.content.cluster_pins import ClusterPins
+    from node.ipfs.daemon import IPFSDaemon
+    from node.peers.directory import Directory
+    from node.rpc.client import RpcClient
+
+logger = logging.getLogger(__name__)
+
+_UNSTORED: Final = TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING | TrackerStatus.PIN_ERROR
+_GO_LOOK_S: Final = 2.0
+"""The pause between two listings of the pins that a Go member lacks."""
+_PYTHON_LOOK_S: Final = 30.0
+"""The same pause for a Python member. That member pulls its blocks, unless it runs an earlier release."""
+_LISTED_PIN_S: Final = 0.001
+"""Each pin in the pinset adds this to the pause between listings, because Go reads all pins for each."""
+_LACKING_LOOK_S: Final = 30.0
+"""The longest pause between two listings while a holder lacks pins that this peer has."""
+_CUT_OFF_S: Final = 10.0
+"""For this long after a push, the growth of the holder's repository is no sign that it can fetch."""
+
+
+@dataclass(slots=True)
+class _Lack:
+    """A pin that a holder lacks, and that this peer has."""
+
+    since: float
+    has_failed: bool = False
+    is_sent: bool = False
+
+
+@dataclass(slots=True)
+class _Holder:
+    looked_at: float
+    is_looking: bool = False
+    lacks: dict[bytes, _Lack] = field(default_factory=dict)
+    size_bytes: float = math.inf
+    grew_at: float = -math.inf
+    pushes: int = 0
+    """The number of pushes to this holder that are running."""
+    pushed_at: float = -math.inf
+
+
+@dataclass(frozen=True, slots=True)
+class _Root:
+    """The ``BlockSource`` of a direct pin."""
+
+    ipfs: IPFSDaemon
+
+    async def blocks(self, root: bytes, _count: int = 0, /) -> AsyncGenerator[tuple[bytes, bytes]]:
+        yield root, await self.ipfs.get_block(root)
+
+    async def check_complete(self, root: bytes, /) -> int:
+        await self.ipfs.get_block(root)
+        return 1
+
+
+class BlockPushes:
+    """Watches the members whose IPFS daemons are not connected to this peer's."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        pins: ClusterPins,
+        ipfs: IPFSDaemon,
+        client: RpcClient,
+        directory: Directory,
+        *,
+        version: str,
+        counts: Callable[[], CopyCounts | None],
+    ) -> None:
+        """``version`` is the one that Python members report."""
+        self._consensus = consensus
+        self._own = consensus.peer_id
+        self._pins = pins
+        self._ipfs = ipfs
+        self._client = client
+        self._directory = directory
+        self._version = version
+        self._counts = counts
+        self._holders: dict[PeerID, _Holder] = {}
+        self._transfers = Transfers(self._push)
+
+    async def run(self) -> None:
+        """Look and push until cancelled. A store has no blocks to send."""
+        if self._ipfs.is_store or not self._ipfs.is_configured:
+            return
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._transfers.run)
+            while True:
+                await trio.sleep(_GO_LOOK_S)
+                with suppress(RaftError):  # The pinset may be unreadable for a while.
+                    self._begin_looks(nursery)
+
+    def _begin_looks(self, nursery: trio.Nursery) -> None:
+        now, known = trio.current_time(), self._holders
+        others = (peer for peer in self._consensus.peers() if peer != self._own)
+        self._holders = {peer: known.get(peer) or _Holder(now) for peer in others}
+        for peer, holder in self._holders.items():
+            if not holder.is_looking and now >= holder.looked_at + self._pause_s(peer, holder):
+                holder.is_looking = True
+                nursery.start_soon(self._look, peer, holder)
+
+    def _pause_s(self, peer: PeerID, holder: _Holder) -> float:
+        is_python = self._directory.latest(peer).version == self._version
+        pause_s = is_python * _PYTHON_LOOK_S + len(pinset_of(self._consensus)) * _LISTED_PIN_S
+        return min(pause_s, _LACKING_LOOK_S) if holder.lacks else pause_s
+
+    def _may_lack(self, peer: PeerID) -> bool:
+        counts = self._counts()
+        return (
+            counts is None
+            or counts.lacking is None
+            or counts.age_s > _LACKING_LOOK_S
+            or counts.index < self._consensus.raft.applied_index
+            or str(peer) in (*counts.lacking, *counts.unknown_members)
+        )
+
+    async def _is_apart(self, peer: PeerID) -> bool:
+        """Tell whether the IPFS daemon of ``peer`` is another one, and is not connected to this peer's."""
+        if not (daemon := self._directory.latest(peer).ipfs.id):
+            # A busy daemon may not describe itself in time. That must not cancel the pushes to it.
+            raise IPFSError("its IPFS daemon is not known")
+        if daemon == self._directory.latest(self._own).ipfs.id:
+            return False
+        with suppress(IPFSError):  # A daemon that runs offline lists no peers.
+            return daemon not in map(str, await self._ipfs.swarm_peers())
+        return True
+
+    async def _look(self, peer: PeerID, holder: _Holder) -> None:
+        try:
+            is_watched = self._may_lack(peer) and await self._is_apart(peer)
+            lacks = await self._lacks(peer, holder) if is_watched else {}
+            for cid in holder.lacks:
+                if cid not in lacks:
+                    self._transfers.discard((peer, cid))
+            holder.lacks = lacks
+            if lacks:
+                await self._note_size(peer, holder)
+                self._request(peer, holder)
+        except CALL_FAILED as error:
+            logger.debug("%s did not tell which pins it lacks: %s", peer, error)
+        holder.is_looking, holder.looked_at = False, trio.current_time()
+
+    async def _lacks(self, peer: PeerID, holder: _Holder) -> dict[bytes, _Lack]:
+        lacks: dict[bytes, _Lack] = {}
+        page: dict[bytes, bool] = {}
+
+        async def keep_own() -> None:
+            for cid, mode in (await self._ipfs.pinned_among(list(page))).items():
+                if (pin := self._pins.find(cid)) and covers(mode, pin):
+                    lacks[cid] = holder.lacks.get(cid) or _Lack(trio.current_time())
+                    lacks[cid].has_failed = page[cid]
+            page.clear()
+
+        timeout_s = silence_s(pinset_of(self._consensus))
+        async with self._pins.trackers.statuses(peer, _UNSTORED, timeout_s=timeout_s) as infos:
+            async for info in infos:
+                if info.status & _UNSTORED:
+                    page[info.cid] = info.status is TrackerStatus.PIN_ERROR
+                if len(page) == PAGE_PINS:
+                    await keep_own()
+                if len(lacks) >= MAX_TRANSFERS:
+                    break
+        await keep_own()
+        return lacks
+
+    async def _note_size(self, peer: PeerID, holder: _Holder) -> None:
+        reply = await self._client.call(peer, REPO_STAT, EMPTY_STRUCT, timeout_s=limits.STATUS_S)
+        size_bytes = decode_repo_stat(reply).size_bytes
+        if size_bytes > holder.size_bytes:
+            holder.grew_at = trio.current_time()
+        holder.size_bytes = size_bytes
+
+    def _request(self, peer: PeerID, holder: _Holder) -> None:
+        now = trio.current_time()
+        senders = {each.multihash for each in (self._own, *self._holders) if each != peer}
+        turn = nearest_peers(peer.multihash, senders).index(self._own.multihash)
+        stalled_at = now - (1 + turn) * limits.STALLED_PIN_S
+        is_cut_off = holder.pushes or now - holder.pushed_at < _CUT_OFF_S
+        is_stalled = is_cut_off or holder.grew_at <= stalled_at
+        for cid, lack in holder.lacks.items():
+            if lack.since <= stalled_at and (lack.has_failed or (is_stalled and not lack.is_sent)):
+                self._transfers.request((peer, cid))
+
+    async def _push(self, key: tuple[PeerID, bytes]) -> None:
+        """Send the blocks, and have the pin retried. If it has failed since the last push, only retry it.
+
+        A waiting pin may not notice the blocks, and Go can retry a pin only after it has failed.
+        """
+        peer, cid = key
+        holder = self._holders.get(peer)
+        if holder is None or (lack := holder.lacks.get(cid)) is None:
+            return
+        holder.pushes += 1
+        try:
+            if (pin := self._pins.find(cid)) is None:
+                return
+            if is_sent_now := not lack.is_sent:
+                source = self._ipfs if pin.max_depth else _Root(self._ipfs)
+                content = UploadContent(cid, self._ipfs, source)
+                delivery = Delivery(
+                    content, self._own, self._pins, self._ipfs, self._client, self._directory
+                )
+                await delivery.send([peer], 1, is_pinned=False)
+                holder.pushed_at, lack.is_sent = trio.current_time(), True
+            await self._pins.trackers.recover(peer, cid)
+            lack.is_sent, lack.has_failed = is_sent_now, False
+        except (TooFewCopies, *CALL_FAILED) as error:
+            logger.debug("the blocks of %s did not reach %s: %s", cid_text(cid), peer, error)
+        finally:
+            holder.pushes -= 1

@@ -1,0 +1,157 @@
+"""Gives a read the blocks below a root of the pinset, on any member.
+
+Invariants:
+
+1. A read begins only for a root in this peer's pinset. An expired pin counts until it is removed.
+2. ``NotPinned`` is raised only in sync with a leader. A root that this peer knows needs no leader.
+3. A direct pin covers only its root block.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from keys.peer_id import PeerID
+from node.blocks.read_search import HolderSearch, Sources
+from node.blocks.sources import BlockSources
+from node.consensus.interface import pinset_of
+from node.content.cluster_pins import NotPinned
+from node.content.members.member_trackers import MemberTrackers
+from node.content.transfer.read_ahead import ALL_READS_BYTES, Budget, ReadAhead
+from node.content.transfer.read_repair import ReadRepair
+from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.blocks import cid_versions
+from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.links import links_of
+from node.unixfs.blocks import Blocks
+from pinstate.cid import cid_text
+from pinstate.pin import Pin, PinType
+from raft_over_libp2p.errors import NoLeader, ProposalRefused
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+_MAX_READS: Final = 128
+"""The most reads at the same time. Each may hold a block beside the budget."""
+_TURN_S: Final = 60.0
+"""A further read waits this long for another one to end."""
+_SYNC_S: Final = 5.0
+
+
+class NotCovered(NotPinned):
+    """The block lies below the root of a direct pin."""
+
+    def __init__(self, *_: object) -> None:
+        super().__init__()
+        self.args = ("the pin is direct, so the cluster holds only its root block",)
+
+
+class HeldBlocks:
+    """The blocks that the cluster holds. Reads work while :meth:`run` does."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        ipfs: IPFSDaemon,
+        members: BlockSources,
+        trackers: MemberTrackers,
+        name_of: Callable[[PeerID], str],
+    ) -> None:
+        self.budget = Budget(ALL_READS_BYTES)
+        self._consensus = consensus
+        self._trackers = trackers
+        self._sources = Sources(members, ipfs, name_of, self._report)
+        self._places = trio.Semaphore(_MAX_READS)
+        self._is_running = trio.Event()
+        self._tasks: trio.Nursery
+        self._reports: ReadRepair
+
+    async def run(self) -> None:
+        """Run the tasks of all reads until cancelled."""
+        async with trio.open_nursery() as self._tasks:
+            self._reports = ReadRepair(self._trackers, self._tasks)
+            self._is_running.set()
+            await trio.sleep_forever()
+
+    @asynccontextmanager
+    async def below(self, root: bytes) -> AsyncIterator[Blocks]:
+        """Yield the blocks for one read below ``root``. Their methods raise ``IPFSError``.
+
+        Raises:
+            NotPinned: neither version of ``root`` is in the pinset.
+            NoLeader, ProposalRefused: this peer lacks the pin, but its pinset may be old.
+            IPFSUnavailable: too many reads run.
+
+        """
+        pins = await self._pins_of(root)
+        with trio.move_on_after(_TURN_S) as waiting:
+            await self._is_running.wait()
+            await self._places.acquire()
+        if waiting.cancelled_caught:
+            raise IPFSUnavailable(f"this peer serves {_MAX_READS} reads already; try again later")
+        try:
+            is_direct = all(map(_is_direct, pins))
+
+            def check(cid: bytes) -> None:
+                if is_direct and cid not in cid_versions(root):
+                    raise NotCovered
+
+            for meta in [pin for pin in pins if pin.type == PinType.META]:
+                pins.remove(meta)
+                pins += await self._shards_of(meta)
+            with self._reading(pins, check) as blocks:
+                yield blocks
+        finally:
+            self._places.release()
+
+    @contextmanager
+    def _reading(
+        self, pins: Sequence[Pin], check: Callable[[bytes], None] = lambda _cid: None
+    ) -> Iterator[Blocks]:
+        fetch = HolderSearch(self._sources, pins).fetch
+        with closing(ReadAhead(fetch, check, self._tasks, self.budget)) as blocks:
+            yield blocks
+
+    def _report(self, holder: PeerID, cid: bytes) -> None:
+        pin = pinset_of(self._consensus).get(cid)
+        if pin is not None and pin.type != PinType.META:
+            self._reports.add(holder, cid)
+
+    async def _pins_of(self, root: bytes) -> list[Pin]:
+        if not (pins := self._find(root)):
+            try:  # Another member may just have acknowledged the pin.
+                await self._consensus.wait_for_sync(timeout_s=_SYNC_S)
+            except NoLeader as error:
+                if not self._find(root):
+                    raise NoLeader(
+                        f"this peer has no pin of {cid_text(root)}, and no leader confirms that"
+                    ) from error
+            except ProposalRefused:
+                if not self._find(root):
+                    raise
+            if not (pins := self._find(root)):
+                raise NotPinned
+        return pins
+
+    def _find(self, root: bytes) -> list[Pin]:
+        return list(filter(None, map(pinset_of(self._consensus).get, cid_versions(root))))
+
+    async def _shards_of(self, meta: Pin) -> list[Pin]:
+        """Return the pins that hold a sharded file. If they are unknown, any member may hold a block."""
+        find, shards = pinset_of(self._consensus).get, list[Pin]()
+        if dag := find(meta.reference or b""):
+            with suppress(IPFSError), self._reading([dag]) as blocks:
+                links = list(links_of(dag.cid, await blocks.get(dag.cid)))
+                if not any(map(find, links)):  # The cluster DAG is indirect.
+                    links = [c for link in links for c in links_of(link, await blocks.get(link))]
+                find = pinset_of(self._consensus).get
+                shards = list(filter(None, map(find, links)))
+        return shards or [meta.replace(type=PinType.SHARD, replication_factor_min=-1)]
+
+
+def _is_direct(pin: Pin) -> bool:
+    return pin.max_depth == 0 and pin.type != PinType.META

@@ -1,0 +1,318 @@
+"""Makes uploaded content safe in the cluster.
+
+``node.ipfs.importer`` or ``car_import`` puts the blocks on this peer's IPFS daemon, where garbage collection
+may remove them at any moment. :meth:`Uploads.store` does the rest, with these invariants:
+
+1. A pin is committed only while ``OwnedPins.keep`` has the whole content pinned on this daemon.
+2. That pin is kept until this peer's pinset has the committed pin. From then on the tracker keeps it
+   until the holders have the content, whatever becomes of the upload.
+3. Success needs evidence: ``replication_factor_min`` holders report this version of the pin as stored.
+   A pin for everywhere needs two, unless no other member's IPFS daemon responds after the commit.
+   Holders that share an IPFS daemon count once.
+   A local upload needs only the pin of invariant 1. No timeout leads to success.
+   A holder that had the pin before counts only after a verification. This peer's copy is enough alone
+   only if the hash of each block was checked.
+4. Time limits apply to the lack of progress, never to a whole transfer.
+5. Once a pin may be committed, the only error is ``OutcomeUnknown``. A failed upload removes no pin,
+   because another client may have added the same content.
+6. Each root takes these steps by itself, and has its own outcome. Roots share only single calls, through
+   ``CallGroups``, and only if they are tiny. What a shared call does not achieve is repeated alone.
+
+With a program's own tracker there is no ``OwnedPins``. The reports of the holders are then the only
+evidence, also for a local upload.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable, Collection, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
+from functools import partial
+from typing import TYPE_CHECKING, Final, NoReturn
+
+import trio
+
+from keys.peer_id import PeerID
+from node.blocks.upload_content import AlteredBlock, BlockSource, MissingBlocks, UploadContent
+from node.content.cluster_pins import ClusterPins, PinConflict
+from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
+from node.content.placement.copy_rules import is_holder, is_version_of
+from node.content.transfer.delivery import Delivery, TooFewCopies
+from node.errors import IPFSError
+from node.work.call_groups import MAX_GROUP_ITEMS, CallGroups
+from pinstate.cid import cid_text
+from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
+from raft_over_libp2p.errors import OutcomeUnknown, RaftError
+from raft_over_libp2p.raft.single_error import single_error
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+    from node.ipfs.daemon import IPFSDaemon
+    from node.peers.directory import Directory
+    from node.rpc.client import RpcClient
+    from node.tracker.ownership.owned_pins import OwnedPins
+
+MAX_MOVES: Final = 10
+"""How often the holders of a pin may change while its upload waits for them."""
+PAGE_BYTES: Final = 4 * 1024 * 1024
+"""The roots of one request are stored in pages. A page ends when this much of it is in memory."""
+_RELEASE_S: Final = 5.0
+"""For the tracker to remove the temporary pin of a failed upload."""
+_FAILED: Final = (CannotAllocate, PinConflict, TooFewCopies, IPFSError, RaftError)
+
+_log = logging.getLogger(__name__)
+
+
+class Uploads:
+    """Stores content of this peer's IPFS daemon in the cluster."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        pins: ClusterPins,
+        owned_pins: OwnedPins | None,
+        ipfs: IPFSDaemon,
+        client: RpcClient,
+        directory: Directory,
+        groups: CallGroups,
+    ) -> None:
+        self._groups = groups
+        self._consensus = consensus
+        self._pins = pins
+        self._owned_pins = owned_pins
+        self._ipfs = ipfs
+        self._client = client
+        self._directory = directory
+
+    async def store(
+        self,
+        roots: Sequence[bytes],
+        options: Pin,
+        *,
+        is_local: bool = False,
+        is_pinned: bool = True,
+        unpinned_blocks: BlockSource | None = None,
+        note_blocks: Callable[[int], None] = lambda _count: None,
+        timeout_s: float,
+    ) -> list[list[PeerID]]:
+        """Store the content below each of ``roots``. Return the members that each is allocated to.
+
+        Args:
+            roots: the CIDs to pin.
+            options: the options of the pins. Its CID, mode and ``pin_update`` are ignored.
+            is_local: prefer this peer as a holder, and leave it to the others to fetch the content.
+            is_pinned: if False, only put the blocks on the members that would hold the pins.
+            unpinned_blocks: the blocks to send instead of a root's DAG. Used only without ``is_pinned``.
+            note_blocks: called with the number of blocks of each root.
+            timeout_s: for each commit.
+
+        Raises:
+            OutcomeUnknown: pins may be in the pinset, but the content is not known to be safe.
+            CannotAllocate, PinConflict, TooFewCopies, IPFSError, RaftError: nothing was committed.
+
+        """
+        mode = PinMode.RECURSIVE
+        options = options.replace(mode=mode, max_depth=DEPTH_OF_MODE[mode], pin_update=None)
+        source = self._ipfs if is_pinned else unpinned_blocks or self._ipfs
+        unread = deque(dict.fromkeys(roots))
+        holders: dict[bytes, list[PeerID]] = {}
+        failures: list[tuple[Delivery, Exception]] = []
+
+        async def store_one(delivery: Delivery) -> None:
+            pin = options.replace(cid=delivery.content.cid)
+            try:
+                if is_pinned:
+                    pin = await self._pin(pin, delivery, is_local=is_local, timeout_s=timeout_s)
+                else:
+                    pin = await self._send(pin, delivery, is_local=is_local, is_pinned=False)
+                holders[pin.cid] = self._holders_of(pin)
+            except _FAILED as error:
+                failures.append((delivery, error))
+
+        while unread and not failures:
+            page: list[Delivery] = []
+            while unread and not (failures or _is_full(page)):
+                page.append(self._delivery_of(unread.popleft(), source))
+                try:
+                    note_blocks(await self._read(page[-1], is_local=is_local))
+                except _FAILED as error:
+                    failures.append((page[-1], error))
+            with single_error():
+                async with trio.open_nursery() as nursery:
+                    for delivery in () if failures else page:
+                        nursery.start_soon(store_one, delivery)
+        if failures:
+            stored = sum(root in holders for root in roots) if is_pinned else 0
+            await self._fail(failures, stored, len(roots))
+        return [holders[root] for root in roots]
+
+    def _delivery_of(self, root: bytes, source: BlockSource) -> Delivery:
+        content, own = UploadContent(root, self._ipfs, source), self._consensus.peer_id
+        return Delivery(
+            content, own, self._pins, self._ipfs, self._client, self._directory, self._groups
+        )
+
+    async def _fail(
+        self, failures: Sequence[tuple[Delivery, Exception]], stored: int, total: int
+    ) -> NoReturn:
+        """Raise the error of a request, of whose ``total`` roots ``stored`` are safe."""
+        # If any pin may be committed, the outcome of the whole request is unknown.
+        failures = sorted(failures, key=lambda failure: not isinstance(failure[1], OutcomeUnknown))
+        delivery, cause = failures[0]
+        _log.warning("the upload of %s failed: %s", cid_text(delivery.content.cid), cause)
+        error, *_ = [await self._after_failure(*failure) for failure in failures]
+        if stored:
+            raise OutcomeUnknown(f"only {stored} of {total} files are stored: {error}") from cause
+        if error is cause:
+            raise cause
+        raise error from cause
+
+    async def _read(self, delivery: Delivery, *, is_local: bool) -> int:
+        """Return the number of blocks. If this peer has a damaged pin of them, heal that first."""
+        content = delivery.content
+        is_only_copy = is_local or len(self._consensus.peers()) == 1
+        verifies = is_only_copy or self._pins.find(content.cid) is not None
+        try:
+            return await content.read(verifies=verifies)
+        except (MissingBlocks, AlteredBlock):
+            if not await delivery.verify([self._consensus.peer_id]):
+                raise
+        return await content.read(verifies=verifies)
+
+    async def _after_failure(self, delivery: Delivery, error: Exception) -> Exception:
+        """Remove or report altered blocks of this peer's IPFS daemon. Return the error for the client."""
+        content = delivery.content
+        if content.altered is None:
+            return error
+        if isinstance(error, OutcomeUnknown):
+            await delivery.verify([self._consensus.peer_id])  # The status must tell of the damage.
+            return error
+        if self._owned_pins and not self._pins.find(content.cid):
+            with trio.move_on_after(_RELEASE_S):  # Kubo removes no block of the temporary pin.
+                while self._owned_pins.is_recorded(content.cid):  # noqa: ASYNC110 - nothing tells when
+                    await trio.sleep(_RELEASE_S / 50)
+        if await content.remove_altered():
+            return AlteredBlock(content.altered, "it is removed now, so repeat the upload")
+        return error
+
+    async def _pin(self, pin: Pin, delivery: Delivery, *, is_local: bool, timeout_s: float) -> Pin:
+        is_safe_here = is_local and self._owned_pins is not None
+        async with AsyncExitStack() as kept:
+            pin = await self._keep_and_send(kept, pin, delivery, is_local=is_local)
+            stored = self._pins.find(pin.cid)
+            pin = await self._pins.pin(pin, timeout_s=timeout_s)
+            try:
+                found = self._pins.find(pin.cid)
+                if found is None or not (found.timestamp and is_version_of(found, pin)):
+                    await self._pins.latest_state(timeout_s=timeout_s)
+                pin = self._current(pin) if is_safe_here else await self._confirm(pin, delivery)
+            except _FAILED as error:
+                raise OutcomeUnknown(f"the upload was pinned, but is not safe: {error}") from error
+            if stored:  # Holders that were not needed heal, too, while this peer has the blocks.
+                await delivery.verify(p for p in self._holders_of(pin) if is_holder(p, stored))
+            return pin
+
+    async def _keep_and_send(
+        self, kept: AsyncExitStack, pin: Pin, delivery: Delivery, *, is_local: bool
+    ) -> Pin:
+        """Pin the content here until ``kept`` closes, and do as :meth:`_send`.
+
+        Small content is in memory, so it is sent while the IPFS daemon pins it. A peer that is not
+        in sync waits in ``keep`` first, and chooses the holders afterwards.
+        """
+        keeping: AbstractAsyncContextManager[None] = nullcontext()
+        if owned_pins := self._owned_pins:
+            together = partial(self._groups.join, "keep", owned_pins.pin_uploads)
+            keeping = owned_pins.keep(pin.cid, together if delivery.content.is_tiny else None)
+        send = partial(self._send, pin, delivery, is_local=is_local, is_pinned=True)
+        if is_local or not (delivery.content.small and self._consensus.raft.is_in_sync):
+            await kept.enter_async_context(keeping)
+            return await send()
+        sent: list[Pin | Exception] = []
+
+        async def send_meanwhile() -> None:
+            try:
+                sent.append(await send())
+            except _FAILED as error:  # A cancelled ``keep`` would hold its pin for minutes.
+                sent.append(error)
+
+        with single_error():
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(send_meanwhile)
+                await kept.enter_async_context(keeping)
+        if isinstance(sent[0], Exception):
+            raise sent[0]
+        return sent[0]
+
+    async def _send(self, pin: Pin, delivery: Delivery, *, is_local: bool, is_pinned: bool) -> Pin:
+        """Choose the holders and send them the blocks. Replace holders that fail, if that is needed."""
+        pin = self._allocate(pin, is_local=is_local)
+        if is_local:
+            return pin
+        # For everywhere, the members with a working IPFS daemon are counted after the commit.
+        needed = 1 if pin.is_everywhere and is_pinned else pin.replication_factor_min
+        failed: set[bytes] = set()
+        while True:
+            try:
+                await delivery.send(self._holders_of(pin), needed, is_pinned=is_pinned)
+            except TooFewCopies as error:
+                if pin.is_everywhere or failed >= error.failed:
+                    raise
+                failed |= error.failed
+                try:
+                    pin = self._allocate(pin, excluded=failed)
+                except NotEnoughPeers:
+                    raise error from None
+            else:
+                return pin
+
+    def _allocate(
+        self, pin: Pin, *, is_local: bool = False, excluded: Collection[bytes] = ()
+    ) -> Pin:
+        own = self._consensus.peer_id.multihash
+        prefers_own = is_local and not (pin.user_allocations or pin.is_everywhere)
+        if prefers_own:
+            pin = pin.replace(user_allocations=(own,))
+        found = self._pins.moves.allocate(pin, self._pins.find(pin.cid), excluded=excluded)
+        chosen = found[: pin.replication_factor_max]
+        if prefers_own and own not in chosen:
+            chosen = (*chosen[:-1], own)
+        named = tuple(peer for peer in pin.user_allocations or () if peer not in excluded)
+        return pin.replace(allocations=chosen, user_allocations=named)
+
+    async def _confirm(self, pin: Pin, delivery: Delivery) -> Pin:
+        """Wait until ``pin`` has its copies, and return it with its current holders."""
+        for _ in range(MAX_MOVES):
+            current = self._current(pin)
+            try:
+                copies = await delivery.confirm(
+                    current, self._holders_of(current), pin.replication_factor_min
+                )
+            except TooFewCopies:
+                if self._current(pin).allocations == current.allocations:
+                    raise
+            else:
+                if copies == [self._consensus.peer_id] and not delivery.content.is_verified:
+                    await delivery.content.read(verifies=True)
+                return current
+        raise PinConflict(f"its holders were changed {MAX_MOVES} times meanwhile")
+
+    def _current(self, pin: Pin) -> Pin:
+        current = self._pins.find(pin.cid)
+        if current is None or current.mode != pin.mode:
+            raise PinConflict("its pin was removed meanwhile")
+        return current
+
+    def _holders_of(self, pin: Pin) -> list[PeerID]:
+        order = {peer: place for place, peer in enumerate(pin.allocations or ())}
+        holders = [peer for peer in self._consensus.peers() if is_holder(peer, pin)]
+        return sorted(holders, key=lambda peer: order.get(peer.multihash, 0))
+
+
+def _is_full(page: Sequence[Delivery]) -> bool:
+    """Tell whether no further root may be stored together with ``page``. Large content ends a page."""
+    if page and not page[-1].content.small:
+        return True
+    size_bytes = sum(delivery.content.small_bytes for delivery in page)
+    return len(page) >= MAX_GROUP_ITEMS or size_bytes >= PAGE_BYTES

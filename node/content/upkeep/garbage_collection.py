@@ -1,0 +1,419 @@
+"""Collects the garbage of the members' IPFS daemons, and destroys nothing that is pinned.
+
+The member that gets the request decides for all, with one survey. Invariants:
+
+1. It decides with a pinset that has every write that was acknowledged before the request.
+2. The holders first retry their lost and failed pins, and verify their copies for a limited time.
+3. A pin is *exposed* if no holder reports a copy, or if one reports damage. An unpinned block on any member
+   may then be the only good one. A damaged copy protects nothing, because Kubo takes an emptied block
+   for a node without links, and deletes the blocks below it.
+4. A member without a copy of an exposed pin collects only if it certainly has no block of that pin. Only
+   a pin of one block allows that proof. Without the root, nobody knows which blocks belong to a DAG.
+5. A holder does not collect while a pin whose root block it has waits to be restored.
+6. A member that cannot tell which blocks it has, or which pins it lacks, counts as having these blocks.
+7. Memory is bounded. If too many pins are exposed to look at each, no member collects.
+
+With ``force``, lost pins are still restored if that is possible, but no member refuses.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import aclosing, suppress
+from dataclasses import dataclass, field, replace
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import trio
+
+from keys.peer_id import PeerID
+from node import limits
+from node.consensus.interface import pinset_of
+from node.content.members.member_trackers import lacks_method
+from node.content.placement.copy_rules import FETCHING, is_holder
+from node.content.status.survey_result import Survey
+from node.errors import IPFSError
+from node.ipfs.daemon import RemovedBlock
+from node.ipfs.repo_info import PeerGarbage, decode_garbage, encode_garbage
+from node.pinset.stored_state import pages_of, reading
+from node.rpc.client import RemoteError
+from node.rpc.errors import CALL_FAILED, reason_of
+from node.rpc.iteration import closing
+from node.rpc.limits import MAX_GARBAGE_REPLY_BYTES, MAX_LISTED_GARBAGE
+from node.rpc.methods import REPO_GC_LOCAL
+from node.rpc.wire import EMPTY_STRUCT, NIL, ServiceID, decode_object, encode_object
+from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.ownership.temporary_pins import is_one_block
+from node.tracker.verification import DAMAGED, Finding
+from pinstate.cid import check_cid_bytes, cid_text
+from pinstate.pin import Pin, PinType
+from pinstate.pin_protobuf import decode_pin
+from raft_over_libp2p.errors import MalformedMessage, RaftError
+from raft_over_libp2p.raft.single_error import single_error
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+    from node.content.status.cluster_status import ClusterStatus
+    from node.ipfs.daemon import IPFSDaemon
+    from node.peers.directory import Directory
+    from node.rpc.client import RpcClient
+    from node.rpc.streaming import StreamingMethod
+
+logger = logging.getLogger(__name__)
+
+REPO_GC_UNLESS: Final = ServiceID("Cluster", "RepoGCUnless")
+"""Takes a list of CIDs. The reply is a list of those blocks that the called peer may have. If there is
+none, the peer has collected its garbage, and the reply is that of ``RepoGCLocal``."""
+UNLISTED: Final = " more blocks are not listed"
+"""The suffix of the last item in a truncated list of removed blocks. That item does not report a failure."""
+VERIFY_S: Final = 10.0
+"""For the holders to verify their copies. Later copies count as their last verification found them."""
+SETTLE_S: Final = 10.0
+"""The wait for unfinished pins ends when none of them has been stored for this time."""
+RESTORE_S: Final = 120.0
+"""That wait ends after this time in any case."""
+MAX_EXPOSED_PINS: Final = 1000
+MAX_RESTORING_PINS: Final = 256
+"""Of the pins that one member has yet to restore, the first ones stand for all."""
+_BATCH_PINS: Final = 32
+_FIRST_PAUSE_S: Final = 0.1
+_LONGEST_PAUSE_S: Final = 2.0
+_NAMED_PINS: Final = 5
+_LOST: Final = TrackerStatus.UNEXPECTEDLY_UNPINNED
+_NO_DAEMON: Final = "this peer has no IPFS daemon"
+_FORCE: Final = "`raft-node ipfs gc --force` collects anyway"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Refusal(PeerGarbage):
+    """The result of a member that has deleted nothing, because that might destroy pinned content."""
+
+    pins: Mapping[bytes, str] = field(default_factory=dict)
+    """Why the content of each CID is in danger."""
+
+
+class _Risk(NamedTuple):
+    """A pin that a collection could harm."""
+
+    pin: Pin
+    reason: str
+    members: frozenset[PeerID]
+    """The members on which a collection could harm it."""
+    is_exposed: bool
+
+
+@dataclass(slots=True)
+class _Risks:
+    """What one survey has found."""
+
+    by_cid: dict[bytes, _Risk] = field(default_factory=dict)
+    failures: dict[PeerID, str] = field(default_factory=dict)
+    """Why members did not tell which pins they lack."""
+    without_ipfs: set[PeerID] = field(default_factory=set)
+    has_more_exposed: bool = False
+    has_more_restoring: bool = False
+
+
+class GarbageCollection:
+    """The cluster's garbage collection."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        directory: Directory,
+        client: RpcClient,
+        ipfs: IPFSDaemon,
+        status: ClusterStatus,
+    ) -> None:
+        self._consensus = consensus
+        self._directory = directory
+        self._client = client
+        self._ipfs = ipfs
+        self._status = status
+
+    async def collect(self, *, is_local: bool = False, force: bool = False) -> list[PeerGarbage]:
+        """Have all members, or only this peer, delete the blocks that no pin needs.
+
+        Returns a result for each member. It has an error if the member failed, or is a ``Refusal``.
+        """
+        members = [self._consensus.peer_id] if is_local else self._consensus.peers()
+        risks = _Risks()
+        try:
+            risks = await self._prepare(is_local=is_local, verifies=not force)
+        except RaftError as error:
+            if not force:
+                reason = f"the pins could not be checked ({error})"
+                return [self._refusal(peer, reason) for peer in sorted(members)]
+        found: dict[PeerID, PeerGarbage] = {}
+
+        async def collect(peer: PeerID) -> None:
+            try:
+                found[peer] = await self._collect(peer, _Risks() if force else risks)
+            except CALL_FAILED as error:
+                has_nothing = not is_local and (lacks_method(error) or _NO_DAEMON in str(error))
+                found[peer] = self._result(peer, error="" if has_nothing else reason_of(error))
+
+        async with trio.open_nursery() as nursery:
+            for peer in members:
+                nursery.start_soon(collect, peer)
+        return [found[peer] for peer in sorted(found)]
+
+    # -- finding the risks
+
+    async def _prepare(self, *, is_local: bool, verifies: bool) -> _Risks:
+        """Restore what can be restored, and return the remaining risks. Raises ``RaftError``."""
+        await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)
+        recovery = await self._status.surveyor.recover(is_local=is_local)
+        await recovery.table.aclose()
+        with trio.move_on_after(VERIFY_S):
+            async with trio.open_nursery() as nursery:
+                for peer in self._consensus.peers() if verifies else ():
+                    nursery.start_soon(self._verify, peer, trio.current_time())
+        until = trio.current_time() + RESTORE_S
+        while True:
+            risks = await self._survey()
+            count = len(risks.by_cid)
+            await self._settle(risks, until)
+            has_more = risks.has_more_exposed or risks.has_more_restoring
+            if not has_more or len(risks.by_cid) == count:
+                return risks
+
+    async def _verify(self, peer: PeerID, began: float) -> None:
+        """Have ``peer`` verify its copies. Its statuses then show the damage that it cannot heal."""
+        with suppress(*CALL_FAILED):
+            async for page in pages_of(pinset_of(self._consensus)):
+                pins = (decode_pin(value, cid) for cid, value in page)
+                cids = [p.cid for p in pins if p.type != PinType.META and is_holder(peer, p)]
+                await trio.lowlevel.checkpoint()
+                while cids:
+                    found = await self._status.trackers.verify(peer, dict.fromkeys(cids, began))
+                    if any(result.finding is Finding.UNSUPPORTED for result in found.values()):
+                        return
+                    cids = [c for c, result in found.items() if result.finding is Finding.PENDING]
+                    await trio.sleep(_FIRST_PAUSE_S if cids else 0)
+
+    async def _survey(self) -> _Risks:
+        survey = await self._status.surveyor.unusual(is_fresh=True)
+        async with aclosing(survey.table):
+            risks = _Risks(
+                failures={m.peer: m.failure for m in survey.members if m.failure},
+                without_ipfs={m.peer for m in survey.members if not m.has_ipfs},
+            )
+            exposed_count, restoring = 0, Counter[PeerID]()
+            suspects = self._suspects(survey)
+            async for batch in reading(
+                survey.state, iter(lambda: list(islice(suspects, _BATCH_PINS)), [])
+            ):
+                found = [risk for risk in batch if risk and not risk.is_exposed]
+                found += await self._ask([r.pin for r in batch if r and r.is_exposed], risks)
+                for risk in found:
+                    restoring.update(() if risk.is_exposed else risk.members)
+                    exposed_count += risk.is_exposed
+                    if risk.is_exposed or any(
+                        restoring[peer] <= MAX_RESTORING_PINS for peer in risk.members
+                    ):
+                        risks.by_cid[risk.pin.cid] = risk
+                    else:
+                        risks.has_more_restoring |= bool(risk.members)
+                if exposed_count > MAX_EXPOSED_PINS:
+                    risks.has_more_exposed = True
+                    break
+        return risks
+
+    def _suspects(self, survey: Survey) -> Iterator[_Risk | None]:
+        """Yield the risks that remain if only proven silence counts, and None for other pins."""
+        proven = {m.peer for m in survey.members if m.is_proven and not m.failure}
+        has_storage = any(member.has_ipfs for member in survey.members)
+
+        def risk_of(pin: Pin, infos: Mapping[PeerID, PinInfo]) -> _Risk | None:
+            told = {
+                peer: info
+                for peer, info in infos.items()
+                if peer in proven or info.status is not TrackerStatus.PINNED
+            }
+            return self._risk_of(pin, told)
+
+        for info in survey.reported():
+            yield risk_of(info.pin, info.peers) if info.cid in survey.state else None
+        if has_storage and len(proven) == len(survey.members):
+            return
+        for page in survey.state.pages():
+            for cid, value in page:
+                pin = decode_pin(value, cid)
+                has_copy = any(
+                    m.peer in proven and m.has_ipfs and is_holder(m.peer, pin)
+                    for m in survey.members
+                )
+                is_known = has_copy or survey.table.get(cid)
+                yield None if is_known else self._risk_of(pin, {})
+
+    def _risk_of(self, pin: Pin, infos: Mapping[PeerID, PinInfo]) -> _Risk | None:
+        """Apply invariants 3 and 5 to the statuses of ``pin``."""
+        if pin.type == PinType.META:  # Its parts are pins, too.
+            return None
+        held = {peer: info for peer, info in infos.items() if is_holder(peer, pin)}
+        copies = {peer for peer, info in held.items() if info.status is TrackerStatus.PINNED}
+        is_damaged = any(info.error.startswith(DAMAGED) for info in held.values())
+        if is_damaged or not copies:
+            reason = "a copy is damaged" if is_damaged else "no holder reports a copy"
+            return _Risk(pin, reason, frozenset(self._consensus.peers()) - copies, is_exposed=True)
+        if restoring := [peer for peer, info in held.items() if info.status & (FETCHING | _LOST)]:
+            # Kubo's collector waits for a running pin.
+            waiting = (peer for peer in restoring if held[peer].status != TrackerStatus.PINNING)
+            return _Risk(pin, "it waits to be stored here", frozenset(waiting), is_exposed=False)
+        return None
+
+    async def _ask(self, pins: Sequence[Pin], risks: _Risks) -> list[_Risk]:
+        """Ask the holders about a batch of ``pins``, and return the risks."""
+        found: dict[bytes, _Risk | None] = {}
+
+        async def ask(cid: bytes) -> None:
+            info = await self._status.status(cid, failures=risks.failures)
+            found[cid] = self._risk_of(info.pin, info.peers) if info.pin.cid else None
+            for peer, status in info.peers.items():
+                if status.status is TrackerStatus.CLUSTER_ERROR and is_holder(peer, info.pin):
+                    risks.failures.setdefault(peer, status.error)
+
+        with single_error():
+            async with trio.open_nursery() as nursery:
+                for pin in pins:
+                    nursery.start_soon(ask, pin.cid)
+        return [risk for pin in pins if (risk := found[pin.cid])]
+
+    async def _settle(self, risks: _Risks, until: float) -> None:
+        """Wait while the ``risks`` get fewer."""
+        pause_s, progress_at = _FIRST_PAUSE_S, trio.current_time()
+        while risks.by_cid and trio.current_time() < min(until, progress_at + SETTLE_S):
+            await trio.sleep(pause_s)
+            pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
+            pins, left = [risk.pin for risk in risks.by_cid.values()], []
+            for start in range(0, len(pins), _BATCH_PINS):
+                left += await self._ask(pins[start : start + _BATCH_PINS], risks)
+            if len(left) < len(pins):
+                progress_at = trio.current_time()
+            risks.by_cid = {risk.pin.cid: risk for risk in left}
+
+    # -- collecting
+
+    async def _collect(self, peer: PeerID, risks: _Risks) -> PeerGarbage:
+        """Have ``peer`` collect, unless ``risks`` forbid it. Raises one of ``CALL_FAILED``."""
+        if peer in risks.without_ipfs:
+            raise IPFSError(_NO_DAEMON)
+        if failure := risks.failures.get(peer):
+            return self._result(peer, error=f"nothing was collected: {failure}")
+        own = {cid: risk for cid, risk in risks.by_cid.items() if peer in risk.members}
+        blocking = [cid for cid, r in own.items() if r.is_exposed and not is_one_block(r.pin)]
+        if risks.has_more_exposed:
+            blocking = list(own)
+        elif not blocking:
+            result = await self._collect_unless(peer, list(own))
+            if isinstance(result, PeerGarbage):
+                return replace(result, peer=peer)
+            blocking = result
+        pins = {cid: own[cid].reason for cid in blocking if cid in own}
+        named = [cid_text(cid) for cid in islice(pins, _NAMED_PINS)]
+        if len(pins) > len(named) or risks.has_more_exposed:
+            named.append("and more")
+        return self._refusal(peer, f"it may have blocks that pins need ({', '.join(named)})", pins)
+
+    async def _collect_unless(self, peer: PeerID, cids: list[bytes]) -> PeerGarbage | list[bytes]:
+        """Return those of the blocks ``cids`` that ``peer`` may have. If there is none, it collects."""
+        if peer == self._consensus.peer_id:
+            return await self._collect_here_unless(cids)
+        try:
+            reply = await self._call(peer, REPO_GC_UNLESS, encode_object(cids))
+        except RemoteError as error:
+            if not lacks_method(error):
+                raise
+            return cids or decode_garbage(await self._call(peer, REPO_GC_LOCAL, EMPTY_STRUCT))
+        return _cids_in(reply) if isinstance(decode_object(reply), list) else decode_garbage(reply)
+
+    async def _call(self, peer: PeerID, method: ServiceID, argument: bytes) -> bytes:
+        return await self._client.call(
+            peer,
+            method,
+            argument,
+            timeout_s=max(limits.GARBAGE_COLLECTION_S, self._ipfs.repogc_timeout_s),
+            max_reply_bytes=MAX_GARBAGE_REPLY_BYTES,
+        )
+
+    async def _collect_here_unless(self, cids: list[bytes]) -> PeerGarbage | list[bytes]:
+        absent = await self._ipfs.absent_among(cids)
+        if present := [cid for cid in cids if cid not in absent]:
+            return present
+        return self._result(self._consensus.peer_id, removed=await removed_blocks(self._ipfs))
+
+    def _result(
+        self, peer: PeerID, *, removed: Sequence[RemovedBlock] = (), error: str = ""
+    ) -> PeerGarbage:
+        peername = self._directory.latest(peer).peername
+        return PeerGarbage(peer=peer, peername=peername, removed=removed, error=error)
+
+    def _refusal(
+        self, peer: PeerID, reason: str, pins: Mapping[bytes, str] | None = None
+    ) -> Refusal:
+        peername = self._directory.latest(peer).peername
+        error = f"refused, because {reason}; {_FORCE}"
+        logger.warning("garbage collection on %s: %s", peername or peer, error)
+        return Refusal(peer=peer, peername=peername, error=error, pins=pins or {})
+
+    # -- calls of other members
+
+    def streams(self) -> dict[str, StreamingMethod]:
+        """Return the RPC methods. They have one argument and one reply, but may take minutes."""
+        return {str(REPO_GC_LOCAL): self._serve_local, str(REPO_GC_UNLESS): self._serve_unless}
+
+    async def _serve_local(
+        self, _caller: PeerID, arguments: AsyncIterator[bytes]
+    ) -> AsyncIterator[bytes]:
+        # Take the argument first: until then, the server does not notice that the caller disconnects.
+        await anext(arguments, None)
+        own = await self._directory.describe_self()
+        [garbage] = await self.collect(is_local=True)
+        yield encode_garbage(replace(garbage, peername=own.peername))
+
+    async def _serve_unless(
+        self, _caller: PeerID, arguments: AsyncIterator[bytes]
+    ) -> AsyncIterator[bytes]:
+        result = await self._collect_here_unless(_cids_in(await anext(arguments, NIL)))
+        yield encode_garbage(result) if isinstance(result, PeerGarbage) else encode_object(result)
+
+
+def _cids_in(message: bytes) -> list[bytes]:
+    """Return the list of CIDs in an argument or a reply, or raise ``MalformedMessage``."""
+    cids = decode_object(message)
+    if not (isinstance(cids, list) and all(isinstance(cid, bytes) for cid in cids)):
+        raise MalformedMessage("expected a list of CIDs")
+    try:
+        for cid in cids:
+            check_cid_bytes(cid)
+    except ValueError as error:
+        raise MalformedMessage(f"malformed list of CIDs: {error}") from error
+    return cids
+
+
+async def removed_blocks(ipfs: IPFSDaemon) -> list[RemovedBlock]:
+    """Collect the garbage of ``ipfs``, and return at most ``MAX_LISTED_GARBAGE`` removed blocks.
+
+    If there are more, the last item has no CID, and says how many.
+    """
+    listed: list[RemovedBlock] = []
+    unlisted, cause = 0, ""
+    blocks = ipfs.collect_garbage()
+    try:
+        async with closing(blocks):
+            async for block in blocks:
+                cause = cause or block.error
+                if len(listed) < MAX_LISTED_GARBAGE:
+                    listed.append(block)
+                else:
+                    unlisted += 1
+    except IPFSError as error:
+        if not cause:
+            raise
+        raise IPFSError(f"{error}: {cause}") from error  # Kubo's last error names no block.
+    if unlisted:
+        listed.append(RemovedBlock(cid=b"", error=f"{unlisted}{UNLISTED}"))
+    return listed

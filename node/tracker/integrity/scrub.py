@@ -1,0 +1,358 @@
+"""Verifies each pin of this member once in an interval, in the background.
+
+The scrub walks through the pinset, because the record of pins lacks those that an operator made. Invariants:
+
+1. A pin counts as checked only if a verification found it whole or damaged. Any other pin is tried again
+   later, keeps the time of its earlier check, and does not hold up the walk.
+2. After the IPFS daemon may have stopped, the *suspects* come first: the pins that were fetched or healed
+   lately, and recent pins without an entry in the record. After a crash of this peer, all pins without an
+   entry are suspects, because the record may have lost its last transactions.
+3. The walk is spread over the interval. A rest follows each batch, so that the scrub works for a
+   twentieth of the time. It works for up to half of the time if the interval is too short for that.
+4. Memory holds a few batches. All else is in ``ScrubRecord``.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Awaitable, Callable, Container, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final, NamedTuple
+
+import trio
+
+from node.pinset.stored_state import look_up, pages_of, reader_of
+from node.tracker.integrity.scrub_record import NEVER, UNSYNCED_S, Outcome, ScrubRecord
+from node.tracker.limits import PAGE_PINS
+from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, Histories
+from node.tracker.pinning.operation import Operation
+from node.tracker.pinning.operation_queue import Operations
+from node.tracker.share import Share
+from node.tracker.verification import Finding, Verifies
+from pinstate.cid import cid_text
+from pinstate.pin import NANOSECONDS_PER_S
+from pinstate.state import PinState
+from raft_over_libp2p.errors import StorageError
+
+logger = logging.getLogger(__name__)
+
+ROUND_FRACTION: Final = 0.9
+"""A round is planned to take this part of the interval, so that a late batch is still in time."""
+REST_FACTOR: Final = 19
+UNRESTED_S: Final = 2.0
+"""This much work on the suspects of a stop needs no rest."""
+BATCH_S: Final = 1.0
+"""The size of the batches adapts, so that one takes about this time."""
+ANSWER_S: Final = 2.0
+"""The walk is saved after this time, even if a batch has not ended."""
+MAX_RUNNING_BATCHES: Final = 4
+"""The next batch begins beside one that has taken a tenth of the interval."""
+MAX_RETRY_WAIT_S: Final = 3600.0
+DUE_BATCHES_IN_A_ROW: Final = 16
+"""After so many batches out of turn, the walk gets one."""
+TICK_S: Final = 10.0
+"""The longest sleep. The pinset and the wall clock can change meanwhile."""
+_PAUSE_S: Final = 1.0
+
+
+class ScrubProgress(NamedTuple):
+    """How far the scrub is."""
+
+    oldest_check_age_s: float | None
+    """None until the scrub has checked every pin once."""
+    unchecked: int
+    """The number of pins whose latest check failed for another reason than damage."""
+
+
+@dataclass(slots=True, eq=False)
+class _Batch:
+    cids: list[bytes] = field(default_factory=list)
+    """The pins to verify."""
+    pending: list[bytes] = field(default_factory=list)
+    """Those of them that are still being read."""
+    outcome: Outcome = field(default_factory=Outcome)
+    covered_pins: int = 0
+    """The number of pins that it stands for, those of other members included."""
+    last: bytes | None = None
+    """The end of its range, unless it is out of turn."""
+    ended: trio.Event = field(default_factory=trio.Event)
+
+
+class Scrub:
+    """The scrub of one tracker."""
+
+    def __init__(
+        self,
+        verifier: Verifies,
+        histories: Histories,
+        share: Share,
+        operations: Operations,
+        *,
+        interval_s: float,
+        running: Callable[[], Sequence[Operation]],
+        outage: Callable[[], str],
+        clock: Callable[[], int],
+    ) -> None:
+        """With an ``interval_s`` of 0, the scrub is off. ``running`` returns the workers' operations."""
+        self.interval_s = interval_s
+        self._verifier = verifier
+        self._histories = histories
+        self._share = share
+        self._operations = operations
+        self._round_s = ROUND_FRACTION * interval_s
+        self._running = running
+        self._outage = outage
+        self._clock = clock
+        self._record: ScrubRecord | None = None
+        self._size_pins = 1
+        self._batches: set[_Batch] = set()
+        """Those that run."""
+        self._due_batches = 0
+        self._rests_until = -math.inf
+        self._unrested_s = 0.0
+        self._stops, self._handled_stops, self._searched_stops = 1, 0, 0
+        """The start of this peer counts as a stop of the daemon."""
+        self._suspect_since_s = math.inf
+        """A pin without an entry is a suspect if it was pinned after this time of the wall clock."""
+        self._checker = trio.lowlevel.ParkingLot()
+        self._searcher = trio.lowlevel.ParkingLot()
+
+    @property
+    def progress(self) -> ScrubProgress | None:
+        """None while the scrub does not run."""
+        with suppress(StorageError):
+            if record := self._record:
+                oldest_at = record.oldest_check_at
+                age_s = None if oldest_at == NEVER else max(record.now() - oldest_at, 0)
+                return ScrubProgress(age_s, record.failed_count)
+        return None
+
+    def note_stop(self) -> None:
+        """Note that the IPFS daemon may have stopped."""
+        self._stops += 1
+        now_s = self._clock() / NANOSECONDS_PER_S
+        self._suspect_since_s = min(self._suspect_since_s, now_s - UNSYNCED_S)
+        self._checker.unpark()
+
+    async def run(self) -> None:
+        """Scrub until cancelled. Start this as soon as the record of pins is open."""
+        if not self._round_s:
+            return
+        while self._record is None:
+            await _pausing_on_error(self._begin)
+        record = self._record
+        try:
+            await self._histories.has_entered.wait()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(_repeat, partial(self._follow_stored, record))
+                await _repeat(partial(self._check_next, record, nursery))
+        finally:
+            self._record = None
+            if self._searched_stops == self._stops:
+                with trio.CancelScope(shield=True), suppress(StorageError):
+                    await record.close()
+
+    async def _begin(self) -> None:
+        record = ScrubRecord(self._histories.record, self._clock)
+        await record.begin()
+        self._suspect_since_s = min(self._suspect_since_s, record.closed_at_s - UNSYNCED_S)
+        self._record = record
+
+    # -- finding the suspects
+
+    async def _follow_stored(self, record: ScrubRecord) -> None:
+        if (stops := self._stops) == self._handled_stops:
+            if self._searched_stops != stops:
+                await self._search_unrecorded(record)
+                self._searched_stops = stops
+                if self._stops == stops:
+                    self._suspect_since_s = math.inf
+                return
+            await record.age_stored([each.cid for each in self._running()][:PAGE_PINS])
+        await _sleep(
+            self._searcher, TICK_S if self._searched_stops >= self._handled_stops else _PAUSE_S
+        )
+
+    async def _search_unrecorded(self, record: ScrubRecord) -> None:
+        since_s = self._suspect_since_s
+        async for page in pages_of(self._share.catch_up()):
+            unrecorded = record.unrecorded([cid for cid, _ in page])
+            ours = self._share.of_page([row for row in page if row[0] in unrecorded])
+            if found := {c: pin.timestamp for c, pin in ours.items() if pin.timestamp >= since_s}:
+                await record.suspect(found)
+                self._checker.unpark()
+            await trio.lowlevel.checkpoint()
+        # A worker may have pinned damaged blocks again, and made the entry, before the search came by.
+        await record.suspect_stored(only_new=True)
+        self._checker.unpark()
+
+    # -- checking
+
+    async def _check_next(self, record: ScrubRecord, nursery: trio.Nursery) -> None:
+        if self._outage():
+            return await trio.sleep(_PAUSE_S)
+        if (stops := self._stops) != self._handled_stops:
+            await record.suspect_stored()
+            self._handled_stops, self._rests_until, self._unrested_s = stops, -math.inf, UNRESTED_S
+            self._searcher.unpark()
+            return None
+        if (rest_s := self._rests_until - trio.current_time()) > 0:
+            return await _sleep(self._checker, rest_s)
+        if len(self._batches) >= MAX_RUNNING_BATCHES:
+            return await _sleep(self._checker, TICK_S)
+        state, cursor = self._share.catch_up(), record.cursor
+        page, is_last = await reader_of(state).run(partial(_page_after, state, cursor))
+        await look_up(self._share.state, record.due(PAGE_PINS))
+        is_current = (stops, cursor) == (self._stops, record.cursor)
+        batch, wait_s = self._next_batch(record, page, is_last=is_last) if is_current else (None, 0)
+        if batch is None:
+            return await _sleep(self._checker, min(wait_s, TICK_S))
+        await nursery.start(self._run_batch, record, batch)
+        with trio.move_on_after(self._round_s / 10):
+            await batch.ended.wait()
+        return None
+
+    def _next_batch(
+        self, record: ScrubRecord, page: Sequence[tuple[bytes, bytes]], *, is_last: bool
+    ) -> tuple[_Batch | None, float]:
+        """Return the batch that is due, or else the time until one is. ``page`` follows the cursor."""
+        self._share.catch_up()
+        walk = self._batch_of([cid for cid, _ in page], self._share.of_page(page))
+        last = page[walk.covered_pins - 1][0] if page else AFTER_ALL_CIDS
+        walk.last = AFTER_ALL_CIDS if is_last and walk.covered_pins >= len(page) else last
+        walk_at = min(
+            record.latest_range_at + self._part_of_round_s(walk),
+            record.oldest_range_at + self._round_s,
+        )
+        is_walk_due = walk_at <= record.now()
+        if (due := record.due(PAGE_PINS)) and not (
+            is_walk_due and self._due_batches >= DUE_BATCHES_IN_A_ROW
+        ):
+            self._due_batches += 1
+            return self._batch_of(due, {cid for cid in due if self._share.wanted(cid)}), 0
+        if is_walk_due:
+            self._due_batches = 0
+            return walk, 0
+        # Very small steps could get lost in the rounding of the clocks.
+        return None, max(min(walk_at, record.next_due_at) - record.now(), 0.001)
+
+    def _batch_of(self, cids: Sequence[bytes], ours: Container[bytes]) -> _Batch:
+        """Return a batch for the first of ``cids``."""
+        batch, operations = _Batch(), self._operations.among(cids)
+        reading = {cid for each in self._batches for cid in each.pending}
+        for cid in cids:
+            operation = operations.get(cid)
+            if cid not in ours:
+                batch.outcome.done.append(cid)
+            elif operation and operation.is_pin and operation.is_error:
+                batch.outcome.absent.append(cid)
+            elif operation or cid in reading:
+                batch.outcome.waiting.append(cid)
+            elif len(batch.cids) < self._size_pins:
+                batch.cids.append(cid)
+            else:
+                break
+            batch.covered_pins += 1
+        return batch
+
+    def _part_of_round_s(self, batch: _Batch) -> float:
+        return self._round_s * max(batch.covered_pins, 1) / max(len(self._share.state), 1)
+
+    async def _run_batch(
+        self, record: ScrubRecord, batch: _Batch, *, task_status: trio.TaskStatus[None]
+    ) -> None:
+        """Verify ``batch``. It has started when the cursor has passed it."""
+        began, stops = trio.current_time(), self._stops
+        save = partial(
+            record.save, began_at=record.now(), longest_wait_s=min(self._round_s, MAX_RETRY_WAIT_S)
+        )
+        self._batches.add(batch)
+        try:
+            batch.pending = await self._verify(batch.cids, batch.outcome, began, stops)
+            batch.outcome.waiting += batch.pending
+            await save(batch.outcome, last=batch.last)
+            task_status.started()
+            with suppress(StorageError):  # The pins stay due.
+                while batch.pending:
+                    outcome = Outcome()
+                    batch.pending = await self._verify(batch.pending, outcome, began, stops)
+                    if outcome != Outcome():
+                        await save(outcome, last=None)
+        finally:
+            self._batches.remove(batch)
+            self._rest_after(batch, trio.current_time() - began)
+            batch.ended.set()
+            self._checker.unpark()
+
+    async def _verify(
+        self, cids: list[bytes], outcome: Outcome, began: float, stops: int
+    ) -> list[bytes]:
+        """Add the results for ``cids`` to ``outcome``, and return the pins that are still being read."""
+        if not cids:
+            return []
+        verify = self._verifier.verify
+        age_s = trio.current_time() - began
+        results = await verify(cids, max_age_s=age_s, wait_s=ANSWER_S, heals=False)
+        if damaged := [cid for cid in cids if results[cid].finding is Finding.DAMAGED]:
+            # The scrub does not wait for the healing, which can cure all damage found so far at once.
+            await verify(damaged, max_age_s=trio.current_time() - began, wait_s=0)
+        if self._stops != stops:  # The blocks may have been lost after they were read.
+            outcome.waiting += cids
+            return []
+        pending, failed = [], []
+        for cid in cids:
+            finding = results[cid].finding
+            if finding is Finding.PENDING:
+                pending.append(cid)
+            elif finding.is_whole or finding is Finding.DAMAGED:
+                outcome.done.append(cid)
+            else:
+                failed.append(cid)
+        if failed:
+            logger.info(
+                "the scrub could not check %d pins, such as %s: %s",
+                len(failed), cid_text(failed[0]), results[failed[0]].reason,
+            )  # fmt: skip
+        outcome.failed += failed
+        return pending
+
+    def _rest_after(self, batch: _Batch, work_s: float) -> None:
+        if work_s > BATCH_S:
+            self._size_pins = max(int(len(batch.cids) * BATCH_S / work_s), 1)
+        elif len(batch.cids) == self._size_pins and work_s < BATCH_S / 2:
+            self._size_pins = min(4 * self._size_pins, PAGE_PINS)
+        if batch.last is None:
+            unrested_s = min(work_s, self._unrested_s)
+            self._unrested_s -= unrested_s
+            work_s -= unrested_s
+        spare_s = max(self._part_of_round_s(batch) - work_s, min(work_s, self._round_s))
+        rest_s = min(REST_FACTOR * work_s, spare_s)
+        self._rests_until = max(self._rests_until, trio.current_time() + rest_s)
+
+
+async def _repeat(step: Callable[[], Awaitable[None]]) -> None:
+    while True:
+        await _pausing_on_error(step)
+        await trio.lowlevel.checkpoint()
+
+
+async def _pausing_on_error(step: Callable[[], Awaitable[None]]) -> None:
+    try:
+        await step()
+    except StorageError as error:  # The tracker and the monitor of the disk report the cause.
+        logger.debug("the scrub pauses: %s", error)
+        await trio.sleep(TICK_S)
+
+
+async def _sleep(lot: trio.lowlevel.ParkingLot, most_s: float) -> None:
+    with trio.move_on_after(most_s):
+        await lot.park()
+
+
+def _page_after(state: PinState, cid: bytes) -> tuple[Sequence[tuple[bytes, bytes]], bool]:
+    """Return the page that follows ``cid``, and whether it is the last one."""
+    page = state.page_after(cid)
+    return page, not (page and state.page_after(page[-1][0]))

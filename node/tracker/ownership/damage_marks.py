@@ -1,0 +1,197 @@
+"""Remembers which copies of this peer are damaged, or must be verified before they count.
+
+Invariants:
+
+1. A mark has its effect before it is written. If the write fails, the mark stays in memory.
+2. A mark with an error means that the copy is damaged. A mark without one means that it is *suspect*.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+import trio
+
+from node.pinset.scratch_tables import marks
+from node.tracker import limits
+from node.tracker.ownership.pin_record import PinRecord
+from node.tracker.verification import NO_SOURCE
+from pinstate.cid import cid_text
+from raft_over_libp2p.errors import StorageError
+
+logger = logging.getLogger(__name__)
+
+_MAX_UNSAVED_MARKS: Final = 8192
+_MAX_ERROR_CHARS: Final = 500
+_SELECT: Final = "SELECT cid, since, error FROM damaged"
+
+
+class Mark(NamedTuple):
+    """What is known about a copy that does not count."""
+
+    since: int
+    """In nanoseconds since 1970."""
+    error: str
+    """Begins with ``DAMAGED``. Empty for a suspect copy."""
+
+
+class Damage:
+    """The table ``damaged`` of the record. Methods that read it raise ``StorageError``."""
+
+    def __init__(self, clock: Callable[[], int]) -> None:
+        self.damaged_count = 0
+        self.healed_count = 0
+        """The copies that were damaged and then found whole, since the start."""
+        self.latest_error = ""
+        self.found_at = math.inf
+        """When the latest copy became damaged, on trio's clock."""
+        self.is_open = False
+        """Whether the marks are known. Before, no copy may be reported as stored."""
+        self._clock = clock
+        self._record: PinRecord | None = None
+        self._count = 0
+        """Of all marks. The table is not read while there are none."""
+        self._unsaved: dict[bytes, Mark | None] = {}
+        """Changes that the table may lack. None removes a mark."""
+        self.unchecked: dict[bytes, str] = {}
+        """Why the verification of a suspect copy has failed."""
+
+    def __bool__(self) -> bool:
+        return bool(self._count)
+
+    async def open(self, record: PinRecord, *, can_verify: bool) -> None:
+        """Use ``record`` until :meth:`close`."""
+        if not can_verify:  # A suspect copy would never count again.
+            with suppress(StorageError):
+                if record.read("SELECT 1 FROM damaged WHERE error = '' LIMIT 1"):
+                    await record.write("DELETE FROM damaged WHERE error = ''", ())
+        [(self._count, self.damaged_count, _, error)] = record.read(
+            "SELECT count(*), count(nullif(error, '')), max((error != '') * since), error "
+            "FROM damaged"
+        )
+        self._record, self.latest_error, self.is_open = record, error or "", True
+        self.found_at = trio.current_time()
+
+    def close(self) -> None:
+        """Stop using the record."""
+        self._record, self.is_open = None, False
+
+    # -- reading
+
+    @property
+    def is_full(self) -> bool:
+        """Whether so many marks could not be written that no more may be added."""
+        return len(self._unsaved) >= _MAX_UNSAVED_MARKS
+
+    def get(self, cid: bytes) -> Mark | None:
+        """Return the mark of ``cid``."""
+        return self.among([cid]).get(cid) if self._count else None
+
+    def error_of(self, cid: bytes) -> str:
+        """Return why the copy of ``cid`` is damaged; nothing if it is not known to be."""
+        mark = self.get(cid)
+        return mark.error if mark else ""
+
+    def among(self, cids: Sequence[bytes]) -> dict[bytes, Mark]:
+        """Return the marks of a page of CIDs."""
+        if not (self._count and cids):
+            return {}
+        saved = self._select(f"WHERE cid IN ({marks(len(cids))})", *cids)
+        return {cid: mark for cid in cids if (mark := self._unsaved.get(cid, saved.get(cid)))}
+
+    def after(self, cid: bytes) -> list[bytes]:
+        """Return the page of CIDs that follows ``cid``, in order. A few may have lost their mark."""
+        if not self._count:
+            return []
+        saved = self._select("WHERE cid > ? ORDER BY cid LIMIT ?", cid, limits.PAGE_PINS)
+        return sorted({*saved, *(c for c in self._unsaved if c > cid)})[: limits.PAGE_PINS]
+
+    def without_source(self, most: int) -> list[bytes]:
+        """Return up to ``most`` pins with a block that no member has. Raises nothing."""
+        found: dict[bytes, Mark | None] = {}
+        with suppress(StorageError):
+            if self.damaged_count:
+                found |= self._select("WHERE instr(error, ?) = 1 LIMIT ?", NO_SOURCE, most)
+        found |= self._unsaved
+        return sorted(c for c, m in found.items() if m and m.error.startswith(NO_SOURCE))[:most]
+
+    def _select(self, condition: str, *parameters: object) -> dict[bytes, Mark]:
+        rows = self._record.read(f"{_SELECT} {condition}", *parameters) if self._record else []
+        return {cid: Mark(since, error) for cid, since, error in rows}
+
+    # -- changing
+
+    async def mark(self, cid: bytes, error: str) -> None:
+        """Record that the copy of ``cid`` is damaged, or change the reason."""
+        old, error = self.get(cid), error[:_MAX_ERROR_CHARS]
+        if not (old and old.error == error):
+            logger.warning("%s: %s", cid_text(cid), error)
+            self.latest_error = error
+            if not (old and old.error):
+                self.found_at = trio.current_time()
+            self._set(cid, old, Mark(old.since if old and old.error else self._clock(), error))
+            await self._try_to_save(cid)
+
+    async def suspect(self, cid: bytes) -> None:
+        """Record that the copy of ``cid`` counts only after a verification. Raises if that is not written."""
+        if self.get(cid) is None:
+            if self.is_full:
+                raise StorageError("the record of pins cannot be written")
+            self._set(cid, None, Mark(self._clock(), ""))
+        await self._save(cid)
+
+    async def give_up(self, cid: bytes) -> None:
+        """Make a damaged copy a suspect one. Its blocks may still be there when it is pinned again."""
+        if (old := self.get(cid)) and old.error:
+            self._set(cid, old, Mark(self._clock(), ""))
+            await self._try_to_save(cid)
+
+    async def clear(self, cid: bytes) -> None:
+        """Remove the mark of ``cid``. If the copy was damaged, it counts as healed."""
+        if old := self.get(cid):
+            if old.error:
+                logger.info("%s: the copy is whole again", cid_text(cid))
+                self.healed_count += 1
+            self._set(cid, old, None)
+            await self._try_to_save(cid)
+
+    def note_unchecked(self, cid: bytes, reason: str) -> None:
+        """Remember why ``cid`` could not be verified, if its copy is suspect."""
+        if (mark := self.get(cid)) and not mark.error and len(self.unchecked) < _MAX_UNSAVED_MARKS:
+            self.unchecked[cid] = f"the new copy could not be verified: {reason}"[:_MAX_ERROR_CHARS]
+
+    async def save_all(self) -> None:
+        """Write the changes whose write has failed."""
+        for cid in list(self._unsaved):
+            await self._save(cid)
+
+    def _set(self, cid: bytes, old: Mark | None, new: Mark | None) -> None:
+        self._count += bool(new) - bool(old)
+        self.damaged_count += bool(new and new.error) - bool(old and old.error)
+        self._unsaved[cid] = new
+        self.unchecked.pop(cid, None)
+
+    async def _try_to_save(self, cid: bytes) -> None:
+        try:
+            with trio.CancelScope(shield=True):
+                await self._save(cid)
+        except StorageError as error:
+            logger.debug("the mark of %s stays in memory: %s", cid_text(cid), error)
+
+    async def _save(self, cid: bytes) -> None:
+        if cid not in self._unsaved:
+            return
+        if self._record is None:
+            raise StorageError("the pin tracker does not run")
+        if mark := self._unsaved[cid]:
+            await self._record.write(
+                "REPLACE INTO damaged VALUES (?, ?, ?)", (cid, *mark), is_durable=True
+            )
+        else:
+            await self._record.write("DELETE FROM damaged WHERE cid = ?", (cid,))
+        if self._unsaved.get(cid, ()) is mark:
+            del self._unsaved[cid]

@@ -1,0 +1,438 @@
+"""The record of what this peer pinned on its IPFS daemon, and in which history of the pinset."""
+
+# ruff: noqa: S608 - only constants and question marks are put into statements
+
+from __future__ import annotations
+
+import logging
+import sqlite3
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
+from dataclasses import dataclass, field
+from itertools import islice
+from pathlib import Path
+from typing import Any, Final, NamedTuple, TypeAlias
+
+import trio
+
+from node import limits
+from node.config.folder import PINNED_BY_GO
+from node.consensus.history import History
+from node.pinset.connections import connect
+from node.pinset.database import is_disk_full
+from node.pinset.scratch_tables import marks
+from pinstate.cid import parse_cid
+from pinstate.pin import PinMode
+from raft_over_libp2p.errors import DiskFull, StorageError
+from raft_over_libp2p.threads import run_in_thread
+
+logger = logging.getLogger(__name__)
+
+_SETUP: Final = """
+    -- A power failure may undo the newest transactions, but only from the end.
+    PRAGMA journal_mode = WAL;
+    PRAGMA synchronous = NORMAL;
+    BEGIN;
+    CREATE TABLE IF NOT EXISTS history (
+        number INTEGER, log_id TEXT, cluster_id TEXT, applied_index INTEGER, earlier_pins INTEGER,
+        is_searched INTEGER
+    );
+    INSERT INTO history SELECT 1, '', '', 0, 0, 0 WHERE NOT EXISTS (SELECT * FROM history);
+    CREATE TABLE IF NOT EXISTS pins (
+        cid BLOB PRIMARY KEY, history INTEGER DEFAULT 0, mode INTEGER,
+        is_named INTEGER DEFAULT 0, is_upload INTEGER DEFAULT 0, joined_expired INTEGER DEFAULT 0
+    ) WITHOUT ROWID;
+    CREATE TRIGGER IF NOT EXISTS added AFTER INSERT ON pins BEGIN
+        UPDATE history SET earlier_pins = earlier_pins + 1 WHERE new.history < number;
+    END;
+    CREATE TRIGGER IF NOT EXISTS removed AFTER DELETE ON pins BEGIN
+        UPDATE history SET earlier_pins = earlier_pins - 1 WHERE old.history < number;
+    END;
+    CREATE TRIGGER IF NOT EXISTS moved AFTER UPDATE OF history ON pins BEGIN
+        UPDATE history SET earlier_pins = earlier_pins + (new.history < number) - (old.history < number);
+    END;
+    CREATE TABLE IF NOT EXISTS totals (pins INTEGER);
+    INSERT INTO totals SELECT (SELECT count(*) FROM pins) WHERE NOT EXISTS (SELECT * FROM totals);
+    CREATE TRIGGER IF NOT EXISTS one_more AFTER INSERT ON pins BEGIN
+        UPDATE totals SET pins = pins + 1;
+    END;
+    CREATE TRIGGER IF NOT EXISTS one_less AFTER DELETE ON pins BEGIN
+        UPDATE totals SET pins = pins - 1;
+    END;
+    CREATE TABLE IF NOT EXISTS damaged (cid BLOB PRIMARY KEY, since INTEGER, error TEXT) WITHOUT ROWID;
+    -- The latest million pins that were forgotten. They return if somebody restores the daemon's repository.
+    CREATE TABLE IF NOT EXISTS forgotten (number INTEGER PRIMARY KEY, cid BLOB UNIQUE);
+    CREATE TRIGGER IF NOT EXISTS note_forgotten AFTER DELETE ON pins BEGIN
+        INSERT INTO forgotten (cid) VALUES (old.cid);
+        DELETE FROM forgotten WHERE number <= (SELECT max(number) FROM forgotten) - 1000000;
+    END;
+    CREATE TRIGGER IF NOT EXISTS known_again AFTER INSERT ON pins BEGIN
+        DELETE FROM forgotten WHERE cid = new.cid;
+    END;
+    -- The names of adopted pins. Release 0.3 needs "pins" without new columns.
+    CREATE TABLE IF NOT EXISTS adopted (cid BLOB PRIMARY KEY, name TEXT) WITHOUT ROWID;
+    CREATE TRIGGER IF NOT EXISTS adopted_removed AFTER DELETE ON pins BEGIN
+        DELETE FROM adopted WHERE cid = old.cid;
+    END;
+    CREATE TRIGGER IF NOT EXISTS adopted_replaced AFTER UPDATE OF is_named ON pins BEGIN
+        DELETE FROM adopted WHERE cid = old.cid;
+    END;
+    -- node.tracker.integrity.scrub_record describes the next four tables.
+    CREATE TABLE IF NOT EXISTS scrub (cursor BLOB, time_s REAL, wall_s REAL, is_closed INTEGER);
+    CREATE TABLE IF NOT EXISTS scrub_ranges (last BLOB PRIMARY KEY, checked_at REAL) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS scrub_stored (cid BLOB PRIMARY KEY, stored_at REAL) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS scrub_due (
+        cid BLOB PRIMARY KEY, due_at REAL, checked_at REAL, tries INTEGER, has_failed INTEGER
+    ) WITHOUT ROWID;
+    CREATE INDEX IF NOT EXISTS scrub_due_next ON scrub_due (due_at);
+    CREATE INDEX IF NOT EXISTS scrub_due_oldest ON scrub_due (checked_at);
+    CREATE INDEX IF NOT EXISTS scrub_due_failed ON scrub_due (has_failed) WHERE has_failed;
+    -- The table of release 0.2 names no history. That release ignores the new tables.
+    CREATE TABLE IF NOT EXISTS pinned (cid BLOB PRIMARY KEY) WITHOUT ROWID;
+    INSERT OR IGNORE INTO pins (cid) SELECT cid FROM pinned;
+    DELETE FROM pinned;
+    COMMIT;
+"""
+_NOTE_STORED: Final = {
+    "stored_new": "INSERT ON pins WHEN new.history > 0",
+    "stored_again": "UPDATE OF is_named ON pins",
+    "stored_by_healing": "DELETE ON damaged",
+}
+"""The events that put a CID into ``scrub_stored``. Only ``_ADD`` causes the first two."""
+_SELECT: Final = (
+    "SELECT cid, history = number, mode, is_named, is_upload, joined_expired, "
+    "(SELECT name FROM adopted WHERE cid = pins.cid) FROM pins, history"
+)
+_ADD: Final = (
+    "INSERT INTO pins SELECT column1, number, ?, ?, ?, 0 FROM ({cids}), history WHERE true "
+    "ON CONFLICT (cid) DO UPDATE SET "
+    "history = excluded.history, mode = excluded.mode, is_named = excluded.is_named, "
+    "is_upload = excluded.is_upload, joined_expired = 0"
+)
+
+Write: TypeAlias = tuple[str, Sequence[object]]
+"""A statement and its parameters. A thread that ran a statement for each row would wait for the GIL
+after each of them."""
+
+
+class Entry(NamedTuple):
+    """A pin that this peer made or adopted, or was about to make."""
+
+    cid: bytes
+    is_current: bool
+    """Whether it was made or seen in the current history."""
+    mode: int | None
+    """Its ``PinMode``; None for a pin of an earlier release or of a Go peer."""
+    is_named: bool
+    """Whether the pin got a name on the IPFS daemon."""
+    is_upload: bool
+    """Whether an upload made it, whose commit may still arrive."""
+    joined_expired: bool
+    """Whether the pin had already expired when this peer found it in a new history, for example after
+    a restore. The flag is cleared when a user extends the pin."""
+    adopted_name: str | None = None
+    """The operator's name for an adopted pin, which may be empty. None if the daemon tells no names."""
+
+
+@dataclass(slots=True)
+class _Transaction:
+    writes: list[Write] = field(default_factory=list)
+    is_durable: bool = False
+    error: sqlite3.Error | None = None
+
+
+class PinRecord:
+    """The pins that the cluster made on the IPFS daemon, in an SQLite database.
+
+    A pin that is missing here by accident stays pinned. Concurrent changes share a transaction. All
+    methods raise ``StorageError``.
+    """
+
+    @classmethod
+    @contextmanager
+    def open(
+        cls, path: Path, applied_index: Callable[[], int] = int, *, inline: bool = False
+    ) -> Iterator[PinRecord]:
+        """Use the record at ``path``. A missing one is created, and a damaged one is replaced.
+
+        After a migration, it takes over what the Go peer pinned (``PINNED_BY_GO``). Each change is
+        stored with the ``applied_index`` of the log. With ``inline``, no thread is used.
+
+        Opening reads the whole file to find damage, so call this in a thread.
+        """
+        try:
+            record = cls(path, applied_index, inline=inline)
+        except StorageError as error:
+            if isinstance(error.__cause__, (OSError, sqlite3.OperationalError)):
+                raise  # The file may be intact.
+            damaged = path.with_name(f"{path.name}.damaged")
+            logger.error(  # noqa: TRY400 - a traceback does not help
+                "%s; it was renamed to %s. Content that the cluster pinned earlier may stay on the "
+                "IPFS daemon after it is unpinned", error, damaged.name,
+            )  # fmt: skip
+            path.replace(damaged)
+            path.with_name(f"{path.name}-wal").unlink(missing_ok=True)
+            record = cls(path, applied_index, inline=inline)
+        with closing(record._writer), closing(record._reader):
+            record._take_over(path.with_name(PINNED_BY_GO))
+            yield record
+
+    def __init__(self, path: Path, applied_index: Callable[[], int], *, inline: bool) -> None:
+        self._path = path
+        self._applied_index = applied_index
+        self._is_inline = inline
+        self._is_writing = trio.Lock()
+        self._next = _Transaction()
+        self._history: History | None = None
+        self._notes_stored = False
+        try:
+            path.parent.mkdir(mode=0o700, exist_ok=True)
+            path.touch(mode=0o600)
+            with ExitStack() as on_error:
+                self._writer = connect(path, check_same_thread=False)
+                on_error.callback(self._writer.close)
+                self._writer.executescript(_SETUP)
+                self._writer.execute("SELECT count(*) FROM pins")  # This finds damaged pages.
+                # The reader never waits for the writer's disk.
+                self._reader = connect(path, check_same_thread=False)
+                on_error.pop_all()
+        except (OSError, sqlite3.Error) as error:
+            raise storage_error(f"cannot read {path}", error) from error
+
+    def _take_over(self, file: Path) -> None:
+        """Add the CIDs in ``file`` if it exists, and delete it."""
+        try:
+            with file.open() as lines, self._writer:
+                cids = (parse_cid(text) for line in lines for text in line.split())
+                while page := list(islice(cids, limits.RECORD_PAGE_PINS)):
+                    rows = marks(len(page), "(?)")
+                    self._writer.execute(f"INSERT OR IGNORE INTO pins (cid) VALUES {rows}", page)
+            self._writer.execute("PRAGMA wal_checkpoint")  # This makes them durable.
+            file.unlink()
+        except FileNotFoundError:
+            pass
+        except (OSError, ValueError, sqlite3.Error) as error:
+            raise storage_error(f"cannot take over {file}", error) from error
+
+    # -- reading
+
+    def get(self, cid: bytes) -> Entry | None:
+        """Return the entry of ``cid``, if there is one."""
+        rows = self.read(f"{_SELECT} WHERE cid = ?", cid)
+        return Entry(*rows[0]) if rows else None
+
+    def entries(self, cids: Sequence[bytes]) -> dict[bytes, Entry]:
+        """Return the entries of a page of CIDs."""
+        rows = self.read(f"{_SELECT} WHERE cid IN ({marks(len(cids))})", *cids) if cids else []
+        return {row[0]: Entry(*row) for row in rows}
+
+    def outlines(self, after: bytes, last: bytes) -> list[tuple[bytes, bool]]:
+        """Return a page of the CIDs up to ``last``, and whether each is an ordinary current entry."""
+        return self.read(
+            "SELECT cid, history = number AND NOT is_upload AND NOT joined_expired "
+            "FROM pins, history WHERE cid > ? AND cid <= ? ORDER BY cid LIMIT ?",
+            after,
+            last,
+            limits.RECORD_PAGE_PINS,
+        )
+
+    def pages(self) -> Iterator[list[Entry]]:
+        """Yield all entries, a few at a time. The record may change meanwhile."""
+        query = f"{_SELECT} WHERE cid > ? ORDER BY cid LIMIT {limits.RECORD_PAGE_PINS}"
+        last = b""
+        while page := [Entry(*row) for row in self.read(query, last)]:
+            last = page[-1].cid
+            yield page
+
+    @property
+    def earlier_count(self) -> int:
+        """The number of entries that are not of the current history."""
+        return int(self.read("SELECT earlier_pins FROM history")[0][0])
+
+    @property
+    def is_searched(self) -> bool:
+        """Whether :meth:`end_search` was called in the current history."""
+        return bool(self.read("SELECT is_searched FROM history")[0][0])
+
+    def read(self, query: str, *parameters: object) -> list[Any]:
+        """Return the rows of ``query``."""
+        try:
+            return self._reader.execute(query, parameters).fetchall()
+        except sqlite3.Error as error:
+            raise storage_error(f"cannot read {self._path}", error) from error
+
+    # -- changing
+
+    async def enter(self, history: History) -> bool:
+        """Make ``history`` the current one, while the peer is in sync. Tell whether it is a new one."""
+        if history == self._history:
+            return False
+        [(log_id, cluster_id, index)] = self.read(
+            "SELECT log_id, cluster_id, applied_index FROM history"
+        )
+        is_same_log = log_id == history.log_id
+        has_ids = cluster_id and history.cluster_id
+        # A log that was shorter at the start is an old copy that somebody put back.
+        is_start = is_same_log and self._history is None
+        is_same = (cluster_id == history.cluster_id if has_ids else is_same_log) and index <= (
+            history.opened_index if is_start else self._applied_index()
+        )
+        statement = "UPDATE history SET log_id = ?, cluster_id = ?, applied_index = ?"
+        if not is_same:
+            statement += (
+                ", number = number + 1, is_searched = 0, earlier_pins = (SELECT pins FROM totals)"
+            )
+        await self.write(statement, (history.log_id, history.cluster_id, self._applied_index()))
+        self._history = history
+        return not is_same
+
+    async def note_stored(self) -> None:
+        """Put each CID that is added or healed into ``scrub_stored``, until this record is closed."""
+        writes: list[Write] = []
+        for name, event in _NOTE_STORED.items():
+            cid = "old.cid" if event.startswith("DELETE") else "new.cid"
+            trigger = (
+                f"CREATE TEMP TRIGGER IF NOT EXISTS {name} AFTER {event} BEGIN INSERT INTO scrub_stored "
+                f"VALUES ({cid}, NULL) ON CONFLICT (cid) DO UPDATE SET stored_at = NULL; END"
+            )
+            writes.append((trigger, ()))
+        await self.write_all(writes)
+        self._notes_stored = True
+
+    async def add(
+        self, cids: Sequence[bytes], mode: PinMode, *, is_named: bool, is_upload: bool
+    ) -> None:
+        """Record pins of the current history, before they are made.
+
+        If a power failure undoes this, the scrub knows a new pin by its missing entry. A pin that is
+        fetched again has an entry from earlier, so that transaction is synced.
+        """
+        is_fetched_again = self._notes_stored and self.read(
+            f"SELECT 1 FROM pins WHERE cid IN ({marks(len(cids))}) AND NOT EXISTS "
+            "(SELECT * FROM scrub_stored WHERE cid = pins.cid) LIMIT 1",
+            *cids,
+        )
+        await self.write_each(
+            _ADD, (mode, is_named, is_upload), cids, is_durable=bool(is_fetched_again)
+        )
+
+    async def adopt(self, cid: bytes, mode: PinMode, name: str | None, *, is_upload: bool) -> None:
+        """Record an operator's pin in the current history. No power failure undoes this."""
+        writes = [
+            for_each(_ADD, (mode, False, is_upload), [cid]),
+            ("INSERT OR REPLACE INTO adopted VALUES (?, ?)", (cid, name)),
+        ]
+        await self.write_all(writes, is_durable=True)
+
+    async def add_found(self, cids: Sequence[bytes]) -> None:
+        """Record pins that have this peer's name on the IPFS daemon. Their history is not known."""
+        statement = "INSERT OR IGNORE INTO pins (cid, is_named) SELECT column1, 1 FROM ({cids})"
+        await self.write_each(statement, (), cids)
+
+    async def end_search(self) -> None:
+        """Record that :meth:`add_found` has got all such pins."""
+        await self.write("UPDATE history SET is_searched = 1", ())
+
+    async def join(self, cids: Sequence[bytes], mode: PinMode, *, is_expired: bool) -> None:
+        """Move the entries of ``cids`` into the current history, because its pinset contains them."""
+        await self.write_each(
+            "UPDATE pins SET history = (SELECT number FROM history), "
+            "mode = ifnull(mode, ?), is_upload = 0, "
+            "joined_expired = ? AND (joined_expired OR history < (SELECT number FROM history)) "
+            "WHERE cid IN ({cids})",
+            (mode, is_expired),
+            cids,
+        )
+
+    async def leave(self, *cids: bytes) -> None:
+        """Take pins out of the current history, so that only the operator can remove them."""
+        await self.write_each("UPDATE pins SET history = 0 WHERE cid IN ({cids})", (), cids)
+
+    async def set_upload(self, cid: bytes, *, is_upload: bool) -> None:
+        """Change ``Entry.is_upload``."""
+        await self.write("UPDATE pins SET is_upload = ? WHERE cid = ?", (is_upload, cid))
+
+    async def remove(self, *cids: bytes) -> None:
+        """Forget ``cids``, after they were unpinned."""
+        await self.write_each("DELETE FROM pins WHERE cid IN ({cids})", (), cids)
+
+    async def remove_earlier(self, cids: Sequence[bytes]) -> None:
+        """Forget those of ``cids`` that are not of the current history."""
+        statement = (
+            "DELETE FROM pins WHERE cid IN ({cids}) AND history < (SELECT number FROM history)"
+        )
+        await self.write_each(statement, (), cids)
+
+    async def write_each(
+        self,
+        statement: str,
+        parameters: Sequence[object],
+        cids: Sequence[bytes],
+        *,
+        is_durable: bool = False,
+    ) -> None:
+        """Run ``statement`` with a table of ``cids``, at most a few hundred, in place of ``{cids}``."""
+        if cids:
+            await self.write_all([for_each(statement, parameters, cids)], is_durable=is_durable)
+
+    async def write(
+        self, statement: str, parameters: Sequence[object], *, is_durable: bool = False
+    ) -> None:
+        """Run ``statement``, and return when its transaction is committed."""
+        await self.write_all([(statement, parameters)], is_durable=is_durable)
+
+    async def write_all(self, writes: Sequence[Write], *, is_durable: bool = False) -> None:
+        """Run ``writes`` in one transaction. With ``is_durable``, no power failure undoes it."""
+        await trio.lowlevel.checkpoint_if_cancelled()
+        transaction = self._next
+        transaction.writes += writes
+        transaction.is_durable |= is_durable
+        with trio.CancelScope(shield=True):  # A write must not happen after its caller has left.
+            async with self._is_writing:
+                if transaction is self._next:
+                    self._next = _Transaction()
+                    # ``enter`` needs the index of the last run to notice an old copy of the log.
+                    index = None if self._history is None else self._applied_index()
+                    if self._is_inline:
+                        self._commit(transaction, index)
+                    else:
+                        await run_in_thread(self._commit, transaction, index)
+        if transaction.error is not None:
+            raise storage_error(f"cannot write {self._path}", transaction.error)
+
+    def _commit(self, transaction: _Transaction, applied_index: int | None) -> None:
+        try:
+            with self._syncing() if transaction.is_durable else nullcontext(), self._writer:
+                for statement, parameters in transaction.writes:
+                    self._writer.execute(statement, parameters)
+                if applied_index is not None:
+                    self._writer.execute("UPDATE history SET applied_index = ?", (applied_index,))
+        except sqlite3.Error as error:
+            transaction.error = error
+
+    @contextmanager
+    def _syncing(self) -> Iterator[None]:
+        self._writer.execute("PRAGMA synchronous = FULL")
+        try:
+            yield
+        finally:
+            self._writer.execute("PRAGMA synchronous = NORMAL")
+
+
+def has_entries(path: Path) -> bool:
+    """Tell whether a record that is not in use exists at ``path``, and lists any pin."""
+    with suppress(sqlite3.Error, OSError):
+        if path.exists():
+            with closing(connect(path)) as record:
+                return bool(record.execute("SELECT 1 FROM pins LIMIT 1").fetchall())
+    return False
+
+
+def for_each(statement: str, parameters: Sequence[object], cids: Sequence[bytes]) -> Write:
+    """Return ``statement`` with a table of ``cids``, which must not be empty, in place of ``{cids}``."""
+    return statement.format(cids=f"VALUES {marks(len(cids), '(?)')}"), (*parameters, *cids)
+
+
+def storage_error(what: str, cause: Exception) -> StorageError:
+    """Return ``DiskFull`` or ``StorageError`` for an error of SQLite or of the file system."""
+    return (DiskFull if is_disk_full(cause) else StorageError)(f"{what}: {cause}")

@@ -1,0 +1,248 @@
+"""Decides which recorded pins belong to the current history of the pinset.
+
+Only in the same history is the absence of a pin evidence that the cluster removed it. A recorded pin
+*joins* the current history when the peer sees it in the pinset.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Callable, Container, Sequence
+from contextlib import ExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from node import limits
+from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.daemon import IPFSDaemon
+from node.pinlist.owner_mark import NAME_PREFIX
+from node.pinset.scratch_tables import marks
+from node.pinset.stored_state import look_up
+from node.tracker.ownership.pin_record import Entry, PinRecord
+from pinstate.pin import Pin, PinMode
+from pinstate.state import PinState
+from raft_over_libp2p.errors import NoState, StorageError
+from raft_over_libp2p.threads import run_in_thread
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+AFTER_ALL_CIDS: Final = b"\xff"
+"""A CID begins with the byte 0x01 or 0x12."""
+
+
+@dataclass(slots=True)
+class UploadHolds:
+    """The pins that uploads need, although the pinset may lack them. Times are on trio's clock."""
+
+    running: Counter[bytes] = field(default_factory=Counter)
+    in_doubt_until: dict[bytes, float] = field(default_factory=dict)
+    """For uploads whose commit has an unknown outcome."""
+    earlier_until: float = 0
+    """The end of the wait for the commits of uploads from before the start."""
+
+
+class Histories:
+    """The record of pins, and its relation to the pinset. Methods raise ``StorageError``."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        ipfs: IPFSDaemon,
+        holds: UploadHolds,
+        *,
+        pinset: Callable[[], PinState],
+        review: Callable[[bytes], None],
+        clock: Callable[[], int],
+    ) -> None:
+        """``review`` is called with a CID whose pin may not be needed any more."""
+        self.pin_name = f"{NAME_PREFIX}{consensus.peer_id}"
+        """The name of this peer's pins on the IPFS daemon."""
+        self.has_entered = trio.Event()
+        self._consensus = consensus
+        self._ipfs = ipfs
+        self._holds = holds
+        self._pinset = pinset
+        self._review = review
+        self._clock = clock
+        self._open_record: PinRecord | None = None
+        self._is_entering = trio.Lock()
+        self._first_pinset: PinState | None = None
+        """The pinset at the first sync in this history, until the record was compared with it."""
+        self._no_pinset = PinState()
+        """Takes its place after :meth:`release_first_pinset`."""
+
+    @asynccontextmanager
+    async def open(self, record: Path, *, inline: bool) -> AsyncIterator[None]:
+        """Use the file ``record`` during the block."""
+        raft = self._consensus.raft
+        opening = PinRecord.open(record, lambda: raft.applied_index, inline=inline)
+        with ExitStack() as stack:
+            enter = partial(stack.enter_context, opening)
+            self._open_record = enter() if inline else await run_in_thread(enter)
+            try:
+                yield
+            finally:
+                self._open_record = None
+
+    @property
+    def record(self) -> PinRecord:
+        """The open record."""
+        if self._open_record is None:
+            raise StorageError("the pin tracker does not run")
+        return self._open_record
+
+    async def sync(self) -> None:
+        """Apply all acknowledged writes, and notice a new history. Raises ``RaftError``."""
+        await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)
+        await self.enter_history()
+
+    async def enter_history(self) -> None:
+        """Record the history of the pinset, which is in sync."""
+        async with self._is_entering:
+            pinset = self._pinset()
+            if await self.record.enter(self._consensus.history()) or not self.has_entered.is_set():
+                self._first_pinset = pinset
+                self._holds.earlier_until = trio.current_time() + limits.UPLOAD_IN_DOUBT_S
+            self.has_entered.set()
+
+    def is_in_sync(self) -> bool:
+        """Tell whether the pinset can be trusted to lack only what was removed. Raises ``RaftError``."""
+        with suppress(NoState):
+            self._consensus.state()  # An inconsistent one may lack any pin.
+        return self._consensus.raft.is_in_sync
+
+    @property
+    def is_sorted(self) -> bool:
+        """Whether :meth:`sort` has run in this history."""
+        return self.has_entered.is_set() and self._first_pinset is None
+
+    @property
+    def first_pinset(self) -> PinState | None:
+        """The argument of :meth:`sort` and :meth:`end_sorting` for a comparison that begins now."""
+        return self._first_pinset
+
+    @property
+    def must_search(self) -> bool:
+        """Whether lost entries of the record are still to be found by the names of the daemon's pins.
+
+        That happens once in each history, and not at each start, because ``ipfs pin update`` copies the
+        name to the operator's pin.
+        """
+        return not self.record.is_searched
+
+    async def search(self, named_pins: Sequence[tuple[bytes, str]]) -> None:
+        """Record those of a page of the daemon's pins that have this peer's name."""
+        await self.record.add_found([cid for cid, name in named_pins if name == self.pin_name])
+
+    async def search_forgotten(self, cids: Sequence[bytes]) -> None:
+        """Record those of a page of the daemon's pins that this peer had removed, and that have its name.
+
+        Such pins return with an older copy of the repository. Raises ``IPFSUnavailable``, too.
+        """
+        query = f"SELECT cid FROM forgotten WHERE cid IN ({marks(len(cids))})"  # noqa: S608 - only marks
+        for (cid,) in self.record.read(query, *cids):
+            try:  # The list may be older than the removal.
+                held = await self._ipfs.held(cid)
+            except IPFSUnavailable:
+                raise
+            except IPFSError:  # A denylist may name this CID.
+                continue
+            if held and held.name == self.pin_name:
+                await self.record.add_found([cid])
+            elif held:  # The pin is the operator's, so the next comparison need not ask again.
+                await self.record.write("DELETE FROM forgotten WHERE cid = ?", (cid,))
+
+    async def end_search(self) -> None:
+        """Record that :meth:`search` has seen all pins of the daemon."""
+        await self.record.end_search()
+
+    async def sort(
+        self,
+        after: bytes,
+        last: bytes,
+        first: PinState | None,
+        *,
+        wanted: Container[bytes],
+        held: Callable[[Sequence[bytes]], Container[bytes]],
+    ) -> None:
+        """Let the recorded pins in a range of CIDs join this history if they are in the pinset.
+
+        Those that are not ``wanted`` are reviewed. ``held`` tells which CIDs the daemon may have pinned.
+        """
+        while page := self.record.outlines(after, last):
+            after = page[-1][0]
+            if cids := [cid for cid, is_plain in page if not (is_plain and cid in wanted)]:
+                await look_up(self._pinset(), cids)
+                on_daemon = held(cids)
+                pinset, joining, gone = self._pinset(), [], []
+                for entry in filter(self._must_join, self.record.entries(cids).values()):
+                    if pin := pinset.get(entry.cid) or (first.get(entry.cid) if first else None):
+                        joining.append(pin)
+                    elif entry.cid not in on_daemon:
+                        gone.append(entry.cid)
+                await self._join(joining)
+                await self.record.remove_earlier(gone)
+                for cid in cids:
+                    self._review(cid)
+            if after == last:
+                return
+            await trio.lowlevel.checkpoint()
+
+    async def release_first_pinset(self) -> None:
+        """Let the recorded pins of the first pinset join now, because the daemon cannot be compared.
+
+        The database keeps all rows that are replaced while that pinset is held. Entries that
+        :meth:`search` finds later are leftovers if their pins were removed meanwhile.
+        """
+        first, after = self._first_pinset, b""
+        if first is None or first is self._no_pinset:
+            return
+        while page := self.record.outlines(after, AFTER_ALL_CIDS):
+            after = page[-1][0]
+            if pins := [pin for cid, is_plain in page if not is_plain and (pin := first.get(cid))]:
+                entries = self.record.entries([pin.cid for pin in pins])
+                await self._join([pin for pin in pins if self._must_join(entries.get(pin.cid))])
+            await trio.lowlevel.checkpoint()
+        if self._first_pinset is first:
+            self._first_pinset = self._no_pinset
+
+    def end_sorting(self, first: PinState | None) -> None:
+        """Note that :meth:`sort` has covered all CIDs."""
+        if self._first_pinset is first:
+            self._first_pinset = None
+
+    async def join(self, *pins: Pin) -> None:
+        """Let ``pins``, which are in the pinset, join this history if they are recorded."""
+        entries = self.record.entries([pin.cid for pin in pins])
+        joining = [pin for pin in pins if self._must_join(entries.get(pin.cid))]
+        await self._join(joining)
+        for pin in joining:
+            self._holds.in_doubt_until.pop(pin.cid, None)
+
+    async def _join(self, pins: list[Pin]) -> None:
+        now, groups = self._clock(), defaultdict(list)
+        for pin in pins:
+            groups[self.mode_of(pin), 0 < (pin.expire_at or 0) <= now].append(pin.cid)
+        for (mode, is_expired), cids in groups.items():
+            await self.record.join(cids, mode, is_expired=is_expired)
+
+    def _must_join(self, entry: Entry | None) -> bool:
+        return entry is not None and (
+            not entry.is_current
+            or entry.joined_expired
+            or (entry.is_upload and entry.cid not in self._holds.running)
+        )
+
+    def mode_of(self, pin: Pin) -> PinMode:
+        """Return how this daemon or store pins ``pin``."""
+        return PinMode.RECURSIVE if self._ipfs.is_store else mode_of(pin)
+
+
+def mode_of(pin: Pin) -> PinMode:
+    """Return how the IPFS daemon pins ``pin``. It knows no other depths."""
+    return PinMode.RECURSIVE if pin.max_depth else PinMode.DIRECT

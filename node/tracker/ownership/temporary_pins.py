@@ -1,0 +1,270 @@
+"""Keeps content that this peer was asked to pin for other members, until they store it.
+
+A user puts blocks on this peer's IPFS daemon without a pin, and then asks this peer to pin them. If the
+pin is allocated to others, a garbage collection could delete the blocks before the holders fetch them.
+Invariants:
+
+1. Content is pinned here only after its pin is committed, and only if the daemon has all of it. So this
+   peer fetches nothing, and a failed write leaves no pin.
+2. ``OwnedPins`` records the pin, and ``Releases`` removes it like a moved one, also after a restart.
+3. A request waits for that pin only while the daemon makes progress, and never fails because of it.
+   The work goes on after the request has ended.
+4. A pin that this peer holds costs nothing here. The tracker makes it.
+5. A stalled shared call ends well before ``PIN_PATIENCE_S``. Each waiting pin then gets its own call.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from node import limits
+from node.consensus.interface import pinset_of
+from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.blocks import codec_and_multihash
+from node.tracker.limits import BATCH_S
+from node.work.backlog import Backlog
+from node.work.batch_size import BatchSize
+from node.work.turns import Turns
+from pinstate.pin import Pin, PinMode, PinType
+from raft_over_libp2p.errors import RaftError
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+    from node.ipfs.daemon import IPFSDaemon
+    from node.tracker.ownership.owned_pins import OwnedPins
+
+logger = logging.getLogger(__name__)
+
+PATIENCE_S: Final = 2.0
+"""A request stops waiting when the IPFS daemon has not told for this time whether it has the content."""
+PIN_PATIENCE_S: Final = 6.0
+"""The same for a daemon that has told that it has the content, and then makes no progress."""
+MAX_WAITING_PINS: Final = 16_384
+"""Pins that wait for the IPFS daemon, for example while it is down. Further ones are not kept."""
+_QUESTION_S: Final = 60.0
+"""After this time, a question that the IPFS daemon has not answered is asked again."""
+_ASKED_TOGETHER: Final = 256
+_PINNED_TOGETHER: Final = 16
+"""The maximum number of pins in a shared call, which must end within ``BATCH_S``."""
+_SMALL_BLOCKS: Final = 16
+"""The pins of a shared call have at most this many blocks on average. Larger content is pinned alone."""
+_CONCURRENT_PINS: Final = 16
+_RAW: Final = 0x55
+"""The codec of blocks that have no links."""
+
+
+class _Calls:
+    """The running calls of one kind to the IPFS daemon."""
+
+    def __init__(self, patience_s: float) -> None:
+        self._patience_s = patience_s
+        self._count = 0
+        self._progress_at = 0.0
+
+    @property
+    def patience_ends_at(self) -> float:
+        return (self._progress_at if self._count else trio.current_time()) + self._patience_s
+
+    @contextmanager
+    def running(self) -> Iterator[Callable[[int], None]]:
+        """Yield a function that takes the number of blocks that the call has handled so far."""
+        last = 0
+
+        def progress(blocks: int) -> None:
+            nonlocal last
+            if blocks != last:
+                last, self._progress_at = blocks, trio.current_time()
+
+        if not self._count:
+            self._progress_at = trio.current_time()
+        self._count += 1
+        try:
+            yield progress
+        finally:
+            self._count -= 1
+        self._progress_at = trio.current_time()
+
+
+@dataclass(slots=True)
+class _Job:
+    """The attempts to keep one CID."""
+
+    pin: Pin
+    waits_for: _Calls
+    this_attempt: trio.Event | None = None
+    """Set for the requests that wait for the running attempt, when that ends."""
+    next_attempt: trio.Event | None = None
+    """The same for later requests. They need a new question, because blocks may have arrived."""
+    pause_s: float = limits.FIRST_BACKLOG_PAUSE_S
+
+
+class TemporaryPins:
+    """Pins content on this peer's IPFS daemon for the holders."""
+
+    def __init__(self, consensus: Consensus, owned_pins: OwnedPins, ipfs: IPFSDaemon) -> None:
+        self._consensus = consensus
+        self._owned_pins = owned_pins
+        self._ipfs = ipfs
+        self._jobs: dict[bytes, _Job] = {}
+        self._backlog = Backlog()
+        """The jobs without a running attempt."""
+        self._questions, self._pins = _Calls(PATIENCE_S), _Calls(PIN_PATIENCE_S)
+        self._places = trio.Semaphore(_CONCURRENT_PINS)
+        self._present: Turns[bytes] = Turns()
+        """The jobs whose root block the daemon has. They gather while a shared call runs."""
+        self._has_dropped = False
+
+    async def keep(self, pin: Pin, deadline: float) -> None:
+        """Pin the content of the committed ``pin``, if the IPFS daemon has it. Return by ``deadline``."""
+        if not self._is_for_others(pin) or self._owned_pins.is_uploading(pin.cid):
+            return
+        if (job := self._jobs.get(pin.cid) or self._add(pin)) is None:
+            return
+        job.pin = pin
+        if job.next_attempt is None:
+            job.next_attempt = trio.Event()
+        tried = job.next_attempt
+        if pin.cid in self._backlog:
+            self._backlog.add(pin.cid)
+        while not tried.is_set():
+            until = min(deadline, job.waits_for.patience_ends_at)
+            if until <= trio.current_time():
+                return
+            with trio.move_on_at(until):
+                await tried.wait()
+
+    def _is_for_others(self, pin: Pin) -> bool:
+        if pin.is_everywhere or self._consensus.peer_id.multihash in (pin.allocations or ()):
+            return False
+        return pin.type != PinType.META and self._ipfs.is_configured and not self._ipfs.is_store
+
+    def _add(self, pin: Pin) -> _Job | None:
+        self._has_dropped &= bool(self._jobs)
+        if len(self._jobs) < MAX_WAITING_PINS:
+            self._backlog.add(pin.cid)
+            return self._jobs.setdefault(pin.cid, _Job(pin, self._questions))
+        if not self._has_dropped:
+            self._has_dropped = True
+            logger.warning(
+                "the IPFS daemon is down or slow, so this peer does not keep the content of new "
+                "pins for their holders; run no `ipfs repo gc` until the pins are stored"
+            )
+        return None
+
+    async def run(self) -> None:
+        """Keep content until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._pin_lists, nursery)
+            await self._backlog.run(self._ask, _ASKED_TOGETHER)
+
+    async def _ask(self, cids: list[bytes]) -> None:
+        """Ask which root blocks the IPFS daemon has, and queue these for their pins."""
+        jobs = [self._jobs[cid] for cid in cids]
+        for job in jobs:
+            self._backlog.discard(job.pin.cid)
+            job.this_attempt, job.next_attempt = job.next_attempt, None
+        try:
+            with self._questions.running(), trio.fail_after(_QUESTION_S):
+                absent = await self._ipfs.absent_among(cids)
+        except (IPFSError, trio.TooSlowError):
+            for job in jobs:
+                self._end(job, is_done=False)
+            return
+        for job in jobs:
+            if job.pin.cid in absent:
+                self._end(job, is_done=True)
+            else:
+                job.waits_for = self._pins
+                self._present.put(job.pin.cid)
+
+    async def _pin_lists(self, nursery: trio.Nursery) -> None:
+        """Pin small content in shared calls, one at a time. Each other job gets a task of its own."""
+        size = BatchSize()
+        while True:
+            cids = await self._present.take(min(size.pins, _PINNED_TOGETHER))
+            jobs = [self._jobs[cid] for cid in cids]
+            if not self._owned_pins.histories.has_entered.is_set():
+                with self._pins.running():
+                    await self._owned_pins.histories.has_entered.wait()
+            pins = filter(None, map(self._pin_of, jobs))
+            whole, stored = set[bytes](), set[bytes]()
+            if len(batch := list(filter(self._owned_pins.may_batch, pins))) > 1:
+                with (
+                    size.adapting(len(batch)),
+                    suppress(IPFSError, RaftError),
+                    trio.move_on_after(BATCH_S) as shared,
+                ):
+                    await self._find_whole(batch, whole)
+                    with self._pins.running():
+                        small = [pin for pin in batch if pin.cid in whole]
+                        await self._owned_pins.pin_small_for_holders(small, stored.add)
+                if shared.cancelled_caught:  # The next shared calls may stall, too.
+                    jobs += [self._jobs[cid] for cid in self._present.take_all()]
+            for job in jobs:
+                if job.pin.cid in stored or (pin := self._pin_of(job)) is None:
+                    self._end(job, is_done=True)
+                else:
+                    nursery.start_soon(self._pin, job, pin)
+
+    def _pin_of(self, job: _Job) -> Pin | None:
+        """Return the pin that ``job`` has to keep, if it still has one."""
+        pin: Pin | None = job.pin  # This peer may not have applied it yet.
+        if job.this_attempt is None:  # Before a retry, the pin may have changed.
+            with suppress(RaftError):
+                pin = pinset_of(self._consensus).get(job.pin.cid)
+        return pin if pin and self._is_for_others(pin) else None
+
+    async def _find_whole(self, pins: list[Pin], whole: set[bytes]) -> None:
+        """Add the CIDs of those ``pins`` to ``whole`` that are small and whole. Usually one call tells."""
+
+        async def check(roots: Sequence[bytes]) -> None:
+            with suppress(IPFSError), self._pins.running():
+                if await self._ipfs.are_small_and_whole(roots, _SMALL_BLOCKS * len(roots)):
+                    whole.update(roots)
+
+        whole.update(pin.cid for pin in pins if is_one_block(pin))
+        if len(roots := [pin.cid for pin in pins if pin.cid not in whole]) > 1:
+            await check(roots)
+        async with trio.open_nursery() as nursery:
+            for root in roots:
+                if root not in whole:
+                    nursery.start_soon(check, [root])
+
+    async def _pin(self, job: _Job, pin: Pin) -> None:
+        async with self._places:
+            try:
+                with self._pins.running() as progress:
+                    await self._pin_if_whole(pin, progress)
+            except (IPFSUnavailable, RaftError):
+                return self._end(job, is_done=False)
+            except IPFSError as error:
+                logger.info("%s is not kept for its holders: %s", pin.cid_text, error)
+            return self._end(job, is_done=True)
+
+    async def _pin_if_whole(self, pin: Pin, progress: Callable[[int], None]) -> None:
+        if not is_one_block(pin) and await self._ipfs.pin_mode(pin.cid) is not PinMode.RECURSIVE:
+            await self._ipfs.check_complete(pin.cid, progress)  # A pin would fetch missing blocks.
+        await self._owned_pins.pin_for_holders(pin, progress)
+
+    def _end(self, job: _Job, *, is_done: bool) -> None:
+        job.waits_for = self._questions
+        if job.this_attempt is not None:
+            job.this_attempt.set()
+        if job.next_attempt is not None:
+            self._backlog.add(job.pin.cid)
+        elif is_done:
+            del self._jobs[job.pin.cid]
+        else:
+            self._backlog.add(job.pin.cid, after_s=job.pause_s)
+            job.pause_s = min(2 * job.pause_s, limits.LONGEST_BACKLOG_PAUSE_S)
+
+
+def is_one_block(pin: Pin) -> bool:
+    """Tell whether ``pin`` certainly covers no block but its root."""
+    return not pin.max_depth or codec_and_multihash(pin.cid)[0] == _RAW

@@ -1,0 +1,104 @@
+"""Gets the blocks of a stalled pin from other members, with the walk that heals a copy.
+
+Invariants:
+
+1. The IPFS daemon tries first. A pull begins only when the daemon's pin gets no blocks.
+2. A pull only adds blocks, whose hashes it has checked. The daemon's pin alone makes them a copy.
+3. The pin starts again after a pull, because a waiting pin may not notice blocks that were put.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from node import limits
+from node.blocks.dag_repair import BlockList, DagRepair
+from node.blocks.sources import BlockSearch, BlockSources
+from node.errors import IPFSError
+from node.ipfs.daemon import IPFSDaemon
+from node.tracker.share import Share
+from node.work.transfers import MAX_TRANSFERS, Transfers
+from pinstate.cid import cid_text
+from raft_over_libp2p.errors import RaftError
+
+logger = logging.getLogger(__name__)
+
+_CUT_OFF_S: Final = 10.0
+"""For this long after a pull has brought blocks, a pin without any block counts as stalled at once."""
+
+
+class Pulls:
+    """The pulls of one tracker."""
+
+    def __init__(
+        self,
+        ipfs: IPFSDaemon,
+        share: Share,
+        scratch: Path,
+        on_arrival: Callable[[bytes, bool], None],
+    ) -> None:
+        """``on_arrival`` is called with a CID whose pin must start again, and with whether blocks came."""
+        self.sources: BlockSources | None = None
+        self.transfers = Transfers(self._pull)
+        self._ipfs = ipfs
+        self._share = share
+        self._scratch = scratch
+        self._on_arrival = on_arrival
+        self._walks: dict[bytes, DagRepair] = {}
+        self._whole: set[bytes] = set()
+        """Pins that started again although the daemon had all blocks. A pull cannot help them."""
+        self._helped_at = -math.inf
+
+    def note_wait(self, cid: bytes, *, blocks: int, waited_s: float) -> None:
+        """Note that the pin of ``cid`` has ``blocks``, and has got no other for ``waited_s``."""
+        is_cut_off = not blocks and trio.current_time() - self._helped_at < _CUT_OFF_S
+        is_possible = self.sources and not self._ipfs.is_store and cid not in self._whole
+        if is_possible and (is_cut_off or waited_s >= limits.STALLED_PIN_S):
+            self.transfers.request(cid)
+
+    def is_arriving(self, cid: bytes) -> bool:
+        """Tell whether a pull of ``cid`` runs, and has brought blocks."""
+        return cid in self._walks and self._walks[cid].stored_count > 0
+
+    def allow(self, cid: bytes) -> None:
+        """Let the next stall of ``cid`` begin a pull, whatever the earlier ones found."""
+        self._whole.discard(cid)
+        self.transfers.end_pause(cid)
+
+    def discard(self, cid: bytes) -> None:
+        """End the pull for a pin that is stored, was changed or is not wanted any more."""
+        self._whole.discard(cid)
+        self.transfers.discard(cid)
+
+    async def _pull(self, cid: bytes) -> None:
+        if (pin := self._share.wanted(cid)) is None:
+            return
+        try:
+            async with BlockList.open(self._scratch) as blocks:
+                walk = self._walks[cid] = DagRepair(
+                    self._ipfs,
+                    BlockSearch(self.sources, self._ipfs, pin),
+                    blocks,
+                    is_recursive=bool(pin.max_depth),
+                    on_altered=lambda _block: None,  # The healer replaces it.
+                    may_fetch=False,
+                )
+                await blocks.add([cid])
+                await walk.run()
+        except (IPFSError, RaftError) as error:
+            logger.debug("the blocks of %s were not pulled: %s", cid_text(cid), error)
+            return
+        finally:
+            self._walks.pop(cid, None)
+        if walk.stored_count:
+            self._helped_at = trio.current_time()
+            self._on_arrival(cid, True)  # noqa: FBT003
+        elif walk.lost is None and len(self._whole) < MAX_TRANSFERS:
+            self._whole.add(cid)
+            self._on_arrival(cid, False)  # noqa: FBT003

@@ -1,0 +1,290 @@
+"""Compares the pins of the IPFS daemon with the pinset, page by page.
+
+The daemon's list is sorted on disk. It is then read beside the pinset, in the order of the CIDs. A
+comparison that *repairs* queues the missing pins, and has the record sorted. Any other only notes them
+as *lost*. Invariants:
+
+1. While ``is_known``, each pin of this peer has an operation, or is lost, or was held: the daemon
+   listed it or confirmed it since.
+2. A comparison says nothing about a CID that was planned or finished after the list was requested. Its
+   operation knows better.
+3. One comparison runs at a time. All callers that arrive meanwhile share the next one.
+"""
+
+from __future__ import annotations
+
+import logging
+from bisect import bisect_right
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from contextlib import aclosing, contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import chain
+from operator import itemgetter
+from pathlib import Path
+from traceback import clear_frames
+from typing import TypeAlias
+
+import trio
+
+from node.errors import IPFSError
+from node.ipfs.daemon import IPFSDaemon
+from node.pinset.scratch_tables import ScratchFailed
+from node.pinset.stored_state import reader_of, reading
+from node.tracker.interface import TrackerStatus
+from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, Histories
+from node.tracker.pinning.daemon_pin_list import ListedPins
+from node.tracker.pinning.operation_queue import Operations
+from node.tracker.pinning.scheduler import Workers
+from node.tracker.scratch import CidTable
+from node.tracker.share import Share
+from pinstate.pin import NANOSECONDS_PER_S, PinMode
+from pinstate.state import PinState
+from raft_over_libp2p.errors import StorageError
+
+logger = logging.getLogger(__name__)
+
+_Page: TypeAlias = Sequence[tuple[bytes, bytes]]
+
+
+@dataclass(slots=True)
+class Comparison:
+    """One comparison, and those who wait for it."""
+
+    listed: ListedPins
+    touched: CidTable
+    """The CIDs of invariant 2."""
+    lost: CidTable
+    repairs: bool = False
+    callers: int = 0
+    doubts: int = 0
+    """``Comparisons._doubts`` when it began."""
+    missing: int = 0
+    error: IPFSError | StorageError | None = None
+    ended: trio.Event = field(default_factory=trio.Event)
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+
+    def maybe_held(self, modes: Mapping[bytes, int], cids: Sequence[bytes]) -> Container[bytes]:
+        """Return those of ``cids`` that the daemon may have pinned. ``modes`` is its list for them."""
+        return modes.keys() | self.touched.among(cids)
+
+
+class Comparisons:
+    """Runs comparisons on request, and keeps the result of the latest one."""
+
+    def __init__(
+        self,
+        histories: Histories,
+        ipfs: IPFSDaemon,
+        share: Share,
+        operations: Operations,
+        workers: Workers,
+        *,
+        scratch: Path,
+        on_loss: Callable[[StorageError], None],
+    ) -> None:
+        self._histories = histories
+        self._ipfs = ipfs
+        self._share = share
+        self._operations = operations
+        self._workers = workers
+        self._on_loss = on_loss
+        self._new_table = partial(CidTable, scratch, on_loss)
+        self._new_list = partial(ListedPins, scratch)
+        self.lost = self._new_table()
+        """The pins of this peer that the daemon lacks, and that have no operation."""
+        self._doubts = 1
+        """The number of events so far that require a comparison."""
+        self._known_doubts = self._repaired_doubts = 0
+        self._running: Comparison | None = None
+        self._next: Comparison | None = None
+        self._requests = trio.lowlevel.ParkingLot()
+
+    @property
+    def is_known(self) -> bool:
+        """Whether a comparison began after the last :meth:`doubt`, and has ended."""
+        return self._known_doubts == self._doubts
+
+    @property
+    def is_due(self) -> bool:
+        """Whether :meth:`repair` is needed."""
+        return self._repaired_doubts != self._doubts or not self._histories.is_sorted
+
+    def doubt(self) -> None:
+        """Note that the daemon or the pinset may have changed in an unknown way."""
+        self._doubts += 1
+
+    def touch(self, cid: bytes) -> None:
+        """Note that ``cid`` was planned anew, or that its operation has ended."""
+        self.lost.discard(cid)
+        if self._running is not None:
+            self._running.touched.add([cid])
+            self._running.lost.discard(cid)
+
+    def abort(self, error: StorageError) -> None:
+        """Let the running comparison fail."""
+        if self._running is not None:
+            self._running.error = error
+            self._running.scope.cancel()
+
+    @contextmanager
+    def request(self, *, is_fresh: bool) -> Iterator[Comparison]:
+        """Yield a comparison, which stops if all its callers leave. A fresh one has not begun yet."""
+        comparison = self._running
+        if (
+            is_fresh
+            or comparison is None
+            or comparison.doubts != self._doubts
+            or comparison.scope.cancel_called
+        ):
+            self._next = comparison = self._next or Comparison(
+                self._new_list(), self._new_table(), self._new_table()
+            )
+            self._requests.unpark()
+        comparison.callers += 1
+        try:
+            yield comparison
+        finally:
+            comparison.callers -= 1
+            if not comparison.callers:
+                comparison.scope.cancel()
+                if comparison is self._next:
+                    self._next = None
+
+    async def repair(self) -> None:
+        """Queue the pins that the daemon lacks, and those that it must not hold any more."""
+        with self.request(is_fresh=True) as comparison:
+            comparison.repairs = True
+            await comparison.ended.wait()
+        if comparison.error is not None:
+            raise comparison.error
+
+    async def run(self) -> None:
+        """Run the requested comparisons until cancelled."""
+        try:
+            while True:
+                if (comparison := self._next) is None:
+                    await self._requests.park()
+                else:
+                    await self._run(comparison)
+        finally:
+            await self.lost.aclose()
+
+    async def _run(self, comparison: Comparison) -> None:
+        self._share.catch_up()
+        self._running, self._next, comparison.doubts = comparison, None, self._doubts
+        try:
+            with comparison.scope:
+                await self._compare(comparison)
+                self.lost, comparison.lost = comparison.lost, self.lost
+                self._known_doubts = comparison.doubts
+                if comparison.repairs:
+                    self._repaired_doubts = comparison.doubts
+                comparison.ended.set()
+        except (IPFSError, StorageError) as error:
+            if isinstance(error, ScratchFailed):
+                self._on_loss(error)
+            # Its frames refer to the comparison. That cycle would hold their pinset for a long time.
+            clear_frames(error.__traceback__)
+            comparison.error = error
+        finally:
+            self._running = None
+            if not comparison.ended.is_set():
+                comparison.error = comparison.error or StorageError("the pin tracker does not run")
+                comparison.ended.set()
+            await comparison.listed.aclose()
+            await comparison.touched.aclose()
+            await comparison.lost.aclose()
+
+    async def _compare(self, comparison: Comparison) -> None:
+        state, first, after = self._share.state, self._histories.first_pinset, b""
+        await self._list_daemon(comparison)
+        async for page, modes, last in reading(state, _side_by_side(state, comparison.listed)):
+            wanted = self._compare_page(comparison, page, modes)
+            await trio.lowlevel.checkpoint()
+            if comparison.repairs:
+                held = partial(comparison.maybe_held, modes)
+                await self._histories.sort(after, last, first, wanted=wanted, held=held)
+            after = last
+        if comparison.repairs:
+            await self._drop_outdated_errors()
+        await trio.lowlevel.checkpoint()  # A table may have been lost.
+        if comparison.repairs:
+            self._histories.end_sorting(first)
+            if comparison.missing:
+                logger.info("the IPFS daemon lacks %d pins; pinning them", comparison.missing)
+
+    async def _list_daemon(self, comparison: Comparison) -> None:
+        searches = comparison.repairs and self._histories.must_search
+        for mode in PinMode:
+            async with aclosing(self._ipfs.pin_pages(mode, with_names=searches)) as pages:
+                async for page in pages:
+                    cids = [cid for cid, _ in page]
+                    await comparison.listed.add(cids, mode, reader_of(self._share.state))
+                    if searches:
+                        await self._histories.search(page)
+                    elif comparison.repairs and self._ipfs.tells_names:
+                        await self._histories.search_forgotten(cids)
+        if searches:
+            await self._histories.end_search()
+
+    def _compare_page(
+        self, comparison: Comparison, page: _Page, modes: Mapping[bytes, int]
+    ) -> Container[bytes]:
+        """Compare a page of the pinset. For a repair, return its CIDs that this peer must store."""
+        operations = self._operations.among([cid for cid, _ in page])
+        recursive, direct = int(PinMode.RECURSIVE), int(PinMode.DIRECT)
+        if not comparison.repairs:  # Most pins need not be decoded.
+            page = [row for row in page if modes.get(row[0]) != recursive or row[0] in operations]
+        ours = self._share.of_page(page)
+        lacking = {
+            cid
+            for cid, pin in ours.items()
+            if (mode := modes.get(cid)) != recursive and (mode != direct or pin.max_depth)
+        }
+        touched = comparison.touched.among(list(lacking | operations.keys()))
+        missing = sorted(lacking - touched - operations.keys())
+        lacking |= touched
+        if comparison.repairs:
+            comparison.missing += len(missing)
+            self._workers.plan_missing(
+                [(c, ours[c].timestamp * NANOSECONDS_PER_S) for c in missing]
+            )
+        else:
+            comparison.lost.add(missing)
+        for cid in sorted(operations):
+            operation = operations[cid]
+            if cid in ours and operation.status == TrackerStatus.PIN_QUEUED:
+                self._note_held(cid, was_held=operation.is_held, is_held=cid not in lacking)
+            elif comparison.repairs:  # The pinset may have changed since the comparison began.
+                self._workers.plan(cid, self._share.wanted(cid))
+        return ours
+
+    def _note_held(self, cid: bytes, *, was_held: bool, is_held: bool) -> None:
+        if is_held != was_held and (operation := self._operations.get(cid)):
+            operation.is_held = is_held
+            self._operations.save(operation)
+
+    async def _drop_outdated_errors(self) -> None:
+        """Plan anew for failed pins that a snapshot has removed from the pinset."""
+        after = b""
+        while cids := self._operations.after(after, with_queued=False):
+            for cid in cids:
+                operation = self._operations.get(cid)
+                if operation and operation.is_error and cid not in self._share.state:
+                    self._workers.plan(cid, None)
+            after = cids[-1]
+            await trio.lowlevel.checkpoint()
+
+
+def _side_by_side(
+    state: PinState, listed: ListedPins
+) -> Iterator[tuple[_Page, Mapping[bytes, int], bytes]]:
+    """Divide all CIDs into small ranges. Yield the pins of both lists in each range, and its last CID."""
+    for page in chain(state.pages(), [()]):
+        end, last, start = page[-1][0] if page else AFTER_ALL_CIDS, b"", 0
+        while last != end:
+            modes, last = listed.take(end)
+            stop = bisect_right(page, last, key=itemgetter(0))
+            yield page[start:stop], modes, last
+            start = stop

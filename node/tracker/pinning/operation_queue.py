@@ -1,0 +1,314 @@
+"""Keeps the unfinished operations, in memory or on disk, and the order in which they wait.
+
+Invariants:
+
+1. A CID has at most one operation. It is either in memory or *parked* on disk.
+2. Only an operation that waits, or that has failed, is parked. ``Operation.lane`` says where it waits.
+3. Parked operations can be lost, for example if the disk is full. The owner is told, and compares again.
+"""
+
+# ruff: noqa: S608 - only constants and question marks are put into statements
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Sequence
+from heapq import nsmallest
+from itertools import count
+from pathlib import Path
+from time import time_ns
+from typing import Any, Final
+
+import msgspec
+import trio
+
+from node.pinset.scratch_tables import marks
+from node.tracker import limits
+from node.tracker.interface import TrackerStatus
+from node.tracker.pinning.operation import Operation
+from node.tracker.scratch import Scratch
+from pinstate.pin_protobuf import decode_pin, encode_pin
+from raft_over_libp2p.errors import StorageError
+
+_SCHEMA: Final = """
+    CREATE TABLE parked (
+        cid BLOB PRIMARY KEY, lane TEXT, turn INTEGER, is_error INTEGER, since INTEGER, details BLOB
+    ) WITHOUT ROWID;
+    CREATE INDEX turns ON parked (lane, turn);
+    CREATE INDEX errors ON parked (cid) WHERE is_error;
+    CREATE INDEX latest_errors ON parked (since) WHERE is_error;
+"""
+_SELECT: Final = "SELECT cid, lane, since, details FROM parked"
+_DETAILS: Final = (
+    "is_priority", "is_slow", "attempts", "error", "confirmed_time", "blocks", "progress_time",
+    "is_held", "moved_time",
+)  # fmt: skip
+"""The fields of ``Operation`` that are parked as they are."""
+_PRIORITY: Final = "!"
+"""Ends the name of a lane of pins with priority."""
+
+
+class Operations:
+    """All operations that are queued, run or have failed."""
+
+    def __init__(self, scratch: Path, on_loss: Callable[[StorageError], None]) -> None:
+        self._in_memory: dict[bytes, Operation] = {}
+        self._scratch = Scratch(scratch, _SCHEMA, self._lose)
+        self._on_loss = on_loss
+        self._turns = count()
+        self._parked: Counter[str] = Counter()
+        """The number of operations in each lane."""
+        self._parked_errors = 0
+
+    def __len__(self) -> int:
+        return len(self._in_memory) + self._parked.total()
+
+    def close(self) -> None:
+        """Drop the parked operations."""
+        self._scratch.close()
+        self._parked.clear()
+        self._parked_errors = 0
+
+    def _lose(self, error: StorageError) -> None:
+        self.close()
+        self._on_loss(error)
+
+    # -- reading
+
+    def get(self, cid: bytes) -> Operation | None:
+        """Return the operation on ``cid``. After a change of a parked one, call :meth:`save`."""
+        return self._in_memory.get(cid) or next(iter(self._select("WHERE cid = ?", cid)), None)
+
+    def among(self, cids: Sequence[bytes]) -> dict[bytes, Operation]:
+        """Return the operations on a page of CIDs."""
+        found = {cid: self._in_memory[cid] for cid in cids if cid in self._in_memory}
+        size = 1 << max(len(cids) - 1, 0).bit_length()  # Few statements are compiled.
+        parked = self._select(f"WHERE cid IN ({marks(size)})", *cids, *[None] * (size - len(cids)))
+        return found | {operation.cid: operation for operation in parked}
+
+    def after(self, cid: bytes, *, with_queued: bool) -> list[bytes]:
+        """Return the page of CIDs with an operation that follows ``cid``, in order.
+
+        Without ``with_queued``, this leaves out the parked operations that have no error.
+        """
+        where = "WHERE" if with_queued else "INDEXED BY errors WHERE is_error AND"
+        query = f"SELECT cid FROM parked {where} cid > ? ORDER BY cid LIMIT {limits.PAGE_PINS}"
+        parked = [row[0] for row in self._scratch.run(query, (cid,))] if self._parked else []
+        return nsmallest(limits.PAGE_PINS, parked + [c for c in self._in_memory if c > cid])
+
+    @property
+    def failures(self) -> tuple[int, str]:
+        """The number of operations with an error status, and the error of the latest one."""
+        failed = [operation for operation in self._in_memory.values() if operation.is_error]
+        parked = self._select("WHERE is_error ORDER BY since DESC LIMIT 1")
+        latest = max(failed + parked, key=lambda operation: operation.since, default=None)
+        return len(failed) + self._parked_errors, latest.error if latest else ""
+
+    def running(self) -> list[Operation]:
+        """Return the operations that a worker or a batch has taken."""
+        return [operation for operation in self._in_memory.values() if operation.is_running]
+
+    def parked_in(self, lane: str) -> int:
+        """Return the number of operations in ``lane``."""
+        return self._parked.get(lane, 0)
+
+    def _select(self, condition: str, *parameters: object) -> list[Operation]:
+        rows = self._scratch.run(f"{_SELECT} {condition}", parameters) if self._parked else []
+        return [_operation_of(*row) for row in rows]
+
+    # -- changing. The counts change before the table, because its loss resets them.
+
+    def add(self, operation: Operation) -> None:
+        """Keep ``operation`` in memory. Its CID must have no other one."""
+        self._in_memory[operation.cid] = operation
+
+    def remove(self, operation: Operation) -> None:
+        """Forget ``operation``."""
+        if operation.lane:
+            self._delete(operation)
+        else:
+            del self._in_memory[operation.cid]
+
+    def save(self, operation: Operation) -> None:
+        """Store the changes of ``operation`` if it is parked. It keeps its place."""
+        if (lane := operation.lane) and (turn := self._delete(operation)) is not None:
+            self._insert([(operation, turn)], lane)
+
+    def park(self, operation: Operation, lane: str) -> None:
+        """Move ``operation`` from memory to the end of ``lane``."""
+        self.park_all([operation], lane)
+
+    def park_all(self, operations: Sequence[Operation], lane: str) -> None:
+        """As :meth:`park`, for up to ``PARKED_AT_ONCE`` operations in one statement."""
+        for operation in operations:
+            del self._in_memory[operation.cid]
+        self._insert(list(zip(operations, self._turns, strict=False)), lane)
+
+    def park_new(self, cids: Sequence[bytes], lane: str) -> None:
+        """Add a queued pin to the end of ``lane`` for each of a page of CIDs that have no operation."""
+        if cids:
+            self._parked[lane] += len(cids)
+            self._scratch.run(
+                "INSERT INTO parked SELECT column1, ?, ?, 0, ?, NULL "
+                f"FROM (VALUES {marks(len(cids), '(?)')})",
+                (lane, next(self._turns), time_ns(), *cids),
+            )
+
+    def unpark(self, lane: str, most: int) -> list[Operation]:
+        """Move the first operations of ``lane`` into memory, and return them."""
+        if not self.parked_in(lane):
+            return []
+        operations = self._select("WHERE lane = ? ORDER BY turn LIMIT ?", lane, most)
+        for operation in operations:
+            self._delete(operation)
+            self.add(operation)
+        return operations
+
+    def _insert(self, turns: Sequence[tuple[Operation, int]], lane: str) -> None:
+        values: list[object] = []
+        for operation, turn in turns:
+            operation.lane, is_error = lane, int(operation.is_error)
+            self._parked_errors += is_error
+            values += operation.cid, lane, turn, is_error, operation.since, _details(operation)
+        self._parked[lane] += len(turns)
+        rows = marks(len(turns), "(?, ?, ?, ?, ?, ?)")
+        self._scratch.run(f"INSERT INTO parked VALUES {rows}", values)
+
+    def _delete(self, operation: Operation) -> int | None:
+        """Delete the row of ``operation``, and return its turn."""
+        lane, operation.lane, cid = operation.lane, "", (operation.cid,)
+        for turn, is_error in self._scratch.run(
+            "SELECT turn, is_error FROM parked WHERE cid = ?", cid
+        ):
+            self._parked_errors -= is_error
+            self._parked[lane] -= 1
+            if not self._parked[lane]:
+                del self._parked[lane]
+            self._scratch.run("DELETE FROM parked WHERE cid = ?", cid)
+            return int(turn)
+        return None
+
+
+def _details(operation: Operation) -> bytes:
+    moved = operation.moved and encode_pin(operation.moved)
+    plain = [getattr(operation, name) for name in _DETAILS]
+    return msgspec.msgpack.encode([operation.is_pin, int(operation.status), moved, *plain])
+
+
+def _operation_of(cid: bytes, lane: str, since: int, details: bytes | None) -> Operation:
+    if details is None:
+        operation = Operation(cid, is_pin=True, is_priority=lane.endswith(_PRIORITY))
+    else:
+        is_pin, status, moved, *plain = msgspec.msgpack.decode(details)
+        fields: dict[str, Any] = dict(zip(_DETAILS, plain, strict=True))
+        operation = Operation(cid, is_pin, moved=moved and decode_pin(moved, cid), **fields)
+        operation.status = TrackerStatus(status)
+    operation.lane, operation.since = lane, since
+    return operation
+
+
+class OperationQueue:
+    """Waiting operations. Pins with priority come first. The newest are in memory, the others parked.
+
+    Every second operation that :meth:`take` returns is the newest one. So a new pin does not wait until
+    thousands of older ones are done. It returns nothing before the first call of :meth:`resume`.
+    """
+
+    def __init__(self, operations: Operations, name: str) -> None:
+        self.on_empty: Callable[[], None] = lambda: None
+        """Called when a worker has taken or finds no more operations."""
+        self.is_paused = True
+        self._operations = operations
+        self._name = name
+        self._lanes: dict[str, OrderedDict[bytes, Operation]] = {
+            self._lane(is_priority=is_priority): OrderedDict() for is_priority in (True, False)
+        }
+        self._takes_newest = False
+        self._workers = trio.lowlevel.ParkingLot()
+
+    def __len__(self) -> int:
+        return sum(len(ops) + self._operations.parked_in(lane) for lane, ops in self._lanes.items())
+
+    def pause(self) -> None:
+        """Let the operations wait for :meth:`resume`."""
+        self.is_paused = True
+
+    def resume(self) -> None:
+        """Give operations to the workers."""
+        if self.is_paused:
+            self.is_paused = False
+            self._workers.unpark_all()
+
+    def wake(self) -> None:
+        """End one call of :meth:`wait`."""
+        self._workers.unpark()
+
+    async def wait(self) -> None:
+        """Wait until there may be something new to take."""
+        await self._workers.park()
+
+    def put(self, operation: Operation) -> None:
+        """Add ``operation``, which is in memory, and wake a worker."""
+        lane = self._lane(is_priority=operation.is_priority)
+        newest = self._lanes[lane]
+        newest[operation.cid] = operation
+        if len(newest) > limits.QUEUE_MEMORY_PINS:
+            count = min(limits.PARKED_AT_ONCE, len(newest) - 1)
+            self._operations.park_all([newest.popitem(last=False)[1] for _ in range(count)], lane)
+        self.wake()
+
+    def park_new(self, cids: Sequence[bytes], *, is_priority: bool) -> None:
+        """Add pins as ``Operations.park_new`` does."""
+        self._operations.park_new(cids, self._lane(is_priority=is_priority))
+        if cids:
+            self.wake()
+
+    def discard(self, operation: Operation) -> None:
+        """Remove ``operation`` if it waits here in memory."""
+        self._lanes[self._lane(is_priority=operation.is_priority)].pop(operation.cid, None)
+
+    async def take(self) -> Operation:
+        """Wait for an operation, and remove it from the queue."""
+        while self.is_paused or (operation := self._next()) is None:
+            self.on_empty()
+            await self.wait()
+        if not self:
+            self.on_empty()
+        return operation
+
+    async def take_some(self, most: int) -> list[Operation]:
+        """Wait for an operation, and remove up to ``most`` in the order of :meth:`take`."""
+        taken = [await self.take()]
+        while len(taken) < most and (operation := self._next()):
+            taken.append(operation)
+        if not self:
+            self.on_empty()
+        return taken
+
+    def _next(self) -> Operation | None:
+        if self:
+            self._takes_newest = not self._takes_newest
+        for lane, newest in self._lanes.items():
+            if not (newest and self._takes_newest) and (old := self._operations.unpark(lane, 1)):
+                return old[0]
+            if newest:
+                return newest.popitem(last=self._takes_newest)[1]
+        return None
+
+    def take_oldest(self, most: int) -> list[Operation]:
+        """Remove and return the first of the operations in memory."""
+        taken: list[Operation] = []
+        for newest in self._lanes.values():
+            while newest and len(taken) < most:
+                taken.append(newest.popitem(last=False)[1])
+        return taken
+
+    def take_parked(self, most: int) -> list[Operation]:
+        """Remove and return the first of the parked operations."""
+        taken: list[Operation] = []
+        for lane in self._lanes:
+            taken += self._operations.unpark(lane, most - len(taken))
+        return taken
+
+    def _lane(self, *, is_priority: bool) -> str:
+        return self._name + _PRIORITY * is_priority

@@ -1,0 +1,334 @@
+"""Plans and runs the pins and unpins of a tracker."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from node import limits
+from node.config.settings import TrackerConfig
+from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.daemon import IPFSDaemon, NoProviderError
+from node.tracker.interface import TrackerStatus
+from node.tracker.limits import PAGE_PINS
+from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.ownership.pinset_histories import mode_of
+from node.tracker.pinning.block_pulls import Pulls
+from node.tracker.pinning.operation import Operation
+from node.tracker.pinning.operation_queue import OperationQueue, Operations
+from node.tracker.pinning.pin_batches import Batches
+from node.tracker.pinning.unpin_batches import Removals
+from node.tracker.pinning.unpin_evidence import Releases
+from node.tracker.share import Share
+from node.work.backlog import Backlog
+from pinstate.pin import NANOSECONDS_PER_S, Pin
+from raft_over_libp2p.errors import RaftError
+
+_FAILED: Final = "failed"
+"""The lane of the operations that wait for ``recover``."""
+
+
+class Workers:
+    """The unfinished operations, and the tasks that run them.
+
+    A CID has at most one operation, which one worker runs. The worker looks up in the pinset what to
+    do. If the pinset requires something else meanwhile, the operation is cancelled and queued again.
+    So the result does not depend on the order of events. An unpin first passes ``Releases`` and
+    ``Removals``, and a new pin passes ``Batches``. ``Pulls`` gets the blocks of a pin that stalls.
+    """
+
+    def __init__(
+        self,
+        owned_pins: OwnedPins,
+        ipfs: IPFSDaemon,
+        config: TrackerConfig,
+        share: Share,
+        operations: Operations,
+        *,
+        scratch: Path,
+        touch: Callable[[bytes], None],
+        report_outage: Callable[[Exception], None],
+        clock: Callable[[], int],
+    ) -> None:
+        """``touch`` is called with each CID that is planned anew, or whose operation has ended."""
+        self._owned_pins = owned_pins
+        self._ipfs = ipfs
+        self._config = config
+        self._share = share
+        self._operations = operations
+        self._touch = touch
+        self._report_outage = report_outage
+        self._clock = clock
+        self.on_success: Callable[[bytes], None] = lambda _cid: None
+        self.on_failure: Callable[[bytes], None] = lambda _cid: None
+        """Called with the CID of a pin that the daemon has refused, or that got no more blocks."""
+        self.running: set[Operation] = set()
+        self._queue = OperationQueue(operations, "fetch")
+        self._slow_queue = OperationQueue(operations, "slow")
+        """Retries, and pins that fetched nothing while others waited. They have workers of their own."""
+        self._unpin_queue = OperationQueue(operations, "unpin")
+        self._stalled = Backlog()
+        """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
+        self.pulls = Pulls(ipfs, share, scratch, self._start_again)
+        self._removals = Removals(
+            owned_pins,
+            ipfs,
+            share,
+            operations,
+            self._unpin_queue,
+            end=self._end,
+            report_outage=report_outage,
+        )
+        self.releases = Releases(owned_pins, operations, self._removals.put)
+        self.batches = Batches(
+            owned_pins,
+            ipfs,
+            share,
+            operations,
+            self._queue,
+            end=self._end,
+            report_outage=report_outage,
+        )
+        self._pin_queues = (*self.batches.queues, self._queue, self._slow_queue)
+        self._unpin_queues = (self._removals.queue, self._unpin_queue)
+
+    @property
+    def queue_length(self) -> int:
+        """The number of pins that wait for a worker."""
+        return len(self.batches) + len(self._queue) + len(self._slow_queue)
+
+    async def run(self) -> None:
+        """Run operations from the first :meth:`resume` until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.releases.run)
+            nursery.start_soon(self._removals.run)
+            nursery.start_soon(self.batches.run)
+            nursery.start_soon(self.pulls.transfers.run)
+            nursery.start_soon(self._stalled.run, self._time_out, limits.RECORD_PAGE_PINS)
+            for _ in range(self._config.concurrent_pins):
+                nursery.start_soon(self._work, self._queue)
+            for _ in range(limits.SLOW_PINS):
+                nursery.start_soon(self._work, self._slow_queue)
+            for _ in range(limits.CONCURRENT_UNPINS):
+                nursery.start_soon(self._work, self._unpin_queue)
+
+    def pause(self) -> None:
+        """Begin no operation until :meth:`resume`."""
+        for queue in self._pin_queues + self._unpin_queues:
+            queue.pause()
+
+    def resume(self, *, with_unpins: bool) -> None:
+        """Let the waiting operations run."""
+        for queue in self._pin_queues + (self._unpin_queues if with_unpins else ()):
+            queue.resume()
+
+    # -- planning
+
+    def plan(self, cid: bytes, pin: Pin | None) -> None:
+        """Queue an operation that makes ``pin``, or with None one that removes the cluster's pin."""
+        self._plan(cid, pin, self._operations.get(cid))
+
+    def plan_changed(self, pins: Mapping[bytes, Pin | None]) -> None:
+        """Call :meth:`restart` and :meth:`plan` for pins that have changed. Most have no operation."""
+        cids = list(pins)
+        for start in range(0, len(cids), PAGE_PINS):
+            page = cids[start : start + PAGE_PINS]
+            known = self._operations.among(page)
+            for cid in page:
+                if cid in known:
+                    self.restart(cid)
+                self._plan(cid, pins[cid], self._operations.get(cid) if cid in known else None)
+
+    def _plan(self, cid: bytes, pin: Pin | None, old: Operation | None) -> None:
+        self._touch(cid)
+        if old is not None:
+            if pin is None or (old.pin and _task(old.pin) != _task(pin)):
+                self.pulls.discard(cid)
+            if old.is_running:
+                if pin is None or _task(old.pin) != _task(pin):
+                    old.interrupt()  # The worker calls this method again.
+                return
+            is_reusable = not (old.must_repeat or old.is_held)  # The mode may have changed.
+            if old.status == TrackerStatus.PIN_QUEUED and pin is not None and is_reusable:
+                return
+            self._forget(old)
+        if pin is None:
+            moved = self._share.state.get(cid)
+            if self._ipfs.is_configured and self._owned_pins.may_release(cid, is_moved=bool(moved)):
+                new = Operation(cid, is_pin=False, moved=moved)
+                new.moved_time = (
+                    old.moved_time if old and old.moved == moved else trio.current_time()
+                )
+                self._operations.add(new)
+                pause_s = limits.FIRST_BACKLOG_PAUSE_S if old and old.must_repeat else 0
+                self.releases.put(new, after_s=pause_s)
+            return
+        new = Operation(cid, is_pin=True)
+        if old is not None and old.is_pin:
+            new.attempts, new.is_slow = old.attempts, old.is_slow or bool(old.error)
+            if not old.has_failed:
+                new.error, new.blocks, new.progress_time = old.error, old.blocks, old.progress_time
+        self._operations.add(new)
+        self._enqueue(new, pin)
+
+    def plan_running(self) -> None:
+        """Plan anew for the running operations, after a snapshot replaced the pinset.
+
+        A comparison cannot do that: it ignores a CID whose operation ends while it runs.
+        """
+        for operation in self._operations.running():
+            self.plan(operation.cid, self._share.wanted(operation.cid))
+
+    def plan_missing(self, pins: Sequence[tuple[bytes, int]]) -> None:
+        """Queue pins that the IPFS daemon lacks and that are not queued yet, as (CID, timestamp)."""
+        if self._config.max_pin_queue_size and (
+            self.queue_length + len(pins) > self._config.max_pin_queue_size
+        ):
+            for cid, _ in pins:
+                self.plan(cid, self._share.wanted(cid))
+            return
+        oldest = self._oldest_with_priority()
+        self.batches.queue.park_new([cid for cid, at in pins if at > oldest], is_priority=True)
+        self.batches.queue.park_new([cid for cid, at in pins if at <= oldest], is_priority=False)
+
+    def _oldest_with_priority(self) -> float:
+        return self._clock() - self._config.priority_pin_max_age_s * NANOSECONDS_PER_S
+
+    def _forget(self, operation: Operation) -> None:
+        self._operations.remove(operation)
+        for queue in self._pin_queues if operation.is_pin else self._unpin_queues:
+            queue.discard(operation)
+        if not operation.is_pin:
+            self.releases.discard(operation)
+
+    def _enqueue(self, operation: Operation, pin: Pin) -> None:
+        config = self._config
+        is_recent = (pin.timestamp or 0) > self._oldest_with_priority()
+        operation.is_priority = is_recent and operation.attempts <= config.priority_pin_max_retries
+        if config.max_pin_queue_size and config.max_pin_queue_size <= self.queue_length:
+            operation.fail(f"{self.queue_length} pins are queued; raise max_pin_queue_size")
+            self._operations.park(operation, _FAILED)
+        else:
+            (self._slow_queue if operation.is_slow else self.batches.queue).put(operation)
+
+    def restart(self, cid: bytes) -> bool:
+        """Treat a pin that fetched nothing like a new one. Tell whether there is such a pin."""
+        operation = self._operations.get(cid)
+        if operation is None or not operation.is_pin or operation.has_failed:
+            return False
+        self.pulls.allow(cid)
+        if not operation.is_slow or (operation.is_running and not operation.error):
+            return False
+        self._renew(operation)
+        return True
+
+    def _start_again(self, cid: bytes, has_new_blocks: bool) -> None:  # noqa: FBT001
+        """Repeat a pin whose blocks were pulled. One that waits for its first attempt keeps its place."""
+        operation = self._operations.get(cid)
+        if operation is None or not operation.is_pin:
+            return
+        if operation.error and not has_new_blocks:
+            return  # Another attempt would only hide the error.
+        if operation.has_failed:
+            self.plan(cid, self._share.wanted(cid))
+        elif operation.is_slow or operation.is_running:
+            self._renew(operation)
+
+    def _renew(self, operation: Operation) -> None:
+        self._forget(operation)
+        operation.is_slow, operation.error, operation.progress_time = False, "", None
+        self._operations.add(operation)
+        if operation.is_running:
+            operation.interrupt()
+        else:
+            self._queue.put(operation)
+
+    # -- running
+
+    async def _work(self, queue: OperationQueue) -> None:
+        while True:
+            await self._run(await queue.take())
+
+    async def _run(self, operation: Operation) -> None:
+        cid = operation.cid
+        pin = self._share.wanted(cid)
+        self.running.add(operation)
+        with operation.running(pin):
+            try:
+                if operation.is_pin != (pin is not None):  # A snapshot replaced the pinset.
+                    operation.interrupt()
+                    await trio.lowlevel.checkpoint()
+                elif pin is not None:
+                    await self._pin(operation, pin)
+                elif not await self._removals.unpin([operation]):
+                    operation.interrupt()
+            except IPFSUnavailable as error:
+                self._report_outage(error)
+                operation.interrupt()
+            except (IPFSError, RaftError) as error:
+                operation.fail(str(error))
+                if pin is not None:
+                    self.on_failure(cid)
+        self.running.remove(operation)
+        self._end(operation)
+
+    def _end(self, operation: Operation) -> None:
+        if operation.must_repeat:
+            self.plan(operation.cid, self._share.wanted(operation.cid))
+        elif operation.has_failed:
+            self._operations.park(operation, _FAILED)
+        else:
+            self._operations.remove(operation)
+            self.pulls.discard(operation.cid)
+            self._touch(operation.cid)
+            self.on_success(operation.cid)
+
+    async def _pin(self, operation: Operation, pin: Pin) -> None:
+        if operation.progress_time is None or not operation.is_slow:
+            operation.progress_time, operation.blocks = trio.current_time(), 0
+        try:
+            await self._owned_pins.pin(pin, partial(self._report_progress, operation))
+        except NoProviderError:
+            if not self.pulls.is_arriving(pin.cid):
+                self.pulls.allow(pin.cid)
+                self.on_failure(pin.cid)
+                operation.error = await self._ipfs.why_stalled()
+            operation.interrupt()
+
+    def _report_progress(self, operation: Operation, blocks: int) -> None:
+        now = trio.current_time()
+        if blocks > operation.blocks or operation.progress_time is None:
+            operation.blocks, operation.progress_time, operation.error = blocks, now, ""
+            return
+        waited_s = now - operation.progress_time
+        self.pulls.note_wait(operation.cid, blocks=blocks, waited_s=waited_s)
+        if self._queue and not operation.is_slow and waited_s > limits.STALLED_PIN_S:
+            operation.is_slow = True
+            operation.interrupt()
+            self._stalled.add(operation.cid, after_s=self._ipfs.pin_timeout_s)
+
+    async def _time_out(self, cids: list[bytes]) -> None:
+        reason = await self._ipfs.why_stalled()
+        too_old = trio.current_time() - self._ipfs.pin_timeout_s
+        for cid in cids:
+            self._stalled.discard(cid)
+            operation = self._operations.get(cid)
+            if (
+                operation
+                and operation.progress_time is not None
+                and operation.progress_time < too_old
+                and not self.pulls.is_arriving(cid)
+            ):
+                if not operation.error:
+                    operation.error = reason
+                    self._ipfs.activity.pin_failed()
+                self._operations.save(operation)
+
+
+def _task(pin: Pin | None) -> object:
+    """Return what the IPFS daemon is asked for. A worker starts again if this changes."""
+    return pin and (mode_of(pin), pin.pin_update or None, tuple(pin.origins or ()))

@@ -1,0 +1,151 @@
+"""Finds the evidence without which this peer gives up no copy.
+
+- A *removed* pin is released if it is absent after a sync that began later than its operation.
+- A *moved* pin is released if enough of its holders have verified it since this peer learned of the move,
+  and report it as stored after that. The temporary pin of an upload is a moved pin. After a restart, the
+  holders verify again.
+
+From the start of the operation, this peer no longer reports the content as stored. The reports are
+gathered after that, and end with the operation. So two peers never release in reliance on each other.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Protocol
+
+import trio
+
+from node import limits
+from node.tracker import limits as tracker_limits
+from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.pinning.operation import Operation
+from node.tracker.pinning.operation_queue import OperationQueue, Operations
+from node.work.backlog import Backlog
+from pinstate.pin import Pin
+from raft_over_libp2p.errors import RaftError
+
+logger = logging.getLogger(__name__)
+
+
+class Witnesses(Protocol):
+    """Asks the other members (``node.content.members.holders.Holders``)."""
+
+    async def verified(
+        self, pins: Sequence[Pin], began: Mapping[bytes, float], *, apart_from: str = ""
+    ) -> Mapping[bytes, frozenset[bytes]]:
+        """Return the holders that have verified each pin since its time in ``began``, and still store it."""
+        ...
+
+
+class _Waiting:
+    """Unpins of one kind. If there are too many for ``backlog``, they take turns in it."""
+
+    def __init__(self, operations: Operations, name: str) -> None:
+        self.backlog = Backlog()
+        self._operations: dict[bytes, Operation] = {}
+        self._overflow = OperationQueue(operations, name)
+
+    def __len__(self) -> int:
+        return len(self._operations)
+
+    def get(self, cid: bytes) -> Operation | None:
+        return self._operations.get(cid)
+
+    def put(self, operation: Operation, after_s: float = 0) -> None:
+        if len(self._operations) < tracker_limits.QUEUE_MEMORY_PINS:
+            self._operations[operation.cid] = operation
+            self.backlog.add(operation.cid, after_s=after_s)
+        else:
+            self._overflow.put(operation)
+
+    def discard(self, operation: Operation) -> None:
+        self._overflow.discard(operation)
+        if self._operations.pop(operation.cid, None):
+            self.backlog.discard(operation.cid)
+            for successor in self._overflow.take_parked(1) or self._overflow.take_oldest(1):
+                self.put(successor)
+
+    def end_turn(self, operation: Operation) -> None:
+        if self._overflow and self.get(operation.cid) is operation:
+            self.discard(operation)
+            self.put(operation)
+
+
+class Releases:
+    """The unpins that wait for their evidence."""
+
+    def __init__(
+        self, owned_pins: OwnedPins, operations: Operations, release: Callable[[Operation], None]
+    ) -> None:
+        """``release`` is called with each operation that may run."""
+        self.ipfs_id = ""
+        """This peer's IPFS daemon. A member that shares it holds no other copy."""
+        self._owned_pins = owned_pins
+        self.holders: Witnesses | None = None
+        self._release = release
+        # A holder that does not answer must not delay removals.
+        self._removed, self._moved = _Waiting(operations, "removed"), _Waiting(operations, "moved")
+
+    def put(self, operation: Operation, *, after_s: float = 0) -> None:
+        """Look for the evidence for ``operation``.
+
+        In a burst of moved pins, the holders first get time to store them. The pins of each second are
+        then asked about together.
+        """
+        if operation.moved and len(self._moved) >= tracker_limits.BURST_MOVED_PINS:
+            now = trio.current_time()
+            after_s = max(after_s, math.ceil(now + tracker_limits.BURST_RELEASE_S) - now)
+        (self._moved if operation.moved else self._removed).put(operation, after_s)
+
+    def discard(self, operation: Operation) -> None:
+        """Forget ``operation``, if it waits here."""
+        (self._moved if operation.moved else self._removed).discard(operation)
+
+    async def run(self) -> None:
+        """Release pins until cancelled."""
+        check_removed = partial(self._check, self._removed, 0)
+        check_moved = partial(self._check, self._moved, limits.DUTIES_PAUSE_S)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._removed.backlog.run, check_removed, limits.RECORD_PAGE_PINS)
+            await self._moved.backlog.run(check_moved, limits.DUTIES_BATCH_PINS)
+
+    async def _check(self, waiting: _Waiting, pause_s: float, cids: list[bytes]) -> None:
+        """Release those of ``cids`` that have their evidence. If none has, pause for ``pause_s``."""
+        operations = [operation for cid in cids if (operation := waiting.get(cid))]
+        moved = [operation.moved for operation in operations if operation.moved]
+        try:
+            await self._owned_pins.histories.sync()
+            await self._owned_pins.histories.join(*moved)
+            stored = await self._stored_elsewhere(operations)
+            for operation in operations:
+                cid = operation.cid
+                if waiting.get(cid) is not operation:
+                    continue
+                is_kept = self._owned_pins.is_kept(cid)
+                operation.error = "an upload may still need this pin" if is_kept else ""
+                if not is_kept and (operation.moved is None or cid in stored):
+                    waiting.discard(operation)
+                    operation.confirmed_time = trio.current_time()
+                    self._release(operation)
+                    pause_s = 0
+                elif operation.moved:
+                    waiting.end_turn(operation)
+        except RaftError as error:
+            logger.debug("%d pins are not released yet: %s", len(cids), error)
+            for operation in operations:
+                operation.error = str(error)
+            pause_s = limits.FIRST_BACKLOG_PAUSE_S
+        await trio.sleep(pause_s)
+
+    async def _stored_elsewhere(self, operations: Sequence[Operation]) -> set[bytes]:
+        # A verification would only slow down an upload that still runs.
+        pins = [o.moved for o in operations if o.moved and not self._owned_pins.is_kept(o.cid)]
+        if not pins or self.holders is None or not self.ipfs_id:
+            return set()
+        began = {operation.cid: operation.moved_time for operation in operations}
+        copies = await self.holders.verified(pins, began, apart_from=self.ipfs_id)
+        return {p.cid for p in pins if len(copies[p.cid]) >= max(1, p.replication_factor_min)}

@@ -1,0 +1,271 @@
+"""Reads get the right blocks from failing holders, in a seeded simulation."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from dataclasses import replace
+from types import SimpleNamespace
+
+import multihash
+import pytest
+import trio
+
+from keys.identity import Identity
+from node.blocks import read_search
+from node.blocks.sources import BlockSources
+from node.content.cluster_pins import NotPinned
+from node.content.transfer.read_ahead import ALL_READS_BYTES
+from node.content.transfer.reads import HeldBlocks
+from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.hashes import is_intact
+from node.rpc.blocks import BlocksReply, decode_blocks_request, encode_blocks
+from node.rpc.client import CallNotSent, RemoteError
+from node.rpc.wire import ErrorType
+from node.tracker.interface import TrackerStatus
+from node.tracker.verification import Finding, Verification
+from pinstate.cid import parse_cid, raw_sha256_cid
+from pinstate.pin import Pin, PinMode, PinType
+from pinstate.state import PinState
+from raft_over_libp2p.errors import NoLeader
+from tests.content_simulation.kubo import KuboModel
+from tests.content_simulation.kubo_client import KuboClient
+from tests.long_cases import first_in_ci
+from tests.node import fake_ipfs
+
+OWN, *OTHERS = (Identity(bytes([n]) * 32).peer_id for n in range(5))
+BLOCKS = {raw_sha256_cid(b"%d" % n): b"%d" % n for n in range(60)}
+CIDS = list(BLOCKS)
+ROOT = b"\x12\x20" + bytes(32)
+PIN = Pin.of(ROOT, replication_factor_min=3, allocations=OTHERS[:3])
+
+
+class World:
+    """The consensus, the members and their trackers, as one reader sees them."""
+
+    def __init__(self, seed: int = 0, pin: Pin = PIN) -> None:
+        self.random = random.Random(seed)
+        self.pins, self.leader_pins = [pin], None
+        self.copies = {member: dict(BLOCKS) for member in OTHERS[:3]} | {OTHERS[3]: {}}
+        self.faults = {}
+        self.status_now = TrackerStatus.PINNED
+        self.verified = Counter()
+        self.searched = []
+
+    def state(self) -> PinState:
+        return PinState(self.pins)
+
+    async def wait_for_sync(self, **_) -> None:
+        if self.leader_pins is None:
+            raise NoLeader("no leader")
+        self.pins = self.leader_pins
+
+    async def call(self, peer, _method, argument, **_) -> bytes:
+        await trio.sleep(self.random.random() / 5)
+        match self.faults.get(peer):
+            case "dead":
+                raise CallNotSent("it is down")
+            case "go":
+                raise RemoteError("rpc: can't find method ReadBlocks", ErrorType.SERVER)
+            case "silent":
+                await trio.sleep_forever()
+            case "slow":
+                await trio.sleep(4)
+        cids = decode_blocks_request(argument).cids[: self.random.randint(1, 9)]
+        return encode_blocks(BlocksReply([self.copies[peer].get(cid, False) for cid in cids]))
+
+    async def status(self, _peer, _cid):
+        return SimpleNamespace(status=self.status_now)
+
+    async def verify(self, peer, began):
+        self.verified[peer] += 1
+        return dict.fromkeys(began, Verification(Finding.WHOLE))
+
+    async def find_block(self, cid: bytes) -> bytes:
+        self.searched.append(cid)
+        return BLOCKS[cid]
+
+    @asynccontextmanager
+    async def running(self, *, has_kubo: bool = False) -> AsyncIterator[HeldBlocks]:
+        config = fake_ipfs.CONFIG if has_kubo else replace(fake_ipfs.CONFIG, node_multiaddr="")
+        ipfs = IPFSDaemon(KuboClient(KuboModel(0, lambda: 0.001)), config)
+        ipfs.find_block = self.find_block
+        held = HeldBlocks(self, ipfs, BlockSources(OWN, lambda: OTHERS, self), self, str)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(held.run)
+            yield held
+            await trio.sleep(1)
+            nursery.cancel_scope.cancel()
+        assert ALL_READS_BYTES == held.budget.free_bytes
+
+
+async def read(held: HeldBlocks, cids: list[bytes] = CIDS, root: bytes = ROOT) -> list[bytes]:
+    async with held.below(root) as blocks, aclosing(blocks.each(cids)) as each:
+        return [data async for data in each]
+
+
+async def simulate(seed: int) -> bool:
+    """Tell whether three readers get the right blocks while one holder is always whole."""
+    world, results = World(seed), []
+    chance = world.random
+    whole, *failing = chance.sample(OTHERS[:3], 3)
+    world.faults[whole] = chance.choice([None, None, "slow"])
+    for member in failing:
+        world.copies[member] |= {c: chance.choice([False, b"bad"]) for c in chance.sample(CIDS, 9)}
+
+    async def reader(held: HeldBlocks) -> None:
+        cids, found = chance.choices(CIDS, k=30), []
+        async with held.below(ROOT) as blocks, aclosing(blocks.each(cids)) as each:
+            async for data in each:
+                found.append(data)
+                if chance.random() < 0.05:
+                    world.faults[chance.choice(failing)] = chance.choice([None, "dead", "silent"])
+                    results.append(await blocks.get(CIDS[0]) == b"0")
+        results.append(found == [BLOCKS[cid] for cid in cids])
+
+    async with world.running() as held, trio.open_nursery() as nursery:
+        for _ in range(3):
+            nursery.start_soon(reader, held)
+    return all(results) and world.verified.keys() <= set(failing)
+
+
+@pytest.mark.parametrize("seed", first_in_ci(8, range(25)))
+async def test_reads_succeed_while_one_holder_is_whole(seed, autojump_clock) -> None:
+    assert await simulate(seed)
+
+
+async def test_simulation_notices_reader_that_checks_no_hash(monkeypatch, autojump_clock) -> None:
+    monkeypatch.setattr(read_search, "is_intact", lambda _cid, _data: True)
+    assert not all([await simulate(seed) for seed in range(4)])
+
+
+@pytest.mark.parametrize(
+    ("status", "count"), [(TrackerStatus.PINNED, 1), (TrackerStatus.PINNING, 0)]
+)
+async def test_lost_block_fails_the_read_and_is_reported_for_finished_copies(
+    status, count, autojump_clock
+) -> None:
+    world = World()
+    world.status_now = status
+    for copy in world.copies.values():
+        copy.pop(CIDS[5], None)
+    async with world.running(has_kubo=True) as held:
+        with pytest.raises(IPFSError, match="lacks it"):
+            await read(held, CIDS[:6])
+    assert [count] * 3 + [0] == [min(1, world.verified[member]) for member in OTHERS]
+    assert not world.searched
+
+
+async def test_only_go_holders_let_the_own_daemon_fetch(autojump_clock) -> None:
+    world = World()
+    world.faults = dict.fromkeys(OTHERS[:3], "go")
+    async with world.running() as held:
+        with pytest.raises(IPFSError, match="no IPFS daemon that could fetch it"):
+            await read(held)
+    async with world.running(has_kubo=True) as held:
+        assert list(BLOCKS.values()) == await read(held)
+        world.faults[OTHERS[0]], world.copies[OTHERS[0]] = None, {}
+        with pytest.raises(IPFSError, match="lacks it"):
+            await read(held)
+
+
+async def test_store_reads_its_new_pin_from_a_member_that_is_no_holder(autojump_clock) -> None:
+    world = World(pin=PIN.replace(allocations=(OWN.multihash,)))
+    async with world.running() as held:
+        assert list(BLOCKS.values()) == await read(held)
+        world.faults = dict.fromkeys(OTHERS, "silent")
+        with pytest.raises(IPFSUnavailable):
+            await read(held)
+
+
+def cbor_list(cids: list[bytes]) -> tuple[bytes, bytes]:
+    """Return the CID and the data of a DAG-CBOR block that links to ``cids``."""
+    links = (b"\xd8\x2a\x58%c\x00%b" % (len(cid) + 1, cid) for cid in cids)
+    data = b"\x98%c%b" % (len(cids), b"".join(links))
+    return b"\x01\x71" + raw_sha256_cid(data)[2:], data
+
+
+@pytest.mark.parametrize("cluster_dag", ["direct", "indirect", "lost"])
+async def test_sharded_file_is_read_from_the_holders_of_its_shards(
+    cluster_dag, autojump_clock
+) -> None:
+    world, shards = World(), []
+    for number, member in enumerate(OTHERS[:3]):
+        cids = CIDS[20 * number :][:20]
+        world.copies[member] = {cid: BLOCKS[cid] for cid in cids}
+        shard = Pin.of(cbor_list(cids)[0], replication_factor_min=1, allocations=[member])
+        shards.append(shard.replace(type=PinType.SHARD, max_depth=1))
+    nodes = [cbor_list([shard.cid for shard in shards])]
+    if cluster_dag == "indirect":
+        nodes.append(cbor_list([nodes[0][0]]))
+    if cluster_dag != "lost":
+        for copy in world.copies.values():
+            copy.update(nodes)
+    dag = Pin.of(nodes[-1][0], replication_factor_min=-1)
+    world.pins = [
+        *shards,
+        dag.replace(type=PinType.CLUSTER_DAG, max_depth=0, reference=ROOT),
+        Pin.of(ROOT).replace(type=PinType.META, max_depth=0, reference=dag.cid),
+    ]
+    async with world.running() as held:
+        assert list(BLOCKS.values()) == await read(held)
+        await trio.sleep(1)
+        assert (cluster_dag == "lost") == bool(world.verified)
+        del world.copies[OTHERS[1]][CIDS[30]]
+        with pytest.raises(IPFSError, match="lacks it") as error:
+            await read(held)
+    # The error names the members that hold no shard only if the shards are unknown.
+    assert (cluster_dag == "lost") == (str(OTHERS[3]) in str(error.value))
+
+
+async def test_only_roots_in_the_pinset_are_read(autojump_clock) -> None:
+    world = World()
+    async with world.running() as held:
+        inline = b"\x01\x55\x00\x02hi"
+        assert [b"hi", b"0"] == await read(held, [inline, CIDS[0]], b"\x01\x70" + ROOT)
+        with pytest.raises(NoLeader):
+            await read(held, root=CIDS[0])
+        world.leader_pins = [Pin.of(CIDS[0], mode=PinMode.DIRECT)]
+        assert [b"0"] == await read(held, CIDS[:1], CIDS[0])
+        with pytest.raises(NotPinned, match="direct"):
+            await read(held, root=CIDS[0])
+        with pytest.raises(NotPinned):
+            await read(held)
+
+
+async def test_stalled_readers_do_not_stop_another_read(autojump_clock) -> None:
+    world, large = World(), bytes(2**20)
+    cid = raw_sha256_cid(large)
+    world.copies[OTHERS[0]][cid] = large
+    async with world.running() as held, AsyncExitStack() as stack:
+        for _ in range(14):
+            blocks = await stack.enter_async_context(held.below(ROOT))
+            await anext(await stack.enter_async_context(aclosing(blocks.each([cid] * 4))))
+        assert list(BLOCKS.values()) == await read(held)
+
+
+@pytest.mark.parametrize(
+    "name", ["sha1", "sha2_512", "sha3_224", "sha3_512", "blake2b_256", "blake2s_256", "blake3"]
+)
+def test_hashes_agree_with_the_multihash_library(name) -> None:
+    cid = b"\x01\x55" + multihash.digest(b"data", multihash.Func[name]).encode()
+    assert (True, False) == (is_intact(cid, b"data"), is_intact(cid, b"other"))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "bafkrsqghhw7nqut7llqfnbtz6mhmyxfws6fscchjlsdarbfglqjr7gnzxha6atvdp3suutd4swyp2p7qxhbwzi6znqbne6hlk7nfm5tlbfwzm",
+        "bafkrwiepkty4fuhlk5y42w7wpjtit7gw53muitmruopf54zktnfolsqu74",
+        "bafkr2qaqmwwo5xwtuxseclrbq7urtp76vx4bl5n5opjx7yanhbh6fh2v6ccgf7nl4eahxgj44w4bdfrq47nzgea5sqs5ny2s4ix74polk24ck",
+        "bafkvmicgirzlkydz33j5gwnrpe2wes63qsd3njsikyeqojjhpxnv7nkxni",
+    ],
+    ids=["shake-256", "keccak-256", "keccak-512", "dbl-sha2-256"],
+)
+def test_hashes_agree_with_kubo(text) -> None:
+    """The CIDs are from ``printf data | ipfs block put --mhtype ID``."""
+    cid = parse_cid(text)
+    assert (True, False) == (is_intact(cid, b"data"), is_intact(cid, b"other"))

@@ -1,0 +1,335 @@
+"""Tests of healing, with trackers on models of Kubo that cannot reach each other."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+import pytest
+import trio
+
+from keys.identity import Identity
+from keys.peer_id import PeerID
+from node.blocks.sources import BlockSources, block_methods
+from node.ipfs.daemon import IPFSDaemon
+from node.rpc.blocks import READ_BLOCKS, BlocksReply, decode_blocks_request, encode_blocks
+from node.rpc.client import CallNotSent, RemoteError
+from node.rpc.server import Method
+from node.rpc.wire import ErrorType
+from node.tracker.interface import PinInfo, TrackerStatus
+from node.tracker.tracker import IPFSTracker
+from node.tracker.verification import DAMAGED, NO_SOURCE, UNHEALABLE, Finding, Verification
+from pinstate.pin import Pin
+from pinstate.state import PinState
+from tests.content_simulation.blocks import split
+from tests.content_simulation.blockstore import DAMAGES
+from tests.content_simulation.kubo import KuboModel, KuboPin
+from tests.content_simulation.kubo_client import KuboClient
+from tests.node import fake_ipfs
+from tests.node.tracker_rig import CONFIG, OWN, FakeConsensus, pin
+
+ROOT, BLOCKS = split(bytes(range(80)))
+LEAVES = list(BLOCKS)[:-1]
+PIN = pin("file").replace(cid=ROOT)
+
+
+def daemon_of(kubo: KuboModel) -> IPFSDaemon:
+    return IPFSDaemon(KuboClient(kubo), replace(fake_ipfs.CONFIG, pin_timeout_s=10))
+
+
+class Kubo(KuboModel):
+    def __init__(self, number: int, blocks: dict[bytes, bytes] = BLOCKS) -> None:
+        super().__init__(number, lambda: self.step_s)
+        self.step_s = 0.001
+        self.commands: list[str] = []
+        self.add_blocks(blocks)
+
+    def run(self, command, request):
+        self.commands.append(command + " drop" * request.flag("drop"))
+        return super().run(command, request)
+
+
+@dataclass
+class Members:
+    """The other members. One without a method is a Go peer."""
+
+    methods: dict[PeerID, Method | None] = field(default_factory=dict)
+    are_down: bool = False
+
+    def add(self, method: Method | IPFSDaemon | None) -> None:
+        if isinstance(method, IPFSDaemon):
+            method = block_methods(method)[str(READ_BLOCKS)]
+        self.methods[Identity(bytes([len(self.methods)]) * 32).peer_id] = method
+
+    @property
+    def sources(self) -> BlockSources:
+        return BlockSources(OWN, lambda: list(self.methods), self)
+
+    async def call(self, peer, _service_id, argument, **_):
+        if self.are_down:
+            raise CallNotSent("it is down")
+        if (method := self.methods[peer]) is None:
+            raise RemoteError("rpc: can't find method ReadBlocks", ErrorType.SERVER)
+        return await method(OWN, argument)
+
+
+@dataclass
+class Holder:
+    tracker: IPFSTracker
+    consensus: FakeConsensus
+    members: Members
+
+    async def verify(self, cid: bytes = ROOT, *, heals: bool = True) -> Verification:
+        await trio.sleep(0.001)
+        return (await self.tracker.verify([cid], max_age_s=0, wait_s=600, heals=heals))[cid]
+
+    async def until(self, status: TrackerStatus, cid: bytes = ROOT, error: str = "") -> PinInfo:
+        with trio.fail_after(600):
+            while True:
+                info = await self.tracker.status(cid)
+                if info.status == status and info.error.startswith(error):
+                    return info
+                await trio.sleep(0.05)
+
+
+@asynccontextmanager
+async def holder(
+    folder: Path, daemon: IPFSDaemon, *others: Method | IPFSDaemon | None, pins=(PIN,)
+) -> AsyncIterator[Holder]:
+    consensus, members = FakeConsensus(PinState(pins)), Members()
+    consensus.is_ready.set()
+    for other in others:
+        members.add(other)
+    tracker = IPFSTracker(
+        consensus, daemon, CONFIG, peername="a", record=folder / "pins", inline=True
+    )
+    tracker.heal_from(members.sources)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(tracker.run)
+        await trio.sleep(0.5)
+        yield Holder(tracker, consensus, members)
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("kind", DAMAGES)
+@pytest.mark.parametrize("block", [ROOT, LEAVES[3]], ids=["root", "leaf"])
+async def test_damaged_block_is_healed_under_the_pin_of_the_operator(
+    tmp_path, autojump_clock, kind, block
+) -> None:
+    kubo = Kubo(0)
+    kubo.pins[ROOT] = own = KuboPin("recursive", "mine")
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
+        kubo.damage(block, kind)
+        assert Finding.HEALED == (await peer.verify()).finding
+        assert TrackerStatus.PINNED == (await peer.tracker.status(ROOT)).status
+    assert (BLOCKS, {ROOT: own}) == (kubo.blocks, kubo.pins)
+
+
+async def test_copy_without_any_block_is_healed_with_two_exports(tmp_path, autojump_clock) -> None:
+    kubo = Kubo(0)
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
+        kubo.blocks.clear()
+        assert TrackerStatus.PINNED == (await peer.tracker.recover(ROOT)).status
+    assert (BLOCKS, 2) == (kubo.blocks, kubo.commands.count("dag/export"))
+
+
+async def test_blocks_come_from_copies_with_other_damage_and_never_from_a_liar(
+    tmp_path, autojump_clock
+) -> None:
+    async def lie(_caller: PeerID, argument: bytes) -> bytes:
+        return encode_blocks(BlocksReply([b"lie"] * len(decode_blocks_request(argument).cids)))
+
+    kubo, first, second = Kubo(0), Kubo(1), Kubo(2)
+    async with holder(tmp_path, daemon_of(kubo), lie, daemon_of(first), daemon_of(second)) as peer:
+        for each, damaged in (
+            (kubo, LEAVES[:4]),
+            (first, [ROOT, *LEAVES[:2]]),
+            (second, LEAVES[2:]),
+        ):
+            for block, kind in zip(damaged, ["missing", "altered"] * 4, strict=False):
+                each.damage(block, kind)
+        assert Finding.HEALED == (await peer.verify()).finding
+    assert (BLOCKS, 1) == (kubo.blocks, kubo.commands.count("repo/verify drop"))
+
+
+async def test_one_run_heals_altered_blocks_of_pins_that_were_not_verified(
+    tmp_path, autojump_clock
+) -> None:
+    other_root, other_blocks = split(bytes(range(100, 150)))
+    kubo, source = (Kubo(number, BLOCKS | other_blocks) for number in range(2))
+    pins = PIN, PIN.replace(cid=other_root)
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(source), pins=pins) as peer:
+        kubo.damage(LEAVES[0], "empty")
+        kubo.damage(other_root, "empty")
+        assert Finding.HEALED == (await peer.verify()).finding
+    assert set(source.blocks.values()) == set(kubo.blocks.values())
+
+
+@pytest.mark.parametrize("kind", ["missing", "altered"])
+@pytest.mark.slow
+async def test_block_that_no_member_has_is_named_and_healed_when_it_appears(
+    tmp_path, autojump_clock, kind
+) -> None:
+    kubo, source = Kubo(0), Kubo(1)
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(source)) as peer:
+        for each in (kubo, source):
+            each.damage(LEAVES[0], kind)
+        kubo.damage(LEAVES[5], "missing")
+        assert (await peer.verify()).reason.startswith(NO_SOURCE)
+        assert [ROOT] == peer.tracker.damage.without_source(5)
+        assert kubo.has_intact(LEAVES[5])
+        assert "repo/verify" not in kubo.commands
+        source.blocks |= BLOCKS
+        await peer.until(TrackerStatus.PINNED)
+        assert [] == peer.tracker.damage.without_source(5)
+
+
+async def test_silent_holder_may_have_the_block(tmp_path, autojump_clock) -> None:
+    kubo = Kubo(0)
+    pins = [PIN.replace(replication_factor_min=-1, replication_factor_max=-1)]
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1)), pins=pins) as peer:
+        kubo.damage(ROOT, "missing")
+        peer.members.are_down = True
+        assert (await peer.verify()).reason.startswith(f"{DAMAGED}: ")
+
+
+async def test_go_holder_provides_missing_blocks_but_no_altered_ones(
+    tmp_path, autojump_clock
+) -> None:
+    kubo = Kubo(0)
+    kubo.peers = [Kubo(1)]
+    pins = [PIN.replace(replication_factor_min=-1, replication_factor_max=-1)]
+    async with holder(tmp_path, daemon_of(kubo), None, pins=pins) as peer:
+        kubo.blocks.clear()
+        assert Finding.HEALED == (await peer.verify()).finding
+        kubo.damage(LEAVES[0], "empty")
+        assert (await peer.verify()).reason.startswith(UNHEALABLE)
+    assert "repo/verify" not in kubo.commands
+
+
+@pytest.mark.parametrize("obstacle", ["old Kubo", "read error", "full disk"])
+async def test_copy_that_cannot_be_healed_in_place_says_so_and_loses_nothing(
+    tmp_path, autojump_clock, obstacle
+) -> None:
+    other_root, other_blocks = split(bytes(range(100, 150)))
+    kubo = Kubo(0, BLOCKS | other_blocks)
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
+        kubo.damage(LEAVES[0], "missing" if obstacle == "full disk" else "altered")
+        kubo.has_drop = obstacle != "old Kubo"
+        kubo.unreadable = {other_root} if obstacle == "read error" else set()
+        kubo.max_bytes = 0 if obstacle == "full disk" else kubo.max_bytes
+        before = dict(kubo.blocks)
+        assert (await peer.verify()).reason.startswith(UNHEALABLE)
+        assert before == kubo.blocks
+        kubo.has_drop, kubo.unreadable, kubo.max_bytes = True, set(), 10_000
+        await peer.until(TrackerStatus.PINNED)
+
+
+async def test_pin_asks_for_another_holder_while_a_large_repository_is_read(
+    tmp_path, autojump_clock
+) -> None:
+    kubo = Kubo(0, BLOCKS | {cid: b for n in range(40) for cid, b in _file(n).items()})
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
+        kubo.damage(LEAVES[0], "empty")
+        kubo.step_s = 0.5
+        await peer.tracker.verify([ROOT], max_age_s=0, wait_s=0)
+        await peer.until(TrackerStatus.PIN_ERROR, error=UNHEALABLE)
+        await peer.until(TrackerStatus.PINNED)
+
+
+def _file(number: int) -> dict[bytes, bytes]:
+    return split(b"".join(b"%4d%4d" % (number, part) for part in range(12)))[1]
+
+
+async def test_dry_run_heals_only_at_the_next_retry(tmp_path, autojump_clock) -> None:
+    kubo = Kubo(0)
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
+        kubo.damage(LEAVES[0], "missing")
+        assert Finding.DAMAGED == (await peer.verify(heals=False)).finding
+        await trio.sleep(60)
+        assert LEAVES[0] not in kubo.blocks
+        assert [ROOT] == [info.cid async for info in peer.tracker.recover_all()]
+        await trio.sleep(5)
+        assert BLOCKS == kubo.blocks
+
+
+@pytest.mark.slow
+async def test_healing_survives_a_kill_after_any_command(tmp_path, autojump_clock) -> None:
+    commands = 0
+    while True:
+        kubo, source, folder = Kubo(0), daemon_of(Kubo(1)), tmp_path / str(commands := commands + 1)
+        async with holder(folder, daemon_of(kubo), source) as peer:
+            kubo.damage(LEAVES[0], "altered")
+            kubo.damage(LEAVES[1], "missing")
+            await peer.verify(heals=False)
+            end = len(kubo.commands) + commands
+            await peer.tracker.verify([ROOT], max_age_s=1, wait_s=0)
+            while peer.tracker.damage and len(kubo.commands) < end:  # noqa: ASYNC110 - no event
+                await trio.sleep(0.001 if kubo.blocks.get(LEAVES[0]) is None else 0.003)
+            if not peer.tracker.damage:
+                break
+        async with holder(folder, daemon_of(kubo), source) as peer:
+            await peer.until(TrackerStatus.PINNED)
+        assert BLOCKS == kubo.blocks
+    assert commands > 10
+
+
+@pytest.mark.parametrize("kind", ["garbled", "misleading"])
+@pytest.mark.parametrize("source", ["member", "network"])
+async def test_pin_that_fails_over_a_torn_block_is_healed(
+    tmp_path, autojump_clock, kind, source
+) -> None:
+    kubo = Kubo(0)
+    kubo.damage(ROOT, kind)
+    kubo.peers = [Kubo(2)] if source == "network" else []
+    member = Kubo(1, BLOCKS if source == "member" else {})
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(member)) as peer:
+        await peer.until(TrackerStatus.PINNED)
+    assert BLOCKS == kubo.blocks
+
+
+async def test_copy_that_was_given_up_damaged_is_verified_when_it_is_pinned_again(
+    tmp_path, autojump_clock
+) -> None:
+    kubo = Kubo(0)
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
+        kubo.damage(LEAVES[0], "empty")
+        await peer.verify(heals=False)
+        peer.consensus.unpin(PIN)
+        await peer.until(TrackerStatus.UNPINNED)
+        peer.consensus.pin(PIN)
+        await peer.until(TrackerStatus.PINNED)
+        assert BLOCKS == kubo.blocks
+
+
+async def test_recover_verifies_a_lost_pin_when_it_is_made_again(tmp_path, autojump_clock) -> None:
+    kubo = Kubo(0)
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
+        kubo.damage(LEAVES[0], "empty")
+        del kubo.pins[ROOT]
+        await peer.tracker.recover(ROOT)
+        await peer.until(TrackerStatus.PINNED)
+        assert BLOCKS == kubo.blocks
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_updated_pin_is_reported_only_after_it_is_verified(
+    tmp_path, autojump_clock, is_killed
+) -> None:
+    new_root, new_blocks = split(bytes(range(88)))
+    new: Pin = PIN.replace(cid=new_root, pin_update=ROOT)
+    kubo, source = Kubo(0, BLOCKS | new_blocks), daemon_of(Kubo(1))
+    async with holder(tmp_path, daemon_of(kubo), source) as peer:
+        kubo.damage(LEAVES[0], "missing")
+        peer.consensus.pin(new)
+        while new_root not in kubo.pins:  # noqa: ASYNC110 - no event
+            await trio.sleep(0.0005)
+        if not is_killed:
+            await peer.until(TrackerStatus.PINNED, new_root)
+        assert is_killed != kubo.has_intact(LEAVES[0])
+    async with holder(tmp_path, daemon_of(kubo), source, pins=(PIN, new)) as peer:
+        await peer.until(TrackerStatus.PINNED, new_root)
+        assert kubo.has_intact(LEAVES[0])
+    assert "pin/update" in kubo.commands
