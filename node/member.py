@@ -60,6 +60,7 @@ from node.peers.leader_placement import LeaderPlacement
 from node.peers.places import Places
 from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
+from node.rpc.errors import CALL_FAILED
 from node.rpc.peer_report import ChecksReport
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
@@ -260,7 +261,7 @@ class Member:
             leadership=self._leadership,
             rpc=self.client,
             pins=self._pins,
-            call_groups=CallGroups(),
+            call_groups=CallGroups(CALL_FAILED),
             duties=self._duties,
             tracker=self._tracker,
             owned_pins=owned_pins,

@@ -7,14 +7,13 @@ from contextlib import contextmanager
 
 import trio
 
-from node.tracker import limits
-
 
 class BatchSize:
-    """The size at which a batch takes no longer than ``USUAL_BATCH_S``."""
+    """The size at which a batch takes no longer than ``usual_s``."""
 
-    def __init__(self) -> None:
-        self.pins = limits.BATCH_PINS
+    def __init__(self, max_pins: int, usual_s: float) -> None:
+        self.pins = self._max_pins = max_pins
+        self._usual_s = usual_s
 
     @contextmanager
     def adapting(self, count: int) -> Iterator[None]:
@@ -23,7 +22,7 @@ class BatchSize:
         try:
             yield
         finally:  # A batch that ends with a timeout was too large, too.
-            if trio.current_time() - began_at > limits.USUAL_BATCH_S:
+            if trio.current_time() - began_at > self._usual_s:
                 self.pins = max(2, count // 2)
             else:
-                self.pins = min(limits.BATCH_PINS, self.pins + count // 2)
+                self.pins = min(self._max_pins, self.pins + count // 2)

@@ -19,7 +19,7 @@ from typing import Any, Final, TypeVar
 
 import trio
 
-from node.rpc.errors import CALL_FAILED
+from node.work.task import Errors
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -52,7 +52,9 @@ class _Group:
 class CallGroups:
     """The shared calls of one member. While :meth:`run` does not run, each caller makes its own call."""
 
-    def __init__(self) -> None:
+    def __init__(self, errors: Errors) -> None:
+        """``errors`` are those that the calls may raise."""
+        self._errors = errors
         self._nursery: trio.Nursery | None = None
         self._latest: dict[Hashable, _Group] = {}
 
@@ -74,7 +76,7 @@ class CallGroups:
     ) -> R:
         """Return the result of ``call`` for ``item``, or raise the error of its whole group.
 
-        ``call`` returns a result for each item, or raises one of ``CALL_FAILED``. All callers with the
+        ``call`` returns a result for each item, or raises one of ``errors``. All callers with the
         same ``kind`` must pass equivalent functions.
         """
         await trio.lowlevel.checkpoint_if_cancelled()
@@ -115,7 +117,7 @@ class CallGroups:
                 group.has_begun, tokens = True, list(group.items)
                 results = await call(list(group.items.values()))
                 group.results = dict(zip(tokens, results, strict=True))
-        except CALL_FAILED as error:
+        except self._errors as error:
             group.error = error
         finally:
             group.has_ended.set()

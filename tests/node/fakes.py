@@ -36,6 +36,7 @@ from node.monitoring.raft_monitor import Election
 from node.monitoring.write_history import WriteHistory
 from node.pinset.scanning import ScanningIndex
 from node.rpc.client import CallNotSent
+from node.rpc.errors import CALL_FAILED
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.pin_size import PinSize
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -592,7 +593,7 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
         "leadership": consensus,
         "rpc": UnreachablePeers(),
         "pins": FakeClusterPins(consensus),
-        "call_groups": CallGroups(),
+        "call_groups": CallGroups(CALL_FAILED),
         "duties": FakeDuties(),
         "tracker": tracker,
         "owned_pins": None,

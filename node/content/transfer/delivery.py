@@ -147,7 +147,7 @@ class Delivery:
     ) -> None:
         """With ``groups``, tiny content shares its calls with that of other deliveries."""
         self.content = content
-        self._groups = groups or CallGroups()
+        self._groups = groups or CallGroups(CALL_FAILED)
         self._cid = content.cid
         self._began = trio.current_time()
         self._own = own

@@ -27,6 +27,7 @@ from node import limits
 from node.consensus.interface import pinset_of
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import codec_and_multihash
+from node.tracker import limits as tracker_limits
 from node.tracker.limits import BATCH_S
 from node.work.backlog import Backlog
 from node.work.batch_size import BatchSize
@@ -185,7 +186,7 @@ class TemporaryPins:
 
     async def _pin_lists(self, nursery: trio.Nursery) -> None:
         """Pin small content in shared calls, one at a time. Each other job gets a task of its own."""
-        size = BatchSize()
+        size = BatchSize(tracker_limits.BATCH_PINS, tracker_limits.USUAL_BATCH_S)
         while True:
             cids = await self._present.take(min(size.pins, _PINNED_TOGETHER))
             jobs = [self._jobs[cid] for cid in cids]

@@ -63,7 +63,7 @@ class Batches:
         self._end = end
         self._report_outage = report_outage
         self._running_pins = 0
-        self._size = BatchSize()
+        self._size = BatchSize(limits.BATCH_PINS, limits.USUAL_BATCH_S)
         self._lacked_content = False
         self._hurries_until = -math.inf
         to_fetch.on_empty = self._absent.on_empty = self._offer_backlog

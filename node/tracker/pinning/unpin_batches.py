@@ -21,6 +21,7 @@ import trio
 from node import limits
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
+from node.tracker import limits as tracker_limits
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import OperationQueue, Operations
@@ -54,7 +55,7 @@ class Removals:
         self._to_workers = to_workers
         self._end = end
         self._report_outage = report_outage
-        self._size = BatchSize()
+        self._size = BatchSize(tracker_limits.BATCH_PINS, tracker_limits.USUAL_BATCH_S)
 
     def put(self, operation: Operation) -> None:
         """Queue an unpin that has its evidence."""

@@ -12,6 +12,7 @@ from node.blocks import sending, upload_content
 from node.content.transfer.delivery import TooFewCopies
 from node.content.transfer.uploads import Uploads
 from node.errors import IPFSError
+from node.rpc.errors import CALL_FAILED
 from node.rpc.methods import (
     PIN_TRACKER_SETTLED,
     PIN_TRACKER_STATUS,
@@ -51,7 +52,7 @@ async def store(
 ) -> list[PeerID]:
     owned_pins = cluster if has_custody else None
     parts = cluster.consensus, cluster.pins(), owned_pins, cluster, cluster, cluster
-    uploads = Uploads(*parts, CallGroups())
+    uploads = Uploads(*parts, CallGroups(CALL_FAILED))
     options = pin_of(factor).replace(user_allocations=tuple(peer.multihash for peer in named))
     [holders] = await uploads.store([ROOT], options, timeout_s=10, **flags)
     return holders

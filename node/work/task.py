@@ -1,0 +1,80 @@
+"""Records the results of a background task, and decides when its failures are a problem."""
+
+from __future__ import annotations
+
+import logging
+from abc import ABC, abstractmethod
+from collections.abc import Iterable
+from typing import Final, TypeAlias
+
+import trio
+
+FAILING_AFTER_S: Final = 120.0
+"""A task is *failing* if all its attempts have failed for this time. An election or a restart takes less."""
+FAILING_ATTEMPTS: Final = 3
+"""The minimum number of these attempts. Two rare attempts could each meet a short outage."""
+MAX_ERROR_CHARS: Final = 300
+
+Errors: TypeAlias = tuple[type[Exception], ...]
+
+
+class TaskFailed(Exception):
+    """An attempt left its work undone; the message tells an operator why. Every task expects this error."""
+
+
+class BackgroundTask(ABC):
+    """The name and the latest results of a task. Times are on trio's clock."""
+
+    def __init__(self, name: str, logger: logging.Logger, errors: Errors) -> None:
+        """Operators see ``name``. The task survives ``errors``, and logs to its owner's ``logger``."""
+        self.name = name
+        self.succeeded_at: float | None = None
+        self.failed_at: float | None = None
+        self.last_error = ""
+        """It stays after a later success."""
+        self.total_failures = 0
+        self.consecutive_failures = 0
+        self.is_failing = False
+        self._first_failed_at = 0.0
+        self._logger = logger
+        self._errors: Errors = (TaskFailed, *errors)
+
+    @property
+    @abstractmethod
+    def queue_length(self) -> int | None:
+        """The number of unfinished items; None if the task has no queue."""
+
+    @abstractmethod
+    async def run(self) -> None:
+        """Work until cancelled."""
+
+    def _note_success(self) -> None:
+        self.succeeded_at = trio.current_time()
+        self._end_failures()
+
+    def _end_failures(self) -> None:
+        if self.is_failing:
+            self._logger.info("the background task %s no longer fails", self.name)
+        self.consecutive_failures, self.is_failing = 0, False
+
+    def _note_failure(self, error: Exception) -> None:
+        self.failed_at = now = trio.current_time()
+        text = (str(error) or type(error).__name__)[:MAX_ERROR_CHARS]
+        self.last_error = text.encode(errors="replace").decode()  # A path need not be UTF-8.
+        if not self.consecutive_failures:
+            self._first_failed_at = now
+        self.consecutive_failures += 1
+        self.total_failures += 1
+        lasts = now - self._first_failed_at >= FAILING_AFTER_S
+        if lasts and self.consecutive_failures >= FAILING_ATTEMPTS and not self.is_failing:
+            self.is_failing = True
+            self._logger.warning("the background task %s keeps failing: %s", self.name, text)
+        else:
+            self._logger.debug("the background task %s failed: %s", self.name, text)
+
+
+async def run_all(tasks: Iterable[BackgroundTask]) -> None:
+    """Run ``tasks`` until cancelled."""
+    async with trio.open_nursery() as nursery:
+        for task in tasks:
+            nursery.start_soon(task.run, name=task.name)

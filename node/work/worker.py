@@ -1,0 +1,89 @@
+"""Repeats one step in the background."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+import trio
+
+from node.work.backoff import Backoff
+from node.work.task import BackgroundTask, Errors
+
+_RETRY: Final = Backoff(1.0, 30.0)
+
+
+class Worker(BackgroundTask):
+    """Runs a step after each interval, and when it is woken.
+
+    A step that returns is a success. So the step after a failure must try the failed work again, unless
+    that work is no longer needed.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        step: Callable[[], Awaitable[float | None]],
+        *,
+        logger: logging.Logger,
+        errors: Errors = (),
+        interval_s: float = math.inf,
+        delay_s: float = 0.0,
+        rest_factor: float = 0.0,
+        retry: Backoff = _RETRY,
+        queue_length: Callable[[], int | None] = lambda: None,
+    ) -> None:
+        """Create the worker.
+
+        Args:
+            name: see ``BackgroundTask``.
+            step: does the work. If it returns seconds, they replace the next interval.
+            logger: see ``BackgroundTask``.
+            errors: see ``BackgroundTask``.
+            interval_s: the pause after a success.
+            delay_s: the pause before the first step.
+            rest_factor: each pause is at least this many times as long as the step before it.
+            retry: the pauses after failures.
+            queue_length: counts the items that wait for the step.
+
+        """
+        super().__init__(name, logger, errors)
+        self._step = step
+        self._interval_s = interval_s
+        self._delay_s = delay_s
+        self._rest_factor = rest_factor
+        self._retry = retry
+        self._queue_length = queue_length
+        self._woken = trio.Event()
+
+    @property
+    def queue_length(self) -> int | None:
+        return self._queue_length()
+
+    def wake(self) -> None:
+        """Skip the present or the next interval. A rest, or the pause after a failure, still applies."""
+        self._woken.set()
+
+    async def run(self) -> None:
+        """Repeat the step until cancelled. Several calls run several steps at once."""
+        due_at, retry_s = trio.current_time() + self._delay_s, 0.0
+        while True:
+            if due_at > trio.current_time():
+                with trio.move_on_at(due_at):
+                    await self._woken.wait()
+            if self._woken.is_set():
+                self._woken = trio.Event()
+            began_at = trio.current_time()
+            try:
+                wait_s = await self._step()
+            except self._errors as error:
+                self._note_failure(error)
+                wait_s = retry_s = self._retry.after(retry_s)
+            else:
+                self._note_success()
+                retry_s = 0.0
+            now = trio.current_time()
+            due_at = now + (self._interval_s if wait_s is None else wait_s)
+            await trio.sleep(max(retry_s, self._rest_factor * (now - began_at)))
