@@ -23,13 +23,13 @@ from node.blocks.sources import (
     CALL_S,
     READ_FAILED,
     BlockSources,
-    is_allocated,
     is_unable,
     read_own,
 )
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.hashes import can_check, is_intact
+from node.pinset.holders import is_holder
 from node.rpc.blocks import FULL_REPLY_BYTES, BlocksRequest
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
@@ -95,7 +95,7 @@ class HolderSearch:
         self._own = own = sources.members.own
         self._is_sharded = any(pin.type == PinType.SHARD for pin in pins)
         members = [own, *sources.members.in_order(None)]
-        self._holders = [m for m in members if any(is_allocated(pin, m) for pin in pins)]
+        self._holders = [m for m in members if any(is_holder(m, pin) for pin in pins)]
         order = dict.fromkeys([*self._holders, *members])
         self._members = [m for m in order if m != own or sources.ipfs.has_daemon]
         self._misses: Counter[PeerID] = Counter()
@@ -222,7 +222,7 @@ class HolderSearch:
         if not (is_found and self._is_sharded):
             for member in (member for member, reason in reasons.items() if reason == _LACKS):
                 for pin in self._pins:
-                    if is_allocated(pin, member):
+                    if is_holder(member, pin):
                         self._sources.report(member, pin.cid)
 
     def _why(self, reasons: dict[PeerID, str]) -> str:

@@ -16,6 +16,7 @@ from keys.peer_id import PeerID
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
+from node.pinset.holders import is_holder
 from node.rpc.blocks import (
     FULL_REPLY_BYTES,
     MAX_BLOCKS_REPLY_BYTES,
@@ -86,11 +87,6 @@ async def read_own(ipfs: IPFSDaemon, request: BlocksRequest) -> BlocksReply:
     return BlocksReply(blocks)
 
 
-def is_allocated(pin: Pin, member: PeerID) -> bool:
-    """Tell whether ``member`` is a holder of ``pin``."""
-    return pin.is_everywhere or member.multihash in (pin.allocations or ())
-
-
 def is_unable(error: Exception) -> bool:
     """Tell whether ``error`` says that a member hands out no blocks at all."""
     return isinstance(error, RemoteError) and error.error_type is ErrorType.SERVER
@@ -111,7 +107,7 @@ class BlockSources:
     def in_order(self, pin: Pin | None) -> dict[PeerID, bool]:
         """Return the members, and whether each is a holder of ``pin``. The holders come first."""
         holds = {
-            member: bool(pin and is_allocated(pin, member))
+            member: bool(pin and is_holder(member, pin))
             for member in self._members()
             if member != self.own
         }
@@ -144,7 +140,7 @@ class BlockSearch:
         members, silent = (sources.in_order(pin), sources.silent) if sources else ({}, set())
         silent.intersection_update(members)
         self._members = dict(sorted(members.items(), key=lambda item: item[0] in silent))
-        self.holders = {member for member, is_holder in self._members.items() if is_holder}
+        self.holders = {member for member, holds in self._members.items() if holds}
 
     async def find(self, cids: Sequence[bytes]) -> AsyncGenerator[list[Block]]:
         """Yield those of ``cids`` that a member has, a few at a time. Their hashes are checked."""

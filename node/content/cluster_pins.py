@@ -89,7 +89,7 @@ class ClusterPins(ClusterStatus):
         is_follower: bool = False,
         temporary_pins: TemporaryPins | None = None,
     ) -> None:
-        """``allocate_by`` and ``rank`` are those of ``Moves``. Only ``IPFSTracker`` has ``temporary_pins``."""
+        """``allocate_by`` and ``rank`` are those of ``Moves``."""
         super().__init__(consensus, directory, client, tracker, ipfs, clock=clock, scratch=scratch)
         self.moves = Moves(consensus, monitor, self.holders, allocate_by, rank)
         self.clocks = Clocks(consensus, self.trackers, clock=clock)

@@ -23,6 +23,7 @@ from node.migration.steps import (
     write_file,
 )
 from node.migration.summary import FolderSummary, summarise
+from node.pinset.holders import is_holder
 from pinstate.cid import cid_text
 from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
@@ -122,7 +123,7 @@ def held_cids(pinset: PinState, own: bytes) -> Iterator[bytes]:
     progress = Progress(f"writing {PINNED_BY_GO}")
     for page in pinset.pages():
         pins = (decode_pin(value, cid) for cid, value in page)
-        held = (pin for pin in pins if pin.is_everywhere or own in (pin.allocations or ()))
+        held = (pin for pin in pins if is_holder(own, pin))
         lines = "".join(f"{cid_text(pin.cid)}\n" for pin in held).encode()
         progress.advance(len(lines))
         yield lines

@@ -6,6 +6,7 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
+from node.pinset.holders import is_holder
 from pinstate.pin import Pin, PinType
 
 NAME_KEY_BYTES: Final = 96
@@ -48,7 +49,7 @@ class PinSearch:
             and all(metadata.get(key) == value for key, value in self.metadata.items())
             and (self.metadata_key is None or self.metadata_key in metadata)
             and (not self.lacks_holders or lacks_holders(pin))
-            and (self.holder is None or pin.is_everywhere or self.holder in allocations)
+            and (self.holder is None or is_holder(self.holder, pin))
             and (self.allocated_to is None or self.allocated_to in allocations)
             and (self.types is None or pin.type in self.types)
             and (self.expired_at is None or 0 < (pin.expire_at or 0) <= self.expired_at)

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 
 from keys.peer_id import PeerID
 from node.ipfs.daemon import IPFSDaemon
+from node.pinset.holders import is_holder
 from pinstate import pin_pb2
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
@@ -26,7 +27,7 @@ class Share:
         """Tell whether this peer must store ``pin``."""
         if pin.type == PinType.META or not self._ipfs.is_configured:
             return False
-        return pin.is_everywhere or self._own in (pin.allocations or ())
+        return is_holder(self._own, pin)
 
     def wanted(self, cid: bytes) -> Pin | None:
         """Return the pin of ``cid`` if this peer must store it."""

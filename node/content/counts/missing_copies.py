@@ -27,13 +27,13 @@ from node.content.placement.copy_rules import (
     FAILED,
     FETCHING,
     has_applied,
-    is_holder,
     is_outage,
     is_without_ipfs,
 )
 from node.content.status.status_table import Reports, StatusTable
 from node.content.status.survey_result import Surveyed
 from node.content.status.survey_round import Plan, SurveyRound
+from node.pinset.holders import is_holder
 from node.pinset.search import PinSearch
 from node.rpc.client import RemoteError
 from node.rpc.errors import CALL_FAILED, reason_of

@@ -25,12 +25,12 @@ from node.content.members.new_pin_status import Settled
 from node.content.placement.copy_rules import (
     distinct,
     is_copy,
-    is_holder,
     is_outage,
     is_verified,
     is_without_ipfs,
     needed_copies,
 )
+from node.pinset.holders import is_holder
 from node.rpc.errors import CALL_FAILED
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.pin import Pin

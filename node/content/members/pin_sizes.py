@@ -24,6 +24,7 @@ from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.car import MAX_BLOCK_BYTES
 from node.ipfs.dag_pb import Link
 from node.ipfs.links import RAW
+from node.pinset.holders import is_holder
 from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED
 from node.rpc.pin_size import PIN_SIZE, SIZE_S, PinSize, decode_size, encode_size
@@ -92,7 +93,7 @@ class PinSizes:
         with trio.move_on_after(SIZE_S):
             async with trio.open_nursery() as nursery:
                 for peer in members:
-                    if pin.is_everywhere or peer.multihash in (pin.allocations or ()):
+                    if is_holder(peer, pin):
                         nursery.start_soon(ask, peer, has_failed := trio.Event())
                         with trio.move_on_after(_NEXT_HOLDER_S):
                             await has_failed.wait()

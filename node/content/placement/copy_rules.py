@@ -9,7 +9,6 @@ from collections.abc import Callable, Collection, Hashable, Iterable
 from dataclasses import replace
 from typing import Final, TypeVar
 
-from keys.peer_id import PeerID
 from node import limits
 from node.consensus.loading import NOT_LOADED
 from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
@@ -26,11 +25,6 @@ _DENIED: Final = "blocked and cannot be provided"
 """Kubo's error for a CID on its denylist. Go peers and release 0.3 report it as CLUSTER_ERROR."""
 
 # -- one report
-
-
-def is_holder(peer: PeerID, pin: Pin) -> bool:
-    """Tell whether ``peer`` is to hold the content of ``pin``."""
-    return pin.is_everywhere or peer.multihash in (pin.allocations or ())
 
 
 def is_version_of(reported: Pin, pin: Pin) -> bool:

@@ -22,7 +22,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.content.members.holders import Inquiry
-from node.content.placement.copy_rules import is_holder, needed_to_be_safe
+from node.content.placement.copy_rules import needed_to_be_safe
 from node.content.placement.planner import Goal, Plan
 from node.content.replication.drain_verification import DrainVerification, Stored
 from node.content.replication.known_copies import KnownCopies
@@ -37,6 +37,7 @@ from node.content.replication.progress import (
     Rounds,
 )
 from node.content.replication.reconciler import LACKING, Reconciler
+from node.pinset.holders import is_holder
 from node.pinset.stored_state import reading
 from node.rpc.client import CallOutcomeUnknown
 from node.rpc.errors import CALL_FAILED, reason_of

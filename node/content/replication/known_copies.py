@@ -17,9 +17,9 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from node.content.members.holders import Holders, Inquiry
-from node.content.placement.copy_rules import is_holder
 from node.content.status.survey_result import Survey
 from node.content.status.surveyor import Surveyor
+from node.pinset.holders import is_holder
 from node.pinset.scratch_tables import ScratchFailed
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.verification import UNHEALABLE

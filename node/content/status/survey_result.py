@@ -24,9 +24,9 @@ from typing import Final, NamedTuple, Self
 import trio
 
 from keys.peer_id import PeerID
-from node.content.placement.copy_rules import is_holder
 from node.content.placement.orphaned_pins import Orphans
 from node.content.status.status_table import Reports, StatusTable
+from node.pinset.holders import is_holder
 from node.pinset.stored_state import reading
 from node.rpc.pin_size import PinSize
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus

@@ -37,9 +37,10 @@ from keys.peer_id import PeerID
 from node.blocks.upload_content import AlteredBlock, BlockSource, MissingBlocks, UploadContent
 from node.content.cluster_pins import ClusterPins, PinConflict
 from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
-from node.content.placement.copy_rules import is_holder, is_version_of
+from node.content.placement.copy_rules import is_version_of
 from node.content.transfer.delivery import Delivery, TooFewCopies
 from node.errors import IPFSError
+from node.pinset.holders import is_holder
 from node.work.call_groups import MAX_GROUP_ITEMS, CallGroups
 from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode

@@ -32,11 +32,12 @@ from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import pinset_of
 from node.content.members.member_trackers import lacks_method
-from node.content.placement.copy_rules import FETCHING, is_holder
+from node.content.placement.copy_rules import FETCHING
 from node.content.status.survey_result import Survey
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
 from node.ipfs.repo_info import PeerGarbage, decode_garbage, encode_garbage
+from node.pinset.holders import is_holder
 from node.pinset.stored_state import pages_of, reading
 from node.rpc.client import RemoteError
 from node.rpc.errors import CALL_FAILED, reason_of

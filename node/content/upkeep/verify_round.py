@@ -21,10 +21,11 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.content.members.member_trackers import has_no_tracker
-from node.content.placement.copy_rules import FETCHING, as_holder_of, is_holder, is_without_ipfs
+from node.content.placement.copy_rules import FETCHING, as_holder_of, is_without_ipfs
 from node.content.placement.orphaned_pins import Orphans
 from node.content.status.shards import needed_parts
 from node.errors import IPFSError
+from node.pinset.holders import is_holder
 from node.pinset.stored_state import look_up, pages_of
 from node.rpc.errors import CALL_FAILED, reason_of
 from node.rpc.verify import MAX_VERIFY_PINS

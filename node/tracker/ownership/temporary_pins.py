@@ -27,6 +27,7 @@ from node import limits
 from node.consensus.interface import pinset_of
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import codec_and_multihash
+from node.pinset.holders import is_holder
 from node.tracker import limits as tracker_limits
 from node.tracker.limits import BATCH_S
 from node.work.backlog import Backlog
@@ -141,7 +142,7 @@ class TemporaryPins:
                 await tried.wait()
 
     def _is_for_others(self, pin: Pin) -> bool:
-        if pin.is_everywhere or self._consensus.peer_id.multihash in (pin.allocations or ()):
+        if is_holder(self._consensus.peer_id, pin):
             return False
         return pin.type != PinType.META and self._ipfs.is_configured and not self._ipfs.is_store
 
