@@ -16,22 +16,17 @@ from node.consensus import Consensus
 from node.consensus.digests import digests_method
 from node.consensus.policy import policy_of
 from node.consensus.services import VERSION, member_methods, member_streams
-from node.content.cluster_pins import ClusterPins
-from node.content.counts.counter import CopyCounter
-from node.content.counts.repair_queue import RepairQueue
 from node.content.members.go_services import ContentServices
-from node.content.members.holders import Holders
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.new_pin_status import settled_method
 from node.content.members.status_service import statuses_method
 from node.content.members.survey_service import unusual_stream
 from node.content.members.verify_service import verify_method
+from node.content.parts import ContentParts
 from node.content.placement.cordon import Cordon
 from node.content.placement.custom_allocator import CustomAllocator
 from node.content.placement.informer import Informer, publishing_interval_s
 from node.content.placement.metric_store import TOPIC, MetricStore
-from node.content.replication.automatic_repair import Duties
-from node.content.transfer.block_pushes import BlockPushes
 from node.content.transfer.reads import HeldBlocks
 from node.http.backend import Backend
 from node.http.server.http_stream import HTTP_PROTOCOL, HTTPStream
@@ -60,7 +55,6 @@ from node.peers.leader_placement import LeaderPlacement
 from node.peers.places import Places
 from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
-from node.rpc.errors import CALL_FAILED
 from node.rpc.peer_report import ChecksReport
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
@@ -72,7 +66,7 @@ from node.swarm.stream_host import SwarmStreams
 from node.tracker.interface import PinTracker
 from node.tracker.ownership.temporary_pins import TemporaryPins
 from node.tracker.tracker import IPFSTracker
-from node.work.call_groups import CallGroups
+from node.work.task import run_all
 from raft_over_libp2p.errors import ProposalRefused
 from raft_over_libp2p.host.host import PeerSwarm
 from raft_over_libp2p.storage.filesystem import RealFileSystem
@@ -144,15 +138,11 @@ class Member:
         self._tracker = tracker or IPFSTracker(
             consensus, ipfs, config.tracker, peername=peername, record=record
         )
-        owned_pins = None
+        trackers = MemberTrackers(consensus, self._tracker, self.client)
+        owned_pins = self._tracker.owned_pins if isinstance(self._tracker, IPFSTracker) else None
         sources = BlockSources(consensus.peer_id, consensus.peers, self.client)
-        if isinstance(self._tracker, IPFSTracker):
-            trackers = MemberTrackers(consensus.peer_id, self._tracker, self.client)
-            self._tracker.rely_on(Holders(consensus, trackers))
-            self._tracker.heal_from(sources)
-            owned_pins = self._tracker.owned_pins
         self._temporary_pins = TemporaryPins(consensus, owned_pins, ipfs) if owned_pins else None
-        self._space = IPFSSpace(consensus.peer_id, self._tracker, ipfs, self.client)
+        self._space = IPFSSpace(consensus.peer_id, trackers, ipfs, self.client)
         self._informer = Informer(
             self._monitor,
             self._floodsub,
@@ -169,23 +159,28 @@ class Member:
             self.client,
             config.folder.draining,
             withdraw=self._informer.withdraw,
-            able=lambda: self._pins.moves.candidates().able,
+            able=lambda: self._content.moves.candidates().able,
             lifetime_s=config.metrics.disk_metric_ttl_s,
         )
-        self._pins = ClusterPins(
+        self._content = content = ContentParts(
             consensus,
             self._directory,
             self._monitor,
             self.client,
-            self._tracker,
+            trackers,
             ipfs,
+            self._cordon,
+            config.cluster,
             allocate_by=config.metrics.allocate_by,
             rank=allocator
             and CustomAllocator(allocator, self._monitor, self._directory.name_of).rank,
             scratch=config.folder.path,
-            is_follower=config.cluster.follower_mode,
+            owned_pins=owned_pins,
             temporary_pins=self._temporary_pins,
         )
+        if isinstance(self._tracker, IPFSTracker):
+            self._tracker.rely_on(content.holders)
+            self._tracker.heal_from(sources)
         absence = AbsenceNote(RealFileSystem(), config.data_folder)
         self._disk = DiskSpace(consensus, (config.folder.path, config.data_folder))
         self._digests = DigestCheck(consensus, self.client, events)
@@ -197,35 +192,6 @@ class Member:
             outage=lambda: self._tracker.outage,
             is_joining=lambda: absence.exists,
             disk=self._disk.report,
-        )
-        repair_queue = None
-        if not config.cluster.follower_mode:
-            repair_queue = RepairQueue(consensus, config.cluster.repair_after_s, config.folder.path)
-        self._duties = Duties(
-            consensus,
-            self._pins,
-            self._directory,
-            self._monitor,
-            self._tracker,
-            ipfs,
-            config.cluster,
-            repair_queue,
-        )
-        self._pushes = BlockPushes(
-            consensus,
-            self._pins,
-            ipfs,
-            self.client,
-            self._directory,
-            version=VERSION,
-            counts=lambda: self._counter.counts,
-        )
-        self._counter = CopyCounter(
-            consensus,
-            self._tracker,
-            self.client,
-            scratch=config.folder.path,
-            repair_queue=repair_queue,
         )
         self._overview = Overview(
             consensus,
@@ -241,15 +207,15 @@ class Member:
             relay=relay,
             conflict=lambda: self.founders.conflict if self.founders else "",
             content=ContentSources(
-                counts=lambda: self._counter.counts,
+                counts=lambda: self._content.counter.counts,
                 leftovers=lambda: owned_pins.leftover_count if owned_pins else None,
                 is_draining=lambda: self._cordon.is_draining,
-                clock_offsets_s=lambda: self._pins.clocks.offsets_s,
+                clock_offsets_s=lambda: self._content.clocks.offsets_s,
                 space=self._space,
                 checks=self._checks,
                 ipfs_error=lambda: ipfs.recent.error,
                 refresh_space=self._space.refresh,
-                refresh_counts=self._counter.refresh,
+                refresh_counts=self._content.counter.refresh,
                 repair_after_s=None
                 if config.cluster.follower_mode
                 else config.cluster.repair_after_s,
@@ -260,19 +226,25 @@ class Member:
             directory=self._directory,
             leadership=self._leadership,
             rpc=self.client,
-            pins=self._pins,
-            call_groups=CallGroups(CALL_FAILED),
-            duties=self._duties,
+            pins=content.pins,
+            status=content.status,
+            outcomes=content.outcomes,
+            moves=content.moves,
+            uploads=content.uploads,
+            garbage=content.garbage,
+            drain=content.drain,
+            repair=content.repair,
+            repinning=content.repinning,
+            restore=content.restore,
+            trackers=trackers,
             tracker=self._tracker,
             owned_pins=owned_pins,
             cordon=self._cordon,
             ipfs=ipfs,
-            held_blocks=HeldBlocks(
-                consensus, ipfs, sources, self._pins.trackers, self._directory.name_of
-            ),
+            held_blocks=HeldBlocks(consensus, ipfs, sources, trackers, self._directory.name_of),
             monitor=self._monitor,
             overview=self._overview,
-            watches=Watches(consensus, self._pins, self._directory),
+            watches=Watches(consensus, content.status, self._directory),
             history=WriteHistory(consensus),
             config=config.api,
             scratch_folder=config.folder.path,
@@ -325,8 +297,8 @@ class Member:
             | verify_method(backend.tracker)
             | self._cordon.methods()
             | self._overview.methods()
-            | self._counter.methods()
-            | self._pins.sizes.methods()
+            | self._content.counter.methods()
+            | self._content.sizes.methods()
             | digests_method(backend.consensus)
             | (self.founders.methods() if self.founders else {})
         )
@@ -334,7 +306,7 @@ class Member:
             methods,
             policy_of(backend.consensus),
             content.streams()
-            | self._pins.garbage.streams()
+            | self._content.garbage.streams()
             | unusual_stream(backend.consensus, backend.tracker)
             | member_streams(backend.consensus),
         )
@@ -362,7 +334,7 @@ class Member:
             if self.founders:
                 nursery.start_soon(self.founders.run)
                 if self.founders.is_new and self.backend.ipfs.is_configured:
-                    nursery.start_soon(self._duties.restore)
+                    nursery.start_soon(self._content.restore.run)
             nursery.start_soon(self._placement.run)
             if self._config.cluster.mdns_interval_s:
                 listening = own_addresses((), map(str, self._swarm.listen_addrs))
@@ -374,18 +346,15 @@ class Member:
             nursery.start_soon(self._tracker.run)
             if self._temporary_pins:
                 nursery.start_soon(self._temporary_pins.run)
-            nursery.start_soon(self.backend.call_groups.run)
-            nursery.start_soon(self._informer.run)
+            nursery.start_soon(run_all, self._informer.tasks)
             nursery.start_soon(self._overview.run)
             nursery.start_soon(self.backend.history.run)
             nursery.start_soon(self.backend.held_blocks.run)
             nursery.start_soon(self.backend.watches.run)
-            nursery.start_soon(self._counter.run)
             nursery.start_soon(self._space.run)
             nursery.start_soon(self._disk.run)
             nursery.start_soon(self._digests.run)
-            nursery.start_soon(self._duties.run)
-            nursery.start_soon(self._pushes.run)
+            nursery.start_soon(self._content.run)
             nursery.start_soon(self._raft_monitor.run, self._consensus.raft)
             nursery.start_soon(self._condition_monitor.run)
             nursery.start_soon(

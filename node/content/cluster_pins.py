@@ -1,34 +1,27 @@
 """The pins of the whole cluster: adds and removes them.
 
-``ClusterPins`` does the same as the methods about pins of IPFS Cluster's ``Cluster`` object. The HTTP
-APIs use it, and ``node.content.replication.automatic_repair``. A peer that is not in sync decides no write
-from its own copy of the pinset. It waits, or lets the leader check that copy.
+``ClusterPins`` does the same as the methods about pins of IPFS Cluster's ``Cluster`` object. A peer that is
+not in sync decides no write from its own copy of the pinset. It waits, or lets the leader check that copy.
 """
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
 import trio
 
 from node import limits
+from node.consensus.interface import pinset_of
 from node.content.members.clocks import Clocks
 from node.content.moves import Moves, has_surplus
-from node.content.placement.allocation import CannotAllocate, Rank
+from node.content.placement.allocation import CannotAllocate
 from node.content.placement.follower_mode import FollowerMode
 from node.content.placement.replaced_pins import marked, unmarked
-from node.content.status.cluster_status import ClusterStatus
 from node.content.status.shards import parts_of
-from node.content.upkeep.garbage_collection import GarbageCollection
-from node.ipfs.repo_info import PeerGarbage
 from node.pinset.stored_state import look_up
-from node.rpc.client import RpcClient
-from node.tracker.interface import PinTracker
 from node.tracker.ownership.adoption import CannotAdopt
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
@@ -43,9 +36,7 @@ from raft_over_libp2p.errors import (
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
-    from node.content.placement.metric_store import MetricStore
     from node.ipfs.daemon import IPFSDaemon
-    from node.peers.directory import Directory
     from node.tracker.ownership.owned_pins import OwnedPins
     from node.tracker.ownership.temporary_pins import TemporaryPins
 
@@ -67,7 +58,7 @@ class PinConflict(Exception):
     """The CID is pinned in a way that does not allow the change."""
 
 
-class ClusterPins(ClusterStatus):
+class ClusterPins:
     """The pins of the cluster, as any member can change and read them.
 
     Operations that change the pinset raise the errors of ``Consensus.log_pin``, too, and ``FollowerMode``.
@@ -76,26 +67,22 @@ class ClusterPins(ClusterStatus):
     def __init__(
         self,
         consensus: Consensus,
-        directory: Directory,
-        monitor: MetricStore,
-        client: RpcClient,
-        tracker: PinTracker,
+        moves: Moves,
+        clocks: Clocks,
         ipfs: IPFSDaemon,
+        temporary_pins: TemporaryPins | None,
         *,
-        allocate_by: Sequence[str],
-        rank: Rank | None = None,
-        clock: Callable[[], int] = time.time_ns,
-        scratch: Path | None = None,
-        is_follower: bool = False,
-        temporary_pins: TemporaryPins | None = None,
+        clock: Callable[[], int],
+        is_follower: bool,
     ) -> None:
-        """``allocate_by`` and ``rank`` are those of ``Moves``."""
-        super().__init__(consensus, directory, client, tracker, ipfs, clock=clock, scratch=scratch)
-        self.moves = Moves(consensus, monitor, self.holders, allocate_by, rank)
-        self.clocks = Clocks(consensus, self.trackers, clock=clock)
-        self.garbage = GarbageCollection(consensus, directory, client, ipfs, self)
-        self.is_follower = is_follower
+        """A program's own tracker has no ``temporary_pins``."""
+        self._consensus = consensus
+        self._moves = moves
+        self._clocks = clocks
+        self._ipfs = ipfs
         self._temporary_pins = temporary_pins
+        self._clock = clock
+        self.is_follower = is_follower
         self._is_go_in_term: dict[int, bool] = {}
         self._turns: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
 
@@ -106,7 +93,7 @@ class ClusterPins(ClusterStatus):
 
     def allocate(self, pin: Pin) -> tuple[bytes, ...]:
         """Return the allocations that ``pin`` would get now. Raises ``CannotAllocate``."""
-        return self.moves.allocate(pin, self.find(pin.cid))
+        return self._moves.allocate(pin, self.find(pin.cid))
 
     async def pin(self, pin: Pin, *, timeout_s: float) -> Pin:
         """Choose the peers that hold ``pin``, commit it, and return it as it was committed.
@@ -128,7 +115,7 @@ class ClusterPins(ClusterStatus):
             await self._check_clock(deadline)
         if not self._consensus.raft.is_in_sync:
             await self._sync_for_write(deadline)
-        new = await self._commit(pin, self.moves.allocate, deadline)
+        new = await self._commit(pin, self._moves.allocate, deadline)
         await self.keep(new, deadline)
         return new
 
@@ -165,7 +152,7 @@ class ClusterPins(ClusterStatus):
     def _allocate_here(self, pin: Pin, stored: Pin | None) -> tuple[bytes, ...]:
         if not (stored or pin.user_allocations or pin.is_everywhere):
             pin = pin.replace(user_allocations=(self._consensus.peer_id.multihash,))
-        return self.moves.allocate(pin, stored)
+        return self._moves.allocate(pin, stored)
 
     async def keep(self, pin: Pin, deadline: float) -> None:
         """Keep the content of a committed ``pin`` on this peer's IPFS daemon until the holders have it.
@@ -229,11 +216,11 @@ class ClusterPins(ClusterStatus):
             origins=pin.origins or model.origins,
         )
         with suppress(CannotAllocate):  # Holders may have left, or may be drained.
-            updated = updated.replace(allocations=self.moves.allocate(updated, None))
-        return await self._commit(updated, self.moves.with_old_holders, deadline)
+            updated = updated.replace(allocations=self._moves.allocate(updated, None))
+        return await self._commit(updated, self._moves.with_old_holders, deadline)
 
     async def replace(self, old: bytes, pin: Pin, *, timeout_s: float) -> Pin:
-        """Do as :meth:`update`, and have the duties remove ``old`` when the new pin is stored.
+        """Do as :meth:`update`, and have ``UnfinishedMoves`` remove ``old`` when the new pin is stored.
 
         The new pin does not inherit the mode or the expiry of ``old``, because the pinning service
         shows neither to its clients. If the new CID is pinned already, it keeps its holders and its
@@ -270,7 +257,7 @@ class ClusterPins(ClusterStatus):
         """
         self.check_may_write()
         deadline = trio.current_time() + timeout_s
-        await look_up(self._state(), [cid])
+        await look_up(pinset_of(self._consensus), [cid])
         if self.find(cid) is None:
             await self._sync(deadline)
         elif not self._consensus.raft.is_in_sync:
@@ -291,7 +278,7 @@ class ClusterPins(ClusterStatus):
     async def _unpin_sharded(self, root: Pin, deadline: float) -> None:
         await self._sync(deadline)
         self._consensus.index.check_complete()  # A wait could outlast the deadline.
-        parts = await parts_of(root, self._state(), self._consensus.index, self._ipfs)
+        parts = await parts_of(root, pinset_of(self._consensus), self._consensus.index, self._ipfs)
         for removed, pin in enumerate([*parts, root]):
             try:
                 await self._consensus.log_unpin(pin, timeout_s=deadline - trio.current_time())
@@ -307,7 +294,7 @@ class ClusterPins(ClusterStatus):
     ) -> Pin:
         """Commit ``wanted`` with the holders that ``allocate`` chooses for it and the stored pin."""
         raft, cid = self._consensus.raft, wanted.cid
-        await look_up(self._state(), [cid])
+        await look_up(pinset_of(self._consensus), [cid])
 
         def decide() -> tuple[Pin | None, Pin]:
             stored = self.find(cid)
@@ -337,7 +324,7 @@ class ClusterPins(ClusterStatus):
             await wait_for_change(self.find, cid, stored)
         if has_surplus(pin):
             with suppress(RaftError), trio.move_on_after(limits.QUICK_MOVE_S):
-                return next(iter(await self.moves.finish([pin])), pin)
+                return next(iter(await self._moves.finish([pin])), pin)
         return pin
 
     async def _log_decided(
@@ -370,21 +357,19 @@ class ClusterPins(ClusterStatus):
         if not self._consensus.raft.is_in_sync:
             await self._sync_for_write(deadline)
         with trio.move_on_at(deadline):
-            return await self.clocks.check_own()
+            return await self._clocks.check_own()
         raise ProposalRefused("the clocks of the members could not be compared in time")
 
-    async def collect_garbage(
-        self, *, is_local: bool = False, force: bool = False
-    ) -> list[PeerGarbage]:
-        """Do as ``GarbageCollection.collect``."""
-        return await self.garbage.collect(is_local=is_local, force=force)
-
     # -- reading the pinset
+
+    def find(self, cid: bytes) -> Pin | None:
+        """Return the pin of ``cid`` in this peer's own copy of the pinset."""
+        return pinset_of(self._consensus).get(cid)
 
     async def latest_state(self, *, timeout_s: float = limits.DUTY_OPERATION_S) -> PinState:
         """Return a pinset with all acknowledged writes, under any leader. Raises ``RaftError``."""
         await self._sync(trio.current_time() + timeout_s)
-        return self._state()
+        return pinset_of(self._consensus)
 
     def _get(self, cid: bytes) -> Pin:
         pin = self.find(cid)

@@ -130,7 +130,7 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
 
     def _lacks_metrics(self, pin: Pin) -> bool:
         now, members = self._now(), self._backend.consensus.peers()
-        able = set.intersection(*map(set, self._backend.pins.moves.metrics().values()))
+        able = self._backend.moves.candidates().able
         self._metrics_due = {
             peer: 0 if peer.multihash in able else self._metrics_due.get(peer, now + METRICS_S)
             for peer in members
@@ -179,15 +179,15 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
 
     async def _status(self, cid: str, timeout_s: float) -> PinStatus:
         with limited(timeout_s):
-            return pin_status_of(await self._backend.pins.status(parse_cid(cid)))
+            return pin_status_of(await self._backend.status.status(parse_cid(cid)))
 
     async def _sized_status(self, cid: str, timeout_s: float) -> PinStatus:
         with limited(timeout_s):
-            return pin_status_of(await self._backend.pins.sized_status(parse_cid(cid)))
+            return pin_status_of(await self._backend.status.sized_status(parse_cid(cid)))
 
     async def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:
         with limited(timeout_s):
-            infos = self._backend.pins.status_all(wanted_statuses(wanted))
+            infos = self._backend.status.status_all(wanted_statuses(wanted))
         async with aclosing(pin_statuses(infos)) as pages:
             while True:
                 with limited(timeout_s):

@@ -24,7 +24,6 @@ class LocalUpkeep(UpkeepCalls):
 
     @cached_property
     def _moves(self) -> MoveHandlers:
-        """The handlers remember the verifications of earlier rounds."""
         return MoveHandlers(self._backend)
 
     async def _round(

@@ -104,9 +104,9 @@ def _is_storable(value: object) -> bool:
 class PinLister:
     """Answers the requests for lists."""
 
-    def __init__(self, pins: ClusterStatus) -> None:
+    def __init__(self, pins: ClusterStatus, outcomes: Outcomes) -> None:
         self._pins = pins
-        self._outcomes = Outcomes(pins)
+        self._outcomes = outcomes
 
     async def newest(self, wanted: ListFilter) -> tuple[int, list[Listed]]:
         """Return the number of matching pins, and the newest of them."""

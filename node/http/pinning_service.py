@@ -24,12 +24,13 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from node.config.settings import APIConfig
-from node.content.cluster_pins import ClusterPins, NotPinned, wait_for_change
+from node.content.cluster_pins import NotPinned, wait_for_change
 from node.content.placement.copy_rules import FAILED, FETCHING
 from node.content.placement.replaced_pins import predecessor_of, successor_of
 from node.content.status.pinning_service_status import outcome_of
 from node.content.status.survey_result import GlobalPinInfo
 from node.http.application import build_application
+from node.http.backend import Backend
 from node.http.body import read_body
 from node.http.errors import APIError, Failure, bad_request
 from node.http.json_objects import JSONObject, json_response, parse_object
@@ -46,10 +47,10 @@ _ALLOCATED: Final = FETCHING | TrackerStatus.PINNED | TrackerStatus.SHARDED | FA
 """What peers say about pins that are allocated to them."""
 
 
-def build_pinning_service(pins: ClusterPins, config: APIConfig) -> Starlette:
+def build_pinning_service(backend: Backend, config: APIConfig) -> Starlette:
     """Return the ASGI application."""
     return build_application(
-        _Handlers(pins, config).routes(), config, _error_response, roles=PINNING_SERVICE_ROLES
+        _Handlers(backend, config).routes(), config, _error_response, roles=PINNING_SERVICE_ROLES
     )
 
 
@@ -61,9 +62,11 @@ def _error_response(failure: Failure) -> Response:
 class _Handlers:
     """Handlers of all requests."""
 
-    def __init__(self, pins: ClusterPins, config: APIConfig) -> None:
-        self._pins = pins
-        self._lister = PinLister(pins)
+    def __init__(self, backend: Backend, config: APIConfig) -> None:
+        self._pins = backend.pins
+        self._status = backend.status
+        self._moves = backend.moves
+        self._lister = PinLister(backend.status, backend.outcomes)
         self._replication = config.replication
         self._timeout_s = config.operation_timeout_s
 
@@ -113,9 +116,9 @@ class _Handlers:
         """
         if before != PinState([pin]).get(pin.cid):  # The pinset stores fewer details.
             await wait_for_change(self._pins.find, pin.cid, before)
-        hit = await self._pins.index.get(pin.cid)
+        hit = await self._status.index.get(pin.cid)
         created_ms = hit.created_ms if hit else (pin.timestamp or 0) // NANOSECONDS_PER_MS
-        info = await self._pins.status(pin.cid)
+        info = await self._status.status(pin.cid)
         response = json_response(_to_json(replace(info, pin=pin), created_ms))
         response.status_code = HTTPStatus.ACCEPTED
         return response
@@ -123,10 +126,10 @@ class _Handlers:
     async def _get(self, request: Request) -> Response:
         cid = cid_of(request.path_params["request_id"])
         await self._sync_unless_pinned([cid])
-        hit = await self._pins.index.get(cid)
+        hit = await self._status.index.get(cid)
         if hit is None or successor_of(hit.pin):
             raise APIError(404, "pin is not part of the pinset")
-        return json_response(_to_json(await self._pins.status(cid), hit.created_ms))
+        return json_response(_to_json(await self._status.status(cid), hit.created_ms))
 
     async def _sync_unless_pinned(self, cids: Collection[bytes]) -> None:
         """Get in sync before an answer says that a pin is absent. No ``cids`` stand for all pins."""
@@ -150,7 +153,7 @@ class _Handlers:
         while pin and (pin := predecessor_of(pin, state.get)) and pin.cid not in {cid, *replaced}:
             replaced[pin.cid] = pin
         if replaced:
-            await self._pins.moves.commit([(old, None) for old in reversed(replaced.values())])
+            await self._moves.commit([(old, None) for old in reversed(replaced.values())])
 
     async def _list(self, request: Request) -> Response:
         """Return the newest pins that match, and the number of all that match."""

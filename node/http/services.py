@@ -43,7 +43,7 @@ SERVICES: Final = (
     Service(
         "pin API",
         lambda config: config.pinning_service,
-        lambda backend, config: build_pinning_service(backend.pins, config.pinning_service),
+        lambda backend, config: build_pinning_service(backend, config.pinning_service),
     ),
     Service(
         "proxy",

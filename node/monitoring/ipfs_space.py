@@ -24,7 +24,7 @@ from node.rpc.errors import CALL_FAILED
 from node.rpc.methods import REPO_STAT
 from node.rpc.peer_report import MAX_BYTES, SpaceReport
 from node.rpc.wire import EMPTY_STRUCT
-from node.tracker.interface import PinTracker, TrackerStatus
+from node.tracker.interface import TrackerStatus
 
 if TYPE_CHECKING:
     from node.ipfs.daemon import IPFSDaemon
@@ -46,13 +46,12 @@ class IPFSSpace:
     """Checks this peer's IPFS daemon regularly, and those of other members on request."""
 
     def __init__(
-        self, own: PeerID, tracker: PinTracker, ipfs: IPFSDaemon, client: RpcClient
+        self, own: PeerID, trackers: MemberTrackers, ipfs: IPFSDaemon, client: RpcClient
     ) -> None:
         self._own = own
-        self._tracker = tracker
         self._ipfs = ipfs
         self._client = client
-        self._trackers = MemberTrackers(own, tracker, client)
+        self._trackers = trackers
         self._full_disks: set[PeerID] = set()
         self._checked: set[PeerID] = set()
         self._measured: dict[PeerID, tuple[float, RepoStat]] = {}
@@ -113,7 +112,7 @@ class IPFSSpace:
 
     async def _is_disk_full(self, peer: PeerID) -> bool:
         if peer == self._own:
-            failed, latest = self._tracker.failures
+            failed, latest = self._trackers.own_tracker.failures
             if not failed or _lacks_space(latest):
                 return bool(failed)
         async with self._trackers.statuses(

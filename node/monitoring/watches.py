@@ -15,6 +15,7 @@ until all members have done what the pinset says.
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -41,7 +42,9 @@ from node.monitoring.events import NAME_WAIT_S
 from node.rpc.errors import CALL_FAILED
 from node.rpc.iteration import closing
 from node.tracker.interface import TrackerStatus
-from node.work.backlog import Backlog
+from node.work.backoff import Backoff
+from node.work.queue import WorkQueue
+from node.work.task import run_all
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Change, Changes
@@ -50,6 +53,8 @@ from raft_over_libp2p.errors import ProposalRefused
 if TYPE_CHECKING:
     from node.consensus import Consensus
     from node.peers.directory import Directory
+
+logger = logging.getLogger(__name__)
 
 MAX_WATCHES: Final = 64
 """Open watches of one peer."""
@@ -116,7 +121,15 @@ class Watches:
         self._known: tuple[Event, ...] = ()
         self._followed: dict[bytes, PinStatus | None] = {}
         """The last reported status of each unfinished CID."""
-        self._backlog = Backlog()
+        self._checks = WorkQueue(
+            "watch-statuses",
+            self._check,
+            logger=logger,
+            max_keys=MAX_FOLLOWED_PINS,
+            retry=Backoff(limits.FIRST_BACKLOG_PAUSE_S, limits.LONGEST_BACKLOG_PAUSE_S),
+            batch_keys=limits.MAX_CONCURRENT_STATUSES,
+        )
+        self.tasks = (self._checks,)
         self._is_overrun = False
         self._is_replaying = False
         """True until the watches have passed the log entries that this peer replays after a restart."""
@@ -161,14 +174,13 @@ class Watches:
                     nursery.start_soon(self._follow_pinset)
                     nursery.start_soon(self._follow_raft)
                     nursery.start_soon(self._find_unfinished)
-                    nursery.start_soon(
-                        self._backlog.run, self._check, limits.MAX_CONCURRENT_STATUSES
-                    )
+                    nursery.start_soon(run_all, self.tasks)
                     while self._open_watches():  # noqa: ASYNC110 - a dropped watch gives no signal
                         await trio.sleep(_IDLE_CHECK_S)
                     nursery.cancel_scope.cancel()
                     self._changes, self._is_wanted = None, trio.Event()
-                    self._followed, self._backlog = {}, Backlog()
+                    while self._followed:
+                        self._checks.discard(self._followed.popitem()[0])
         finally:
             self._has_ended = True
             self.close_all()
@@ -269,10 +281,10 @@ class Watches:
 
     def _follow(self, cid: bytes) -> bool:
         """Ask for the status of ``cid`` soon. Return False if too many others are followed."""
-        if cid not in self._followed and len(self._followed) >= MAX_FOLLOWED_PINS:
+        if not self._checks.add(cid):
             return False
         self._followed[cid] = None
-        self._backlog.add(cid)
+        self._checks.end_pause(cid)
         return True
 
     async def _find_unfinished(self) -> None:
@@ -288,10 +300,11 @@ class Watches:
     async def _check(self, cids: list[bytes]) -> None:
         async with trio.open_nursery() as nursery:
             for cid in cids:
+                self._checks.retry(cid)
                 nursery.start_soon(self._check_one, cid)
 
     async def _check_one(self, cid: bytes) -> None:
-        with suppress(*CALL_FAILED):  # The backlog offers the CID again.
+        with suppress(*CALL_FAILED):  # The CID is retried.
             pin = self._pins.find(cid)
             status = pin_status_of(await self._pins.status(cid))
             await trio.lowlevel.checkpoint_if_cancelled()
@@ -303,4 +316,4 @@ class Watches:
                 self._publish([StatusChanged(status)])
             if all(p.status in (_STORED if pin else {"unpinned"}) for p in status.holders.values()):
                 del self._followed[cid]
-                self._backlog.discard(cid)
+                self._checks.discard(cid)

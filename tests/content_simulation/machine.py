@@ -114,13 +114,13 @@ class Process:
             )
             self._apps = {
                 "rest": build_app(member.backend),
-                "pinning": build_pinning_service(member.backend.pins, config.pinning_service),
+                "pinning": build_pinning_service(member.backend, config.pinning_service),
             }
             self.backend = member.backend
             host.start_serving(nursery)
             if machine.restores:
                 machine.restores = False
-                nursery.start_soon(member.backend.duties.restore)
+                nursery.start_soon(member.backend.restore.run)
             try:
                 await member.run()
             finally:

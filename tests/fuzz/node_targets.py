@@ -50,7 +50,12 @@ from raft_over_libp2p.host import limits as swarm_limits
 from raft_over_libp2p.host.errors import DialFailed
 from tests.fuzz.target import Target, cuts
 from tests.node.fake_content import FakeContent
-from tests.node.fakes import CID_V0, FakeClusterPins, FakeConsensus, api_config, fake_backend
+from tests.node.fakes import (
+    CID_V0,
+    FakeConsensus,
+    api_config,
+    fake_backend,
+)
 from tests.node.memory_streams import MemorySwarm
 from tests.pinstate.cluster_vectors import FIXTURES, VECTORS
 
@@ -436,7 +441,8 @@ def _app() -> Any:
 
 @cache
 def _pinning_service() -> Any:
-    return build_pinning_service(FakeClusterPins(FakeConsensus()), api_config(_folder().path))  # type: ignore[arg-type]
+    config = api_config(_folder().path)
+    return build_pinning_service(fake_backend(FakeConsensus(), config), config)
 
 
 def http_requests(data: bytes) -> None:

@@ -15,7 +15,6 @@ import trio
 from starlette.types import ASGIApp
 
 from node.config import Folder, load_config
-from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
 from node.http.server.server import APIServer
 from node.ipfs.daemon import IPFSDaemon
@@ -33,6 +32,7 @@ from tests.node.fakes import (
     FakeIPFS,
     api_config,
     fake_backend,
+    pinning_service,
 )
 from tests.node.upload_fakes import Cluster
 
@@ -123,7 +123,9 @@ async def test_uploaded_folder_is_pinned_with_the_cid_of_ipfs_cluster(
     consensus, parts = cluster.consensus, dict.fromkeys(("owned_pins", "rpc", "directory"), cluster)
 
     async with IPFSDaemon.open(config) as ipfs:
-        app = build_app(fake_backend(consensus, api, ipfs=ipfs, pins=cluster.pins(), **parts))
+        app = build_app(
+            fake_backend(consensus, api, ipfs=ipfs, content=cluster.content(ipfs), **parts)
+        )
         async with _serving(app, tmp_path) as port:
             host = f"/ip4/127.0.0.1/tcp/{port}"
             ctl = [str(build_cluster_ctl()), "--enc=json", "--host", host]
@@ -142,7 +144,7 @@ async def test_ipfs_pin_remote_adds_lists_and_removes_pins(tmp_path: Path, kubo:
     ]
     consensus = FakeConsensus(PinState(same_second))
     api = api_config(tmp_path, basic_auth={"ann": "hunter2"})
-    app = build_pinning_service(FakeClusterPins(consensus), api)
+    app = pinning_service(api, pins=FakeClusterPins(consensus))
     environment = {"IPFS_PATH": str(kubo.folder)}
 
     async with _serving(app, tmp_path) as port:

@@ -11,10 +11,13 @@ from types import SimpleNamespace
 import trio
 
 from keys.peer_id import PeerID
+from node.consensus.interface import pinset_of
 from node.content.cluster_pins import ClusterPins
+from node.content.members.member_trackers import MemberTrackers
 from node.content.members.new_pin_status import Settled
 from node.content.members.status_service import encode_infos
 from node.content.members.verify_service import verify
+from node.content.parts import ContentParts
 from node.content.placement.metric_store import Metric
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
@@ -210,6 +213,7 @@ class Tracker:
 class IPFS:
     """An IPFS daemon; ``error`` is what the next call raises."""
 
+    has_daemon = True
     garbage: Iterable[RemovedBlock] = ()
     error: IPFSError | None = None
     connected: list[PeerID] = field(default_factory=list)
@@ -334,7 +338,7 @@ class Member:
             await trio.lowlevel.checkpoint()
             if peer in self.monitor.silent:
                 raise CallNotSent("connection refused")
-            pin = self.pins().find(cid)
+            pin = pinset_of(self.consensus).get(cid)
             held = TrackerStatus.PINNING if (peer, cid) in self.lacking else TrackerStatus.PINNED
             found = held if pin else TrackerStatus.UNPINNED
             return PinInfo(
@@ -406,14 +410,29 @@ class Member:
     def _time_at(self, peer: PeerID) -> int:
         return clock() + self.clock_offsets_s.get(peer, 0) * NANOSECONDS_PER_S
 
-    def pins(self) -> ClusterPins:
-        return ClusterPins(
+    def trackers(self) -> MemberTrackers:
+        return MemberTrackers(self.consensus, self.tracker, self.client)
+
+    def content(self, *, cordon=None, settings=(), **options) -> ContentParts:
+        """Return new parts. ``settings`` are fields of ``ClusterConfig``."""
+        config = {
+            "state_sync_interval_s": 300.0,
+            "pin_recover_interval_s": 720.0,
+            "repair_after_s": 0,
+            "disable_repinning": False,
+            "follower_mode": False,
+        }
+        return ContentParts(
             self.consensus,
             self.directory,
             self.monitor,
             self.client,
-            self.tracker,
+            self.trackers(),
             self.ipfs,
-            allocate_by=("freespace",),
-            clock=partial(self._time_at, OWN),
+            cordon,
+            SimpleNamespace(**config | dict(settings)),
+            **{"allocate_by": ("freespace",), "clock": partial(self._time_at, OWN)} | options,
         )
+
+    def pins(self) -> ClusterPins:
+        return self.content().pins

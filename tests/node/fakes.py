@@ -21,10 +21,12 @@ from node.content.members.survey_service import report_of
 from node.content.placement.allocation import NotEnoughPeers
 from node.content.placement.metric_store import Alert, Metric
 from node.content.placement.replaced_pins import marked
+from node.content.status.pinning_service_status import Outcomes
 from node.content.status.status_table import StatusTable
 from node.content.status.survey_result import GlobalPinInfo, PinSurvey, Survey, Surveyed
 from node.errors import IPFSError
 from node.http.backend import Backend
+from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
 from node.ipfs.activity import Activity
 from node.ipfs.daemon import RemovedBlock
@@ -36,11 +38,9 @@ from node.monitoring.raft_monitor import Election
 from node.monitoring.write_history import WriteHistory
 from node.pinset.scanning import ScanningIndex
 from node.rpc.client import CallNotSent
-from node.rpc.errors import CALL_FAILED
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.pin_size import PinSize
 from node.tracker.interface import PinInfo, TrackerStatus
-from node.work.call_groups import CallGroups
 from pinstate.cid import parse_cid
 from pinstate.log_op import LogOp, OpCodec
 from pinstate.pin import Pin
@@ -423,7 +423,7 @@ class FakeClusterPins:
         self.recovered += [pin.cid for pin in self.consensus.pins.list()]
         return self.status_all(is_local=is_local)
 
-    async def collect_garbage(self, *, is_local: bool, force: bool) -> list[PeerGarbage]:
+    async def collect(self, *, is_local: bool, force: bool) -> list[PeerGarbage]:
         removed = [RemovedBlock(cid=parse_cid(CID_ABSENT)), RemovedBlock(error="disk full")]
         return [PeerGarbage(peer=self.consensus.peer_id, peername="node", removed=removed)]
 
@@ -492,7 +492,7 @@ class FakeMonitor:
 
 
 @dataclass
-class FakeDuties:
+class FakeRepinning:
     """Has no pins to move."""
 
     vacated: list[str] = field(default_factory=list)
@@ -585,6 +585,7 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
         parts.get("directory", FakeDirectory()),
         parts.get("tracker", FakeTracker()),
     )
+    pins = parts.get("pins", FakeClusterPins(consensus))
     defaults = {
         "directory": directory,
         "overview": fake_overview(consensus, directory, tracker),
@@ -592,9 +593,12 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
         "history": WriteHistory(consensus),  # type: ignore[arg-type]
         "leadership": consensus,
         "rpc": UnreachablePeers(),
-        "pins": FakeClusterPins(consensus),
-        "call_groups": CallGroups(CALL_FAILED),
-        "duties": FakeDuties(),
+        "pins": pins,
+        "status": pins,
+        "garbage": pins,
+        "outcomes": Outcomes(pins, getattr(pins, "surveyor", None)),
+        "repinning": FakeRepinning(),
+        **dict.fromkeys(("moves", "uploads", "drain", "repair", "restore", "trackers")),
         "tracker": tracker,
         "owned_pins": None,
         "cordon": None,
@@ -604,6 +608,8 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
         "monitor": FakeMonitor(),
         "is_removed": lambda: consensus.is_removed,
     }
+    if content := parts.pop("content", None):
+        defaults |= {name: part for name, part in vars(content).items() if name in defaults}
     return Backend(consensus=consensus, config=config, **defaults | parts)  # type: ignore[arg-type]
 
 
@@ -627,6 +633,11 @@ async def api_client(
     )
     async with client_of(build_app(backend)) as client:
         yield client
+
+
+def pinning_service(config: APIConfig, **parts: object) -> ASGIApp:
+    """Return the pinning service of a ``fake_backend``."""
+    return build_pinning_service(fake_backend(FakeConsensus(), config, **parts), config)
 
 
 def client_of(app: ASGIApp) -> httpx.AsyncClient:

@@ -13,9 +13,9 @@ import trio
 from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.consensus.services import consensus_methods
-from node.content.cluster_pins import ClusterPins
 from node.content.members.go_services import ContentServices
 from node.content.members.survey_service import unusual_stream
+from node.content.parts import ContentParts
 from node.content.status.survey_result import status_without_asking
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
@@ -23,7 +23,7 @@ from node.rpc.wire import PROTOCOL_ID
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin
-from tests.node.cluster_fakes import IPFS, Directory, MetricStore
+from tests.node.cluster_fakes import Member
 from tests.node.world import PEERS, World, a_world
 
 NOW_NS = 1_800_000_000 * NANOSECONDS_PER_S
@@ -139,7 +139,7 @@ class Cluster:
     world: World
     peers: list[PeerID] = field(default_factory=list)
     trackers: list[Tracker] = field(default_factory=list)
-    pins: list[ClusterPins] = field(default_factory=list)
+    parts: list[ContentParts] = field(default_factory=list)
 
     async def add(self, *pins: Pin) -> None:
         """Commit ``pins``, and give the members time to apply them."""
@@ -176,18 +176,9 @@ async def surveying(
             nursery.start_soon(tracker.run)
             cluster.peers.append(consensus.peer_id)
             cluster.trackers.append(tracker)
-            cluster.pins.append(
-                ClusterPins(
-                    consensus,
-                    Directory(),
-                    MetricStore(),
-                    RpcClient(host),
-                    tracker,
-                    IPFS(),
-                    allocate_by=(),
-                    clock=lambda: NOW_NS,
-                    scratch=folder,
-                )
+            member = Member(consensus, client=RpcClient(host), tracker=tracker)
+            cluster.parts.append(
+                member.content(allocate_by=(), clock=lambda: NOW_NS, scratch=folder)
             )
         yield cluster
         nursery.cancel_scope.cancel()

@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 import trio
 
 from keys.peer_id import PeerID
-from node.content.cluster_pins import ClusterPins
 from node.content.members.new_pin_status import Settled
 from node.content.members.status_service import encode_infos
 from node.content.members.verify_service import verify
+from node.content.parts import ContentParts
 from node.errors import IPFSError
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
@@ -138,8 +138,10 @@ class Cluster(FakeIPFS):
             raise IPFSError("pinned via another block")
         self.altered = {data for data in self.altered if raw_sha256_cid(data) != cid}
 
-    def pins(self) -> ClusterPins:
-        return Member(self.consensus, self.monitor, self, self, self, self).pins()
+    def content(self, ipfs=None, **options) -> ContentParts:
+        return Member(self.consensus, self.monitor, self, self, self, ipfs or self).content(
+            **{"owned_pins": self} | options
+        )
 
     def copies(self) -> set[PeerID]:
         return {peer for peer, h in self.holders.items() if len(h.blocks) >= self.block_count}

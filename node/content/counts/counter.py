@@ -39,7 +39,6 @@ from node.rpc.client import RemoteError, RpcClient
 from node.rpc.errors import CALL_FAILED
 from node.rpc.server import Method
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID, encode_object
-from node.tracker.interface import PinTracker
 from raft_over_libp2p.errors import ProposalRefused, RaftError
 
 if TYPE_CHECKING:
@@ -77,7 +76,7 @@ class CopyCounter:
     def __init__(
         self,
         consensus: Consensus,
-        tracker: PinTracker,
+        trackers: MemberTrackers,
         client: RpcClient,
         *,
         scratch: Path | None = None,
@@ -90,7 +89,7 @@ class CopyCounter:
         self._consensus = consensus
         self._folder = scratch
         self._client = client
-        self._trackers = MemberTrackers(consensus.peer_id, tracker, client)
+        self._trackers = trackers
         self._clock = clock
         self._counts: CopyCounts | None = None
         self._counted_at = 0.0

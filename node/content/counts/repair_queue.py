@@ -12,10 +12,9 @@ The member that counts the copies (``node.content.counts.counter``) passes each 
 
 from __future__ import annotations
 
-import logging
 import math
 from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -32,7 +31,6 @@ from pinstate.pin import Pin
 if TYPE_CHECKING:
     from node.consensus import Consensus
 
-logger = logging.getLogger(__name__)
 
 SEARCH_PAUSE_FACTOR: Final = 20
 """The pause after a search for the pins of absent members is at least this many times its duration."""
@@ -42,6 +40,9 @@ _TIMERS: Final = """CREATE TABLE timers (
 _QUEUE: Final = """
     CREATE TABLE queue (cid BLOB PRIMARY KEY, copies INT, is_overdue INT) WITHOUT ROWID;
     CREATE INDEX by_copies ON queue (copies);
+    CREATE TABLE length AS SELECT 0 AS pins;
+    CREATE TRIGGER added AFTER INSERT ON queue BEGIN UPDATE length SET pins = pins + 1; END;
+    CREATE TRIGGER removed AFTER DELETE ON queue BEGIN UPDATE length SET pins = pins - 1; END;
 """
 _ENQUEUE: Final = """INSERT INTO queue VALUES (?, ?, ?) ON CONFLICT (cid) DO UPDATE SET
     copies = min(copies, excluded.copies), is_overdue = max(is_overdue, excluded.is_overdue)"""
@@ -82,6 +83,9 @@ class RepairQueue:
         """The members that have been silent, removed or without an IPFS daemon for ``repair_after``."""
         self.absent_since: dict[bytes, float] = {}
         """When a count first missed each of the members that are absent now."""
+        self.failure = ""
+        """Why the latest count has lost the timers and the queue."""
+        self._failed_at = -math.inf
         self._consensus = consensus
         self._folder = folder
         self._retry_s = max(repair_after_s, limits.DUTIES_RETRY_S)
@@ -127,7 +131,7 @@ class RepairQueue:
                 self._timers.write("REPLACE INTO timers VALUES (?, ?, ?)", timers)
             self._enqueue(due)
         except ScratchFailed as error:
-            logger.warning("the automatic repair starts again: %s", error)
+            self.failure, self._failed_at = str(error), now
             self._timers = self._old_timers = None
             self._drop_queue()
 
@@ -135,6 +139,8 @@ class RepairQueue:
         """End the count. The holders that are ``gone`` were removed, or have no IPFS daemon."""
         now = trio.current_time()
         self._old_timers, self._valid_until = None, self._counted_at + counts.lifetime_s
+        if self._failed_at < self._counted_at:
+            self.failure = ""
         self.silent = frozenset(PeerID.parse(peer).multihash for peer in counts.unknown_members)
         self._answering = frozenset(PeerID.parse(peer).multihash for peer in counts.holders)
         absent = self.silent.union(gone, [_NO_HOLDER] if counts.too_few else [])
@@ -148,10 +154,17 @@ class RepairQueue:
 
     # -- the queue
 
+    def length(self) -> int:
+        """Return the number of queued pins."""
+        with suppress(ScratchFailed):  # The next use of the queue reports this.
+            return self._queue.read("SELECT pins FROM length")[0][0] if self._queue else 0
+        return 0
+
     def has_due(self, able: frozenset[bytes]) -> bool:
         """Tell whether :meth:`due` has work. The members ``able`` take new pins."""
         if trio.current_time() > self._valid_until:
             self._drop_queue()  # Another member counts now, or no member can.
+            self.failure = ""
             return False
         # A member whose metrics still arrive keeps its pins, even if this peer cannot ask it.
         absent = self.overdue - able

@@ -5,6 +5,7 @@ Go and Python members put their current time into the status of a CID that is no
 
 from __future__ import annotations
 
+import logging
 import math
 import statistics
 import time
@@ -19,11 +20,14 @@ from node import limits
 from node.content.members.member_trackers import MemberTrackers
 from node.rpc.errors import CALL_FAILED
 from node.tracker.interface import CLOCK_CID, TrackerStatus
+from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S
 from raft_over_libp2p.errors import ProposalRefused, RaftError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
+
+logger = logging.getLogger(__name__)
 
 _TOLERANCE_NS: Final = round(limits.CLOCK_TOLERANCE_S * NANOSECONDS_PER_S)
 
@@ -51,13 +55,19 @@ class Clocks:
         """The majority's reading, or else the median. None unless a majority answered."""
         self._read_at = -math.inf
         self._is_checking = trio.Lock()
+        self.tasks = (
+            Worker(
+                "clock-check",
+                self._compare,
+                logger=logger,
+                errors=(RaftError,),
+                interval_s=limits.CLOCK_CHECK_S,
+                delay_s=limits.CLOCK_CHECK_S,
+            ),
+        )
 
-    async def run(self) -> None:
-        """Keep :attr:`offsets_s` up to date, until cancelled."""
-        while True:
-            await trio.sleep(limits.CLOCK_CHECK_S)
-            with suppress(RaftError):
-                await self.agreed_time()
+    async def _compare(self) -> None:
+        await self.agreed_time()
 
     async def agreed_time(self) -> int | None:
         """Return a time that a majority of voters agree about and have reached; None if there is none."""

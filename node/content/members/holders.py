@@ -21,7 +21,6 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.content.members.member_trackers import MemberTrackers, has_no_tracker
-from node.content.members.new_pin_status import Settled
 from node.content.placement.copy_rules import (
     distinct,
     is_copy,
@@ -115,11 +114,6 @@ class Holders:
         shared = [pin.cid for pin in pins if any(is_holder(peer, pin) for peer in sharing)]
         return _distinct(pins, found, inquiry) | dict.fromkeys(shared, frozenset())
 
-    async def settled(self, peer: PeerID, cids: Sequence[bytes]) -> Sequence[Settled | None]:
-        """Ask ``peer`` about new pins of this peer's pinset (``MemberTrackers.settled_together``)."""
-        index = self._consensus.raft.applied_index
-        return await self._trackers.settled_together(peer, cids, index=index)
-
     async def reporting(
         self, pins: Sequence[Pin], inquiry: Inquiry
     ) -> dict[bytes, frozenset[bytes]]:
@@ -135,10 +129,8 @@ class Holders:
         found: dict[bytes, set[bytes]] = {pin.cid: set() for pin in pins}
 
         async def ask(peer: PeerID, allocated: Mapping[bytes, Pin]) -> None:
-            member, index = peer.multihash, self._consensus.raft.applied_index
-            asking = self._trackers.status_pages(
-                peer, list(allocated), index=index, timeout_s=limits.CONFIRM_S
-            )
+            member = peer.multihash
+            asking = self._trackers.status_pages(peer, list(allocated), timeout_s=limits.CONFIRM_S)
             try:
                 async with aclosing(asking) as pages:
                     while member not in inquiry.failed and (page := await anext(pages, None)):

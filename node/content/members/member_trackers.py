@@ -12,6 +12,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus import Consensus
 from node.content.members.new_pin_status import Settled, decode_settled, settled, settled_at_once
 from node.content.members.status_service import decode_infos
 from node.content.members.verify_service import verify
@@ -86,8 +87,9 @@ def may_be_stored_directly(info: PinInfo, state: PinState) -> bool:
 class MemberTrackers:
     """The pin trackers of all members. The methods raise ``pin_survey.CALL_FAILED``."""
 
-    def __init__(self, own: PeerID, tracker: PinTracker, client: RpcClient) -> None:
-        self._own = own
+    def __init__(self, consensus: Consensus, tracker: PinTracker, client: RpcClient) -> None:
+        self._consensus = consensus
+        self._own = consensus.peer_id
         self.own_tracker = tracker
         self._client = client
         self._single_until: dict[PeerID, float] = {}
@@ -101,17 +103,18 @@ class MemberTrackers:
         return await self._call(peer, PIN_TRACKER_STATUS, cid, timeout_s)
 
     async def status_pages(
-        self, peer: PeerID, cids: Sequence[bytes], *, index: int, timeout_s: float
+        self, peer: PeerID, cids: Sequence[bytes], *, timeout_s: float
     ) -> AsyncGenerator[list[PinInfo]]:
         """Yield the status of ``cids`` on ``peer`` in their order. Each page may take ``timeout_s``.
 
-        ``index`` is the log index that this peer has applied. A status may have only the timestamp and
-        the allocations of its pin.
+        A status may have only the timestamp and the allocations of its pin.
         """
         for start in range(0, len(cids), MAX_STATUS_PINS):
             page = cids[start : start + MAX_STATUS_PINS]
             if found := await self._at_once(
-                peer, StatusesRequest(cids=list(page), index=index), timeout_s
+                peer,
+                StatusesRequest(cids=list(page), index=self._consensus.raft.applied_index),
+                timeout_s,
             ):
                 yield [each.info for each in found]
                 continue
@@ -175,10 +178,12 @@ class MemberTrackers:
         )
 
     async def settled_together(
-        self, peer: PeerID, cids: Sequence[bytes], *, index: int
+        self, peer: PeerID, cids: Sequence[bytes]
     ) -> Sequence[Settled | None]:
         """Return :meth:`settled` for each CID, or None for a CID that needs a request of its own."""
-        request = StatusesRequest(cids=list(cids), index=index, settles=True)
+        request = StatusesRequest(
+            cids=list(cids), index=self._consensus.raft.applied_index, settles=True
+        )
         found = await self._at_once(peer, request, limits.STATUS_S)
         return found or [None] * len(cids)
 

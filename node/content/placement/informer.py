@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import math
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
@@ -20,6 +21,7 @@ from node.ipfs.daemon import IPFSDaemon, RepoStat
 from node.ipfs.recent import RecentAnswers
 from node.rpc.peer_description import IPFSDescription
 from node.swarm.floodsub import Floodsub
+from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S
 
 _AnswerT = TypeVar("_AnswerT")
@@ -75,18 +77,19 @@ class Informer:
         self._interval_s = publishing_interval_s(config)
         self._last_identity = IPFSDescription()
         """The last answer of the IPFS daemon, which may be down now."""
+        self._due_at, self._next_subscriber = -math.inf, trio.Event()
+        pause_s = limits.MIN_METRICS_INTERVAL_S
+        self.tasks = (Worker("informer", self._publish_when_due, logger=_log, interval_s=pause_s),)
 
-    async def run(self) -> None:
-        """Publish the metrics regularly, and for each new subscriber, until cancelled."""
-        while True:
-            next_subscriber = self._floodsub.next_subscriber
-            next_time = trio.current_time() + self._interval_s
-            await self._publish_all()
-            await trio.sleep(limits.MIN_METRICS_INTERVAL_S)
-            with trio.move_on_at(next_time):
-                while not next_subscriber.is_set() and self._is_closed() == self._was_closed:
-                    with trio.move_on_after(limits.MIN_METRICS_INTERVAL_S):
-                        await next_subscriber.wait()
+    async def _publish_when_due(self) -> None:
+        """Publish after the interval, for a new subscriber, or when ``is_closed`` changes."""
+        with trio.move_on_at(self._due_at):
+            while not self._next_subscriber.is_set() and self._is_closed() == self._was_closed:
+                with trio.move_on_after(limits.MIN_METRICS_INTERVAL_S):
+                    await self._next_subscriber.wait()
+        self._next_subscriber = self._floodsub.next_subscriber
+        self._due_at = trio.current_time() + self._interval_s
+        await self._publish_all()
 
     def withdraw(self) -> None:
         """Withdraw all metrics but the ping now. Call this when ``is_closed`` has become true."""

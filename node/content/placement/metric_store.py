@@ -25,6 +25,8 @@ from node import limits
 from node.config.settings import MetricsConfig
 from node.rpc.wire import read_text
 from node.swarm.floodsub import Floodsub
+from node.work.task import run_all
+from node.work.worker import Worker
 from pinstate import go_msgpack
 from pinstate.pin import NANOSECONDS_PER_S
 
@@ -104,6 +106,9 @@ class MetricStore:
         """When this peer started, or when it ran again after a suspension."""
         self.ignored = 0
         """Received metrics that were ignored: malformed, or about another peer."""
+        self.tasks = (
+            Worker("metric-expiry", self._check, logger=_log, interval_s=config.check_interval_s),
+        )
 
     def names(self) -> list[str]:
         """Return the names of the metrics that members publish."""
@@ -131,7 +136,7 @@ class MetricStore:
     async def run(self) -> None:
         """Receive metrics, and look for expired ones, until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._check_regularly)
+            nursery.start_soon(run_all, self.tasks)
             async for publisher, data in self._floodsub.messages:
                 self._receive(publisher, data)
 
@@ -173,12 +178,7 @@ class MetricStore:
 
     # -- expired metrics
 
-    async def _check_regularly(self) -> None:
-        while True:
-            self._check()
-            await trio.sleep(self._config.check_interval_s)
-
-    def _check(self) -> None:
+    async def _check(self) -> None:
         """Replace expired metrics by alerts, and forget removed members."""
         members = set(self._members())
         self._silent &= members

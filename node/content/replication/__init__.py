@@ -1,0 +1,16 @@
+"""Changes the holders of stored pins.
+
+``reconciler`` does the work, with the ``known_copies``. The other files only give it pins and a goal:
+
+- On request: ``manual_repair``, and ``drain`` with ``drain_verification``. Both report a ``progress``.
+- Unasked: ``automatic_repair`` for pins that stay short of copies, ``repinning`` for lost holders,
+  ``peer_restore`` on a peer that replaces a lost one, and ``unfinished_moves`` for surplus holders.
+
+Invariants:
+
+1. Make before break. Two independent checks protect a moved copy. ``node.content.moves`` keeps the old
+   holder allocated, which also protects a Go member. ``node.tracker.pinning.unpin_evidence`` keeps the copy
+   of a Python member, also if a Go member changed the allocations.
+2. A move is stored in the pinset. So any member can finish it, also after a restart.
+3. A peer in follower mode changes no pin.
+"""

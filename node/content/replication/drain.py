@@ -21,7 +21,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import trio
 
 from keys.peer_id import PeerID
-from node.content.members.holders import Inquiry
+from node.content.members.holders import Holders, Inquiry
+from node.content.members.member_trackers import MemberTrackers
+from node.content.moves import Moves
 from node.content.placement.copy_rules import needed_to_be_safe
 from node.content.placement.planner import Goal, Plan
 from node.content.replication.drain_verification import DrainVerification, Stored
@@ -37,6 +39,8 @@ from node.content.replication.progress import (
     Rounds,
 )
 from node.content.replication.reconciler import LACKING, Reconciler
+from node.content.status.cluster_status import ClusterStatus
+from node.content.status.surveyor import Surveyor
 from node.pinset.holders import is_holder
 from node.pinset.stored_state import reading
 from node.rpc.client import CallOutcomeUnknown
@@ -89,11 +93,27 @@ class _Closing(NamedTuple):
 class Drain:
     """Drains members. Methods raise ``RaftError``, such as ``NotAMember``."""
 
-    def __init__(self, consensus: Consensus, pins: ClusterPins, cordon: Cordon) -> None:
+    def __init__(
+        self,
+        consensus: Consensus,
+        pins: ClusterPins,
+        status: ClusterStatus,
+        surveyor: Surveyor,
+        moves: Moves,
+        holders: Holders,
+        reconciler: Reconciler,
+        trackers: MemberTrackers,
+        cordon: Cordon,
+    ) -> None:
         self._consensus = consensus
         self._pins = pins
+        self._status = status
+        self._surveyor = surveyor
+        self._moves = moves
+        self._holders = holders
+        self._reconciler = reconciler
+        self._trackers = trackers
         self._cordon = cordon
-        self._reconciler = Reconciler(pins.moves, pins.holders, pins.trackers)
         self._rounds: defaultdict[PeerID, Rounds] = defaultdict(Rounds)
         self._checks: dict[PeerID, DrainVerification] = {}
         self._closings: dict[PeerID, _Closing] = {}
@@ -108,20 +128,23 @@ class Drain:
         self._pins.check_may_write()
         size = len(await self._pins.latest_state(timeout_s=timeout_s))
         self._check_member(peer)
-        was_open = peer.multihash in self._pins.moves.candidates().able
+        was_open = peer.multihash in self._moves.candidates().able
         progress = Progress(total=0, warning=await self._stop_intake(peer))
         checked, rounds = PinState(), self._rounds[peer]
         began, checks = rounds.begin(is_first=retries), self._checks.get(peer)
         if checks is None or checks.began != began:
-            checks, was_open = DrainVerification(self._pins, began), True
+            checks, was_open = (
+                DrainVerification(self._holders, self._trackers, self._surveyor.folder, began),
+                True,
+            )
             self._checks[peer] = checks
         if was_open or progress.warning:
             self._closings[peer] = _Closing(trio.current_time(), {})
         closing = self._closings[peer]
         with trio.move_on_after(_EARLY_ANSWER_S):  # Then ``COMMIT_S`` passes during the first pass.
             await self._ask_until_closed(peer, closing)
-        async with aclosing(KnownCopies(self._consensus, self._pins.holders)) as known:
-            await known.survey(self._pins.surveyor, size)
+        async with aclosing(KnownCopies(self._consensus, self._holders)) as known:
+            await known.survey(self._surveyor, size)
             round_ = _Round(peer, progress, known, checks, retries)
             for number in range(MAX_PASSES):
                 if number == 1 and not (progress.unfinished or progress.warning):
@@ -134,7 +157,7 @@ class Drain:
                         rounds.note(progress)
                         yield progress
                 checked = state
-        await progress.complete(self._pins)
+        await progress.complete(self._status)
         rounds.note(progress)
         if not progress.waiting:
             self._checks.pop(peer, None)
@@ -146,7 +169,7 @@ class Drain:
         # A survey takes minutes in a large pinset, and `peers rm` reads this count for seconds only.
         progress, known = (
             Progress(total=len(state)),
-            KnownCopies(self._consensus, self._pins.holders),
+            KnownCopies(self._consensus, self._holders),
         )
         async for batch in reading(state, progress.batches(state.unordered())):
             copies = await known.of(batch, without=[peer.multihash])
@@ -250,7 +273,7 @@ class Drain:
         while True:
             pins = [found for pin in pins if (found := self._pins.find(pin.cid))]
             plans = await self._reconciler.plan(pins, Goal(excluded=leaving), known)
-            able = self._pins.moves.candidates().able - leaving
+            able = self._moves.candidates().able - leaving
             stored, moving = _sort(plans, peer, able, known.inquiry)
             is_settled = all(peer.multihash in (plan.old.allocations or ()) for plan in moving)
             if is_settled or trio.current_time() >= settled_at:

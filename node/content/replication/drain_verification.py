@@ -14,18 +14,18 @@ from __future__ import annotations
 import math
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple
+from pathlib import Path
+from typing import Final, NamedTuple
 
 import trio
 
 from keys.peer_id import PeerID
+from node.content.members.holders import Holders
+from node.content.members.member_trackers import MemberTrackers
 from node.pinset.scratch_tables import ScratchFailed, ScratchTables
 from node.rpc.errors import CALL_FAILED
 from node.tracker.verification import Finding
 from pinstate.pin import Pin
-
-if TYPE_CHECKING:
-    from node.content.status.cluster_status import ClusterStatus
 
 PATIENCE_S: Final = 30.0
 """A round goes on when no verification of its batch has ended for this time."""
@@ -45,11 +45,14 @@ class Stored(NamedTuple):
 class DrainVerification:
     """Remembers which copies were verified during one drain, across its passes over the pinset."""
 
-    def __init__(self, cluster: ClusterStatus, began: float) -> None:
+    def __init__(
+        self, holders: Holders, trackers: MemberTrackers, scratch: Path | None, began: float
+    ) -> None:
         """Only verifications since ``began`` count."""
         self.began = began
-        self._cluster = cluster
-        self._table = ScratchTables(_SCHEMA, cluster.scratch)
+        self._holders = holders
+        self._trackers = trackers
+        self._table = ScratchTables(_SCHEMA, scratch)
 
     def unverified(self, batch: Sequence[Stored]) -> list[Stored]:
         """Return the pins of ``batch`` of which too few copies were verified in earlier rounds."""
@@ -84,7 +87,7 @@ class DrainVerification:
         async def ask(member: bytes) -> None:
             began = dict.fromkeys(asked[member], self.began)
             with suppress(*CALL_FAILED):
-                found = await self._cluster.trackers.verify(PeerID(member), began)
+                found = await self._trackers.verify(PeerID(member), began)
                 if cids := [cid for cid, each in found.items() if each.finding is Finding.PENDING]:
                     pending[member] = cids
 
@@ -96,7 +99,7 @@ class DrainVerification:
     async def collect(self, batch: Sequence[Stored]) -> list[Stored]:
         """Note the verified copies of ``batch``, and return the pins that have too few of them."""
         staying = {each.pin.cid: each.copies for each in batch}
-        found = await self._cluster.holders.verified(
+        found = await self._holders.verified(
             [each.pin for each in batch], dict.fromkeys(staying, self.began), staying=staying
         )
         done = [each.pin for each in batch if len(found[each.pin.cid]) >= each.needed]

@@ -10,7 +10,8 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
 
-from node.content.members.holders import Inquiry
+from node.content.members.holders import Holders, Inquiry
+from node.content.moves import Moves
 from node.content.placement.copy_rules import needed_copies
 from node.content.placement.planner import Goal, Plan
 from node.content.replication.known_copies import KnownCopies
@@ -24,6 +25,8 @@ from node.content.replication.progress import (
     Rounds,
 )
 from node.content.replication.reconciler import LACKING, Reconciler
+from node.content.status.cluster_status import ClusterStatus
+from node.content.status.surveyor import Surveyor
 from node.pinset.stored_state import reading
 
 if TYPE_CHECKING:
@@ -38,10 +41,23 @@ MEMBER_DOWN: Final = (
 class Repair:
     """Gives pins the holders that they lack."""
 
-    def __init__(self, consensus: Consensus, pins: ClusterPins) -> None:
+    def __init__(
+        self,
+        consensus: Consensus,
+        pins: ClusterPins,
+        status: ClusterStatus,
+        surveyor: Surveyor,
+        moves: Moves,
+        holders: Holders,
+        reconciler: Reconciler,
+    ) -> None:
         self._consensus = consensus
         self._pins = pins
-        self._reconciler = Reconciler(pins.moves, pins.holders, pins.trackers)
+        self._status = status
+        self._surveyor = surveyor
+        self._moves = moves
+        self._holders = holders
+        self._reconciler = reconciler
         self._rounds = Rounds()
 
     async def run_round(
@@ -58,8 +74,8 @@ class Repair:
         progress = Progress(total=len(state))
         rounds = Rounds() if is_dry_run else self._rounds
         began = rounds.begin(is_first=retries)
-        async with aclosing(KnownCopies(self._consensus, self._pins.holders)) as known:
-            await known.survey(self._pins.surveyor, len(state))
+        async with aclosing(KnownCopies(self._consensus, self._holders)) as known:
+            await known.survey(self._surveyor, len(state))
             async for batch in reading(state, progress.batches(state.unordered())):
                 plans = await self._reconciler.plan(batch, Goal(spreads=True), known)
                 leaving = known.inquiry.without_ipfs
@@ -81,14 +97,14 @@ class Repair:
                 self._count(plans, known.inquiry, shrinking - changed, progress)
                 rounds.note(progress)
                 yield progress
-        await progress.complete(self._pins)
+        await progress.complete(self._status)
         rounds.note(progress)
         yield progress
 
     def _count(
         self, plans: Sequence[Plan], inquiry: Inquiry, unverified: set[bytes], progress: Progress
     ) -> None:
-        candidates = self._pins.moves.candidates()
+        candidates = self._moves.candidates()
         # A member that takes no new pins still stores those for everywhere.
         storing = frozenset(candidates.members) - inquiry.without_ipfs
         for plan in plans:

@@ -1,18 +1,42 @@
-"""Waits until this peer has fetched the pins that it was given when it joined.
+"""Gives a peer that replaces a lost one its content, before it reports that it is ready.
 
-Invariant: while the IPFS daemon works, :func:`wait_for_backlog` always returns. It ignores the pins that
-are made after its cut-off time. It gives up on the other pins if no content arrives for ``STALL_S``.
+A peer that joins with a list of founders repairs the pins of removed holders at once, and then fetches its
+pins. The repair is left out if the automatic one is off. That one also takes the pins that this misses.
+
+Invariant: with a leader and a working IPFS daemon, the restore always ends. It ignores the pins that are
+made after its repair. It gives up each of its two steps after ``STALL_S`` without progress.
 """
 
 from __future__ import annotations
 
+import logging
 import math
-from typing import Final
+import time
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
 import trio
 
+from node.content.cluster_pins import ClusterPins
+from node.content.members.holders import Holders
+from node.content.moves import Moves
+from node.content.placement.planner import Goal
+from node.content.replication.known_copies import KnownCopies
+from node.content.replication.reconciler import Reconciler, results_of
+from node.content.sweeper import NOT_DONE, Sweeper
+from node.pinset.search import PinSearch
 from node.tracker.interface import PinTracker, TrackerStatus
-from raft_over_libp2p.errors import NotReady
+from node.work.backoff import Backoff
+from node.work.task import TaskFailed
+from node.work.worker import Worker
+from pinstate.pin import Pin
+from raft_over_libp2p.errors import NotReady, RaftError
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+logger = logging.getLogger(__name__)
 
 STALL_S: Final = 60.0
 """The wait ends if neither a pin nor a block has arrived for this time."""
@@ -27,6 +51,104 @@ _UNFINISHED: Final = (
     | TrackerStatus.CLUSTER_ERROR
 )
 """The statuses of pins that may still arrive. The errors count, because the tracker tries again."""
+
+
+class PeerRestore:
+    """The task that runs once on a new peer."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        pins: ClusterPins,
+        moves: Moves,
+        holders: Holders,
+        reconciler: Reconciler,
+        sweeper: Sweeper,
+        tracker: PinTracker,
+        *,
+        repairs: bool,
+    ) -> None:
+        self._consensus = consensus
+        self._pins = pins
+        self._moves = moves
+        self._holders = holders
+        self._reconciler = reconciler
+        self._sweeper = sweeper
+        self._tracker = tracker
+        self._repairs = repairs
+        self._stalls_at = 0.0
+        self._scope = trio.CancelScope()
+        self.is_running = False
+        self.tasks: tuple[Worker, ...] = ()
+
+    async def run(self) -> None:
+        """Restore this peer, and return."""
+        worker = Worker(
+            "peer-restore", self._restore, logger=logger, retry=Backoff(_POLL_S, _POLL_S)
+        )
+        self.tasks, self.is_running = (worker,), True
+        self._stalls_at = trio.current_time() + STALL_S
+        try:
+            with self._scope:
+                await worker.run()
+        finally:
+            self.is_running = False
+
+    async def _restore(self) -> None:
+        if obstacle := await self._replace_removed():
+            if trio.current_time() < self._stalls_at:
+                raise TaskFailed(obstacle)
+            logger.warning(
+                "pins still lack a removed holder (%s); run `raft-node pin repair`", obstacle
+            )
+        if stalled := await wait_for_backlog(self._tracker, time.time_ns()):
+            logger.warning("%d pins get no content; `raft-node pin status` names them", stalled)
+        self._scope.cancel()
+
+    async def _replace_removed(self) -> str:
+        """Give other holders to the pins of removed members. Return why that is not done yet."""
+        own, can_begin = self._consensus.peer_id.multihash, False
+        try:
+            await self._pins.latest_state()
+            self._consensus.index.check_complete()  # The members could change during a wait.
+            members = frozenset(peer.multihash for peer in self._consensus.peers())
+            can_begin = own in members and not self._tracker.outage
+            if not can_begin:
+                return self._tracker.outage or "this peer is no member yet"
+            if not self._repairs:
+                return ""
+            is_done, known = True, KnownCopies(self._consensus, self._holders)
+            for holder in sorted(await self._consensus.index.allocated_peers() - members):
+                # Without a candidate, a pin would lose the removed holder and get no other.
+                if own not in self._moves.candidates().able:
+                    return "this peer takes no new pins"
+                fill = partial(self._fill, members, known)
+                is_done &= await self._sweeper.sweep(
+                    PinSearch(allocated_to=holder), lambda _: True, fill
+                )
+        except (RaftError, ValueError) as error:
+            return str(error) or type(error).__name__
+        finally:
+            if not can_begin:
+                self._stalls_at = trio.current_time() + STALL_S
+        return "" if is_done else "their other holders do not answer, or the pins changed"
+
+    async def _fill(
+        self, members: frozenset[bytes], known: KnownCopies, pins: Sequence[Pin]
+    ) -> list[str]:
+        """Fill the free places of the ``pins`` that have a confirmed copy. Silent members keep theirs."""
+        plans = await self._reconciler.plan(pins, Goal(spared=members), known)
+        # A holder that has not answered may have a copy.
+        unknown = [
+            NOT_DONE
+            for plan in plans
+            if not plan.copies and known.inquiry.failed.intersection(plan.old.allocations or ())
+        ]
+        plans = [plan for plan in plans if plan.copies]
+        applied = await self._reconciler.apply(plans, known)
+        if applied.planned:
+            self._stalls_at = trio.current_time() + STALL_S
+        return results_of(plans, applied) + unknown
 
 
 async def wait_for_backlog(tracker: PinTracker, made_before_ns: int) -> int:

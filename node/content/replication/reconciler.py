@@ -25,6 +25,7 @@ from node.content.placement.copy_rules import needed_to_be_safe
 from node.content.placement.planner import Goal, Plan, plan
 from node.content.placement.replaced_pins import marked, predecessor_of, successor_of, unmarked
 from node.content.replication.known_copies import KnownCopies
+from node.content.sweeper import NOT_DONE
 from node.rpc.errors import CALL_FAILED
 from node.tracker.interface import TrackerStatus
 from pinstate.pin import Pin, PinType
@@ -32,6 +33,7 @@ from pinstate.state import PinState
 
 LACKING: Final = ~TrackerStatus.PINNED
 """The statuses of a holder without a copy."""
+_TOO_FEW: Final = "lost a holder, and too few other peers can hold content"
 
 
 class Applied(NamedTuple):
@@ -138,3 +140,12 @@ class Reconciler:
                 earlier = predecessor_of(old, state.get)
                 changes.append((earlier, marked(earlier, new.cid)) if earlier else (old, None))
         return any(await self._moves.commit(changes))
+
+
+def results_of(plans: Sequence[Plan], applied: Applied) -> list[str]:
+    """Return a text for each pin that was to change, and for each that stays short of holders."""
+    changing = [plan.old.cid for plan in plans if plan.new != plan.old]
+    return [
+        *("allocated to other peers" if cid in applied.planned else NOT_DONE for cid in changing),
+        *(_TOO_FEW for plan in plans if plan.has_too_few_holders),
+    ]

@@ -3,12 +3,13 @@
 Every Python member watches them all, because a Go member does not. The nearest one looks first.
 
 A member reads the whole pinset once when it starts, and from then on only the changes. It reads the pinset
-again if it missed changes, or if there were more handovers than it can watch.
+again if it missed changes, or if there were more moves than it can watch.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -23,7 +24,10 @@ from node.content.placement.pin_placement import PAGE_PAUSE_S, placement_in
 from node.content.placement.replaced_pins import may_be_marked, successor_of
 from node.content.replication.reconciler import Reconciler
 from node.pinset.stored_state import look_up, pages_of
-from node.work.backlog import Backlog
+from node.work.backoff import Backoff
+from node.work.queue import WorkQueue
+from node.work.task import run_all
+from node.work.worker import Worker
 from pinstate.log_op import LogOpType
 from pinstate.pin import Pin
 from pinstate.pin_protobuf import decode_pin
@@ -35,19 +39,41 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 MAX_WATCHED_HANDOVERS: Final = 20_000
-"""Unfinished handovers that a member keeps in memory, at about 400 bytes each."""
+"""Unfinished moves that a member keeps in memory, at about 400 bytes each."""
+_ERRORS: Final = (RaftError, ValueError)
 
 
 class UnfinishedMoves:
     """The pins that have surplus holders or a successor."""
 
-    def __init__(self, consensus: Consensus, pins: ClusterPins, interval_s: float) -> None:
-        """``interval_s`` is the pause between two searches for the handovers that are not watched."""
+    def __init__(
+        self, consensus: Consensus, pins: ClusterPins, reconciler: Reconciler, interval_s: float
+    ) -> None:
+        """``interval_s`` is the pause between two searches for the moves that are not watched."""
         self._consensus = consensus
         self._pins = pins
         self._interval_s = interval_s
-        self._reconciler = Reconciler(pins.moves, pins.holders, pins.trackers)
-        self._backlog = Backlog()
+        self._reconciler = reconciler
+        self._watched = WorkQueue(
+            "moves",
+            self._finish_watched,
+            logger=logger,
+            errors=_ERRORS,
+            max_keys=MAX_WATCHED_HANDOVERS,
+            retry=Backoff(limits.FIRST_BACKLOG_PAUSE_S, limits.LONGEST_BACKLOG_PAUSE_S),
+            batch_keys=limits.DUTIES_BATCH_PINS,
+        )
+        poll_s = min(interval_s, limits.LIVE_MEMBERS_CHECK_S)
+        search = Worker(
+            "move-search",
+            self._search_if_due,
+            logger=logger,
+            errors=_ERRORS,
+            interval_s=poll_s, delay_s=poll_s,
+            retry=Backoff(interval_s, interval_s),
+        )
+        self.tasks = self._watched, search
+        self._searched_at = -math.inf
         self._began: dict[bytes, float] = {}
         """When this peer saw the latest write of each watched pin. Only later verifications count."""
         self._unwatched_since = 0.0
@@ -58,8 +84,7 @@ class UnfinishedMoves:
     async def run(self) -> None:
         """Follow the pinset until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._backlog.run, self._finish, limits.DUTIES_BATCH_PINS)
-            nursery.start_soon(self._search_when_due)
+            nursery.start_soon(run_all, self.tasks)
             with suppress(ProposalRefused):  # This peer is shut down.
                 async for change in self._consensus.changes():
                     now = trio.current_time()
@@ -70,41 +95,39 @@ class UnfinishedMoves:
                         if op.type == LogOpType.PIN and not self._notice(op.subject, now):
                             self._unwatched_since = now
                         old = op.subject.pin_update
-                        if op.type == LogOpType.UNPIN and old and old in self._backlog:
+                        if op.type == LogOpType.UNPIN and old and old in self._watched:
                             # The successor is gone, so unmark the replaced pin now. Otherwise it would
                             # be removed when a user pins the successor again.
-                            self._backlog.add(old)
+                            self._watched.end_pause(old)
+                            self._watched.add(old)
 
     def _notice(self, pin: Pin, began: float) -> bool:
-        """Watch ``pin`` if it is being handed over. Return False if too many are watched already."""
+        """Watch ``pin`` if it is being moved or replaced. Return False if too many are watched already."""
         if not _is_open(pin):
             return True
-        if len(self._backlog) >= MAX_WATCHED_HANDOVERS and pin.cid not in self._backlog:
-            self._has_unwatched = True
-            return False
         own = self._consensus.peer_id.multihash
         members = {own, *(peer.multihash for peer in self._consensus.peers())}
         turn = 1 + nearest_peers(pin.cid, members).index(own)
-        self._backlog.add(pin.cid, after_s=turn * limits.HANDOVER_TURN_S)
+        self._watched.discard(pin.cid)
+        if not self._watched.add(pin.cid, after_s=turn * limits.HANDOVER_TURN_S):
+            self._has_unwatched = True
+            return False
         self._began[pin.cid] = began
         return True
 
-    async def _search_when_due(self) -> None:
-        searched_at = trio.current_time()
-        while True:
-            await trio.sleep(min(self._interval_s, limits.LIVE_MEMBERS_CHECK_S))
-            is_rested = trio.current_time() - searched_at >= self._interval_s
-            if self._has_missed_changes or (self._has_unwatched and is_rested):
-                self._has_missed_changes = self._has_unwatched = False
-                try:
-                    await self._search()
-                except RaftError as error:
-                    logger.debug("the pinset was not searched for handovers: %s", error)
-                    self._has_unwatched = True
-                searched_at = trio.current_time()
+    async def _search_if_due(self) -> None:
+        is_rested = trio.current_time() - self._searched_at >= self._interval_s
+        if self._has_missed_changes or (self._has_unwatched and is_rested):
+            self._has_missed_changes = self._has_unwatched = False
+            try:
+                await self._search()
+            except _ERRORS:
+                self._has_missed_changes = True
+                raise
+            self._searched_at = trio.current_time()
 
     async def _search(self) -> None:
-        """Watch all handovers. Try once those that do not fit, because the watched ones may be stuck."""
+        """Watch all moves. Try once those that do not fit, because the watched ones may be stuck."""
         unwatched: list[bytes] = []
         async for page in pages_of(pinset_of(self._consensus)):
             for cid, value in page:
@@ -119,21 +142,21 @@ class UnfinishedMoves:
         if unwatched:
             await self._finish(unwatched)
 
+    async def _finish_watched(self, cids: list[bytes]) -> None:
+        await self._finish(cids)
+        for cid in cids:
+            self._watched.retry(cid)
+
     async def _finish(self, cids: list[bytes]) -> None:
-        """Finish those handovers of ``cids`` whose new content is stored, and pause."""
-        started, has_written = trio.current_time(), False
-        try:
-            state = await self._pins.latest_state()
-            await look_up(state, cids)
-            pins = [pin for pin in map(state.get, cids) if pin and _is_open(pin)]
-            for cid in set(cids).difference(pin.cid for pin in pins):
-                self._backlog.discard(cid)
-                self._began.pop(cid, None)
-            began = {pin.cid: self._began.get(pin.cid, self._unwatched_since) for pin in pins}
-            has_written = await self._reconciler.finish(pins, state, began)
-        except (RaftError, ValueError) as error:
-            logger.debug("%d pins were not handed over yet: %s", len(cids), error)
-        if has_written:
+        """Finish those moves of ``cids`` whose new content is stored, and pause."""
+        started, state = trio.current_time(), await self._pins.latest_state()
+        await look_up(state, cids)
+        pins = [pin for pin in map(state.get, cids) if pin and _is_open(pin)]
+        for cid in set(cids).difference(pin.cid for pin in pins):
+            self._watched.discard(cid)
+            self._began.pop(cid, None)
+        began = {pin.cid: self._began.get(pin.cid, self._unwatched_since) for pin in pins}
+        if await self._reconciler.finish(pins, state, began):
             await rest(started)
         else:
             await trio.sleep(limits.DUTIES_PAUSE_S)

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import trio
@@ -29,9 +27,8 @@ from node.content.status.survey_result import GlobalPinInfo, PinSurvey, status_w
 from node.content.status.surveyor import Surveyor
 from node.errors import IPFSError
 from node.pinset.search import PinIndex
-from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED, reason_of
-from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
+from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
@@ -50,25 +47,21 @@ class ClusterStatus:
         self,
         consensus: Consensus,
         directory: Directory,
-        client: RpcClient,
-        tracker: PinTracker,
+        trackers: MemberTrackers,
+        holders: Holders,
+        sizes: PinSizes,
+        surveyor: Surveyor,
         ipfs: IPFSDaemon,
-        *,
-        clock: Callable[[], int] = time.time_ns,
-        scratch: Path | None = None,
+        clock: Callable[[], int],
     ) -> None:
-        """Large surveys keep a temporary file in the folder ``scratch``."""
-        self.scratch = scratch
         self._consensus = consensus
         self._directory = directory
-        self._client = client
-        self._tracker = tracker
+        self._trackers = trackers
+        self._holders = holders
+        self._sizes = sizes
+        self._surveyor = surveyor
         self._ipfs = ipfs
         self._clock = clock
-        self.trackers = MemberTrackers(consensus.peer_id, tracker, client)
-        self.holders = Holders(consensus, self.trackers)
-        self.sizes = PinSizes(consensus, client, ipfs)
-        self.surveyor = Surveyor(consensus, directory, client, tracker, folder=scratch, clock=clock)
 
     @property
     def index(self) -> PinIndex:
@@ -93,7 +86,7 @@ class ClusterStatus:
         file, the status of this peer reports that part. The members in ``failures`` are known not
         to answer, and are not asked.
         """
-        return await self._ask_holders(cid, self.trackers.status, is_local, failures)
+        return await self._ask_holders(cid, self._trackers.status, is_local, failures)
 
     async def sized_status(self, cid: bytes, *, is_local: bool = False) -> GlobalPinInfo:
         """Return :meth:`status` with the size of the pin. Both are asked for at the same time."""
@@ -105,12 +98,12 @@ class ClusterStatus:
         with single_error():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(ask)
-                size = await self.sizes.of(self.find(cid), is_local=is_local)
+                size = await self._sizes.of(self.find(cid), is_local=is_local)
         return replace(infos[0], size=size)
 
     async def recover(self, cid: bytes, *, is_local: bool = False) -> GlobalPinInfo:
         """Have the members that hold ``cid`` retry failed operations, and return the new status."""
-        return await self._ask_holders(cid, self.trackers.recover, is_local)
+        return await self._ask_holders(cid, self._trackers.recover, is_local)
 
     def status_all(
         self,
@@ -123,11 +116,11 @@ class ClusterStatus:
 
         ``Surveyor.statuses`` describes the arguments.
         """
-        return PinSurvey(partial(self.surveyor.statuses, wanted, is_local=is_local, most=most))
+        return PinSurvey(partial(self._surveyor.statuses, wanted, is_local=is_local, most=most))
 
     def recover_all(self, *, is_local: bool = False) -> PinSurvey:
         """Have all members retry failed operations, and iterate over the new status of these pins."""
-        return PinSurvey(partial(self.surveyor.recover, is_local=is_local))
+        return PinSurvey(partial(self._surveyor.recover, is_local=is_local))
 
     async def _ask_holders(
         self,
@@ -187,7 +180,7 @@ class ClusterStatus:
             if part is None or part.type == PinType.META:
                 return TrackerStatus.CLUSTER_ERROR, f"its part {cid_text(cid)} is not in the pinset"
             parts.append(part)
-        copies = await self.holders.reporting(parts, Inquiry())
+        copies = await self._holders.reporting(parts, Inquiry())
         for part in (part for part in parts if not copies[part.cid]):
             infos = (await self.status(part.cid)).peers.values()
             if any(info.status is TrackerStatus.PINNED for info in infos):

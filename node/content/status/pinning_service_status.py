@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import islice
+from pathlib import Path
 from typing import Final
 
 import trio
@@ -13,7 +14,7 @@ from node.content.placement.copy_rules import FAILED, distinct
 from node.content.placement.replaced_pins import MARK_KEY, successor_of
 from node.content.status.cluster_status import ClusterStatus
 from node.content.status.survey_result import GlobalPinInfo, Survey
-from node.content.status.surveyor import mark_hits
+from node.content.status.surveyor import Surveyor, mark_hits
 from node.pinset.scratch_tables import ScratchTables
 from node.pinset.search import Hit, PinSearch
 from node.pinset.stored_state import reading
@@ -60,9 +61,9 @@ def outcome_of(info: GlobalPinInfo) -> str:
 class Exceptions:
     """The pins whose outcome differed from the usual one in a survey. It holds no pinset."""
 
-    def __init__(self, pins: ClusterStatus, survey: Survey) -> None:
+    def __init__(self, pins: ClusterStatus, survey: Survey, scratch: Path | None) -> None:
         self._pins = pins
-        self._table = ScratchTables(_SCHEMA, pins.surveyor.folder)
+        self._table = ScratchTables(_SCHEMA, scratch)
         self.failures = {each.peer: each.failure for each in survey.members if each.failure}
         self._storing = {m.peer.multihash for m in survey.members if m.has_ipfs and not m.failure}
         self.usual = "pinned" if self._storing else "failed"
@@ -136,7 +137,8 @@ class Exceptions:
 class Outcomes:
     """Finds exceptions for one request at a time, and keeps those that were slow to find."""
 
-    def __init__(self, pins: ClusterStatus) -> None:
+    def __init__(self, pins: ClusterStatus, surveyor: Surveyor) -> None:
+        self._surveyor = surveyor
         self._pins = pins
         self._turn = trio.Lock()
         self._kept: Exceptions | None = None
@@ -152,9 +154,9 @@ class Outcomes:
                 found = self._kept if began < self._kept_until else None
                 if found is None:
                     self._kept = None
-                    survey = await self._pins.surveyor.unusual(is_fresh=False)
+                    survey = await self._surveyor.unusual(is_fresh=False)
                     stack.push_async_callback(survey.table.aclose)
-                    found = Exceptions(self._pins, survey)
+                    found = Exceptions(self._pins, survey, self._surveyor.folder)
                     await found.fill(survey)
                     self._keep(found, trio.current_time() - began)
             yield found, survey

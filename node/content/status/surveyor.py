@@ -19,9 +19,8 @@ from node.content.status.status_table import StatusTable
 from node.content.status.survey_result import Survey, Surveyed
 from node.content.status.survey_round import Plan, SurveyRound
 from node.pinset.search import PinIndex, PinSearch
-from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED
-from node.tracker.interface import USUAL, PinTracker, TrackerStatus
+from node.tracker.interface import USUAL, TrackerStatus
 from pinstate.pin import Pin, PinType
 from raft_over_libp2p.raft.single_error import single_error
 
@@ -42,8 +41,7 @@ class Surveyor:
         self,
         consensus: Consensus,
         directory: Directory,
-        client: RpcClient,
-        tracker: PinTracker,
+        trackers: MemberTrackers,
         *,
         folder: Path | None,
         clock: Callable[[], int],
@@ -52,7 +50,7 @@ class Surveyor:
         self.folder = folder
         self._consensus = consensus
         self._directory = directory
-        self._trackers = MemberTrackers(consensus.peer_id, tracker, client)
+        self._trackers = trackers
         self._clock = clock
         self._slots = trio.Semaphore(MAX_CONCURRENT_SURVEYS)
 

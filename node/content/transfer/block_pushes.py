@@ -28,7 +28,7 @@ from node import limits
 from node.blocks.upload_content import UploadContent
 from node.consensus.interface import pinset_of
 from node.content.counts.copy_counts import CopyCounts
-from node.content.members.member_trackers import silence_s
+from node.content.members.member_trackers import MemberTrackers, silence_s
 from node.content.placement.allocation import nearest_peers
 from node.content.transfer.delivery import Delivery, TooFewCopies
 from node.errors import IPFSError
@@ -39,7 +39,8 @@ from node.rpc.wire import EMPTY_STRUCT
 from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.owned_pins import covers
-from node.work.transfers import MAX_TRANSFERS, Transfers
+from node.work.backoff import Backoff
+from node.work.queue import LongJobs, WorkQueue
 from pinstate.cid import cid_text
 from raft_over_libp2p.errors import RaftError
 
@@ -53,6 +54,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 _UNSTORED: Final = TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING | TrackerStatus.PIN_ERROR
+_MAX_PUSHES: Final = 4096
 _GO_LOOK_S: Final = 2.0
 """The pause between two listings of the pins that a Go member lacks."""
 _PYTHON_LOOK_S: Final = 30.0
@@ -107,6 +109,7 @@ class BlockPushes:
         self,
         consensus: Consensus,
         pins: ClusterPins,
+        trackers: MemberTrackers,
         ipfs: IPFSDaemon,
         client: RpcClient,
         directory: Directory,
@@ -118,13 +121,24 @@ class BlockPushes:
         self._consensus = consensus
         self._own = consensus.peer_id
         self._pins = pins
+        self._trackers = trackers
         self._ipfs = ipfs
         self._client = client
         self._directory = directory
         self._version = version
         self._counts = counts
         self._holders: dict[PeerID, _Holder] = {}
-        self._transfers = Transfers(self._push)
+        self._transfers = WorkQueue(
+            "block-pushes",
+            self._push,
+            logger=logger,
+            max_keys=_MAX_PUSHES,
+            retry=Backoff(2.0, 60.0),
+            rest_factor=3,
+            at_once=8,
+            long_jobs=LongJobs(after_s=5.0, at_once=4),
+        )
+        self.tasks = (self._transfers,)
 
     async def run(self) -> None:
         """Look and push until cancelled. A store has no blocks to send."""
@@ -199,13 +213,13 @@ class BlockPushes:
             page.clear()
 
         timeout_s = silence_s(pinset_of(self._consensus))
-        async with self._pins.trackers.statuses(peer, _UNSTORED, timeout_s=timeout_s) as infos:
+        async with self._trackers.statuses(peer, _UNSTORED, timeout_s=timeout_s) as infos:
             async for info in infos:
                 if info.status & _UNSTORED:
                     page[info.cid] = info.status is TrackerStatus.PIN_ERROR
                 if len(page) == PAGE_PINS:
                     await keep_own()
-                if len(lacks) >= MAX_TRANSFERS:
+                if len(lacks) >= _MAX_PUSHES:
                     break
         await keep_own()
         return lacks
@@ -225,15 +239,17 @@ class BlockPushes:
         is_cut_off = holder.pushes or now - holder.pushed_at < _CUT_OFF_S
         is_stalled = is_cut_off or holder.grew_at <= stalled_at
         for cid, lack in holder.lacks.items():
+            if (peer, cid) in self._transfers:
+                continue
             if lack.since <= stalled_at and (lack.has_failed or (is_stalled and not lack.is_sent)):
-                self._transfers.request((peer, cid))
+                self._transfers.add((peer, cid))
 
-    async def _push(self, key: tuple[PeerID, bytes]) -> None:
+    async def _push(self, keys: list[tuple[PeerID, bytes]]) -> None:
         """Send the blocks, and have the pin retried. If it has failed since the last push, only retry it.
 
         A waiting pin may not notice the blocks, and Go can retry a pin only after it has failed.
         """
-        peer, cid = key
+        [(peer, cid)] = keys
         holder = self._holders.get(peer)
         if holder is None or (lack := holder.lacks.get(cid)) is None:
             return
@@ -245,13 +261,20 @@ class BlockPushes:
                 source = self._ipfs if pin.max_depth else _Root(self._ipfs)
                 content = UploadContent(cid, self._ipfs, source)
                 delivery = Delivery(
-                    content, self._own, self._pins, self._ipfs, self._client, self._directory
+                    content,
+                    self._own,
+                    self._pins,
+                    self._trackers,
+                    self._ipfs,
+                    self._client,
+                    self._directory,
                 )
                 await delivery.send([peer], 1, is_pinned=False)
                 holder.pushed_at, lack.is_sent = trio.current_time(), True
-            await self._pins.trackers.recover(peer, cid)
+            await self._trackers.recover(peer, cid)
             lack.is_sent, lack.has_failed = is_sent_now, False
         except (TooFewCopies, *CALL_FAILED) as error:
             logger.debug("the blocks of %s did not reach %s: %s", cid_text(cid), peer, error)
         finally:
             holder.pushes -= 1
+        self._transfers.pause((peer, cid))

@@ -26,7 +26,7 @@ from node import limits
 from node.blocks.fan_out import Batches, FanOut
 from node.blocks.sending import BLOCK_S, Parcel, send_parcels
 from node.blocks.upload_content import AlteredBlock, UploadContent
-from node.content.members.member_trackers import lacks_method
+from node.content.members.member_trackers import MemberTrackers, lacks_method
 from node.content.members.new_pin_status import Settled
 from node.content.placement.copy_rules import distinct, is_copy, is_verified, needed_everywhere
 from node.errors import IPFSError
@@ -140,6 +140,7 @@ class Delivery:
         content: UploadContent,
         own: PeerID,
         pins: ClusterPins,
+        trackers: MemberTrackers,
         ipfs: IPFSDaemon,
         client: RpcClient,
         directory: Directory,
@@ -152,6 +153,7 @@ class Delivery:
         self._began = trio.current_time()
         self._own = own
         self._pins = pins
+        self._trackers = trackers
         self._ipfs = ipfs
         self._client = client
         self._directory = directory
@@ -323,13 +325,13 @@ class Delivery:
         return False
 
     async def _report_of(self, holder: _Holder) -> Settled | None:
-        trackers, peer = self._pins.trackers, holder.peer
+        trackers, peer = self._trackers, holder.peer
         try:
             if not holder.can_wait:
                 return Settled(await trackers.status(peer, self._cid))
             found = None
             if self._shares(holder) and trio.current_time() < holder.shares_polls_until:
-                ask = partial(self._pins.holders.settled, peer)
+                ask = partial(self._trackers.settled_together, peer)
                 found = await self._groups.join((PIN_TRACKER_STATUSES, peer), ask, self._cid)
             return found or await trackers.settled(peer, self._cid)
         except CALL_FAILED as error:
@@ -338,7 +340,7 @@ class Delivery:
 
     async def _verify(self, holder: _Holder) -> None:
         try:
-            found = await self._pins.trackers.verify(holder.peer, {self._cid: self._began})
+            found = await self._trackers.verify(holder.peer, {self._cid: self._began})
             holder.verification = found[self._cid]
         except CALL_FAILED as error:
             holder.verification = Verification(Finding.NOT_CHECKED, reason_of(error))
@@ -379,7 +381,7 @@ class Delivery:
                 with suppress(_TakesNoBlocks):
                     await self._send_blocks(holder, self.content.batches())
         with suppress(*CALL_FAILED):
-            await self._pins.trackers.recover(holder.peer, self._cid)
+            await self._trackers.recover(holder.peer, self._cid)
 
     async def _wait_for_fetch(self, holder: _Holder) -> None:
         """Wait while the repository of ``holder`` grows. A status does not tell a pin's progress."""

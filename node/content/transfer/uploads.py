@@ -36,6 +36,8 @@ import trio
 from keys.peer_id import PeerID
 from node.blocks.upload_content import AlteredBlock, BlockSource, MissingBlocks, UploadContent
 from node.content.cluster_pins import ClusterPins, PinConflict
+from node.content.members.member_trackers import MemberTrackers
+from node.content.moves import Moves
 from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
 from node.content.placement.copy_rules import is_version_of
 from node.content.transfer.delivery import Delivery, TooFewCopies
@@ -72,6 +74,8 @@ class Uploads:
         self,
         consensus: Consensus,
         pins: ClusterPins,
+        moves: Moves,
+        trackers: MemberTrackers,
         owned_pins: OwnedPins | None,
         ipfs: IPFSDaemon,
         client: RpcClient,
@@ -81,6 +85,8 @@ class Uploads:
         self._groups = groups
         self._consensus = consensus
         self._pins = pins
+        self._moves = moves
+        self._trackers = trackers
         self._owned_pins = owned_pins
         self._ipfs = ipfs
         self._client = client
@@ -151,7 +157,14 @@ class Uploads:
     def _delivery_of(self, root: bytes, source: BlockSource) -> Delivery:
         content, own = UploadContent(root, self._ipfs, source), self._consensus.peer_id
         return Delivery(
-            content, own, self._pins, self._ipfs, self._client, self._directory, self._groups
+            content,
+            own,
+            self._pins,
+            self._trackers,
+            self._ipfs,
+            self._client,
+            self._directory,
+            self._groups,
         )
 
     async def _fail(
@@ -275,7 +288,7 @@ class Uploads:
         prefers_own = is_local and not (pin.user_allocations or pin.is_everywhere)
         if prefers_own:
             pin = pin.replace(user_allocations=(own,))
-        found = self._pins.moves.allocate(pin, self._pins.find(pin.cid), excluded=excluded)
+        found = self._moves.allocate(pin, self._pins.find(pin.cid), excluded=excluded)
         chosen = found[: pin.replication_factor_max]
         if prefers_own and own not in chosen:
             chosen = (*chosen[:-1], own)

@@ -31,9 +31,10 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import pinset_of
-from node.content.members.member_trackers import lacks_method
+from node.content.members.member_trackers import MemberTrackers, lacks_method
 from node.content.placement.copy_rules import FETCHING
 from node.content.status.survey_result import Survey
+from node.content.status.surveyor import Surveyor
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
 from node.ipfs.repo_info import PeerGarbage, decode_garbage, encode_garbage
@@ -127,12 +128,16 @@ class GarbageCollection:
         client: RpcClient,
         ipfs: IPFSDaemon,
         status: ClusterStatus,
+        surveyor: Surveyor,
+        trackers: MemberTrackers,
     ) -> None:
         self._consensus = consensus
         self._directory = directory
         self._client = client
         self._ipfs = ipfs
         self._status = status
+        self._surveyor = surveyor
+        self._trackers = trackers
 
     async def collect(self, *, is_local: bool = False, force: bool = False) -> list[PeerGarbage]:
         """Have all members, or only this peer, delete the blocks that no pin needs.
@@ -166,7 +171,7 @@ class GarbageCollection:
     async def _prepare(self, *, is_local: bool, verifies: bool) -> _Risks:
         """Restore what can be restored, and return the remaining risks. Raises ``RaftError``."""
         await self._consensus.wait_for_sync(timeout_s=limits.TRACKER_SYNC_S)
-        recovery = await self._status.surveyor.recover(is_local=is_local)
+        recovery = await self._surveyor.recover(is_local=is_local)
         await recovery.table.aclose()
         with trio.move_on_after(VERIFY_S):
             async with trio.open_nursery() as nursery:
@@ -189,14 +194,14 @@ class GarbageCollection:
                 cids = [p.cid for p in pins if p.type != PinType.META and is_holder(peer, p)]
                 await trio.lowlevel.checkpoint()
                 while cids:
-                    found = await self._status.trackers.verify(peer, dict.fromkeys(cids, began))
+                    found = await self._trackers.verify(peer, dict.fromkeys(cids, began))
                     if any(result.finding is Finding.UNSUPPORTED for result in found.values()):
                         return
                     cids = [c for c, result in found.items() if result.finding is Finding.PENDING]
                     await trio.sleep(_FIRST_PAUSE_S if cids else 0)
 
     async def _survey(self) -> _Risks:
-        survey = await self._status.surveyor.unusual(is_fresh=True)
+        survey = await self._surveyor.unusual(is_fresh=True)
         async with aclosing(survey.table):
             risks = _Risks(
                 failures={m.peer: m.failure for m in survey.members if m.failure},

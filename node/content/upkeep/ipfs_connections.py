@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from node import limits
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
+from node.work.backoff import Backoff
+from node.work.worker import Worker
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -19,32 +21,48 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 
-async def keep_connected(consensus: Consensus, directory: Directory, ipfs: IPFSDaemon) -> None:
-    """Connect the daemons with growing pauses, until cancelled.
+_PAUSES: Final = Backoff(limits.FIRST_SWARM_CONNECT_PAUSE_S, limits.SWARM_CONNECT_INTERVAL_S)
+_OFFLINE: Final = "online mode"
+"""In the error of a Kubo that runs with ``--offline``."""
+
+
+def ipfs_connections(consensus: Consensus, directory: Directory, ipfs: IPFSDaemon) -> Worker:
+    """Return the task that connects the daemons with growing pauses.
 
     A new daemon or a new address ends the pause, and the pauses are short again.
     """
     known: dict[str, frozenset[str]] = {}
-    pause_s, due_at = limits.FIRST_SWARM_CONNECT_PAUSE_S, 0.0
-    while True:
-        await trio.sleep(limits.FIRST_SWARM_CONNECT_PAUSE_S)
+    pause_s = due_at = 0.0
+
+    async def step() -> None:
+        nonlocal known, pause_s, due_at
         others = (directory.latest(p).ipfs for p in consensus.peers() if p != consensus.peer_id)
         daemons = {each.id: each.addresses for each in others if each.addresses}
         if any(not known.get(name, frozenset()).issuperset(each) for name, each in daemons.items()):
-            pause_s, due_at = limits.FIRST_SWARM_CONNECT_PAUSE_S, 0.0
+            pause_s, due_at = _PAUSES.first_s, 0.0
         known = {name: frozenset(addresses) for name, addresses in daemons.items()}
-        if daemons and trio.current_time() >= due_at:
+        if daemons and ipfs.has_daemon and trio.current_time() >= due_at:
+            pause_s = _PAUSES.after(pause_s)
             await _connect_all(ipfs, daemons)
-            pause_s = min(2 * pause_s, limits.SWARM_CONNECT_INTERVAL_S)
             due_at = trio.current_time() + pause_s
+
+    return Worker(
+        "ipfs-connections",
+        step,
+        logger=logger,
+        errors=(IPFSError,),
+        interval_s=_PAUSES.first_s,
+        delay_s=_PAUSES.first_s,
+    )
 
 
 async def _connect_all(ipfs: IPFSDaemon, daemons: Mapping[str, Sequence[str]]) -> None:
     try:
         connected = {str(peer) for peer in await ipfs.swarm_peers()}
     except IPFSError as error:
-        logger.debug("the IPFS daemons of the members are not connected: %s", error)
-        return
+        if _OFFLINE in str(error):
+            return
+        raise
     async with trio.open_nursery() as nursery:
         for name, addresses in daemons.items():
             if name not in connected:
@@ -55,5 +73,5 @@ async def _connect(ipfs: IPFSDaemon, addresses: Sequence[str]) -> None:
     try:
         with trio.move_on_after(limits.SWARM_CONNECT_S):
             await ipfs.connect(addresses)
-    except IPFSError as error:
+    except IPFSError as error:  # The daemons may be apart. The members then carry the blocks.
         logger.debug("not connected to the IPFS daemon at %s: %s", addresses, error)

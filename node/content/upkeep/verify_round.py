@@ -20,7 +20,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.content.members.member_trackers import has_no_tracker
+from node.content.members.member_trackers import MemberTrackers, has_no_tracker
 from node.content.placement.copy_rules import FETCHING, as_holder_of, is_without_ipfs
 from node.content.placement.orphaned_pins import Orphans
 from node.content.status.shards import needed_parts
@@ -97,7 +97,13 @@ class VerifyRound:
     """One pass over some pins, or over all."""
 
     def __init__(
-        self, consensus: Consensus, pins: ClusterPins, ipfs: IPFSDaemon, *, heals: bool
+        self,
+        consensus: Consensus,
+        pins: ClusterPins,
+        trackers: MemberTrackers,
+        ipfs: IPFSDaemon,
+        *,
+        heals: bool,
     ) -> None:
         self.total = 0
         self.checked = 0
@@ -105,6 +111,7 @@ class VerifyRound:
         self.copies = Counter[Condition]()
         self._consensus = consensus
         self._pins = pins
+        self._trackers = trackers
         self._ipfs = ipfs
         self._heals = heals
         self._began = trio.current_time()
@@ -227,7 +234,7 @@ class VerifyRound:
         by_cid = {result.pin.cid: result for result in results if peer in result.waiting}
         began = dict.fromkeys(by_cid, self._began)
         try:
-            found = await self._pins.trackers.verify(peer, began, heals=self._heals)
+            found = await self._trackers.verify(peer, began, heals=self._heals)
         except CALL_FAILED as error:
             return _reason_of(error)
         for cid, (finding, reason) in found.items():
@@ -264,7 +271,7 @@ class VerifyRound:
     async def _explain(self, peer: PeerID, result: PinResult, verification: Verification) -> None:
         """Tell by its status whether a copy that was not verified is missing. Wait if it is fetched."""
         pin, now = result.pin, trio.current_time()
-        info = as_holder_of(pin, await self._pins.trackers.status(peer, pin.cid))
+        info = as_holder_of(pin, await self._trackers.status(peer, pin.cid))
         is_first = peer not in result.lacked_at
         lacked_at = result.lacked_at.setdefault(peer, now)
         is_late = now - lacked_at >= FETCH_WAIT_S
@@ -281,7 +288,7 @@ class VerifyRound:
                 result.end(peer, Condition.NOT_CHECKED, info.error or verification.reason)
         elif is_first and self._heals and info.status & _LOST:
             result.recovered.add(peer)
-            await self._pins.trackers.recover(peer, pin.cid)
+            await self._trackers.recover(peer, pin.cid)
         elif is_late or peer in self._slow or info.error or not info.status & _COMING:
             if is_late:
                 self._slow.add(peer)

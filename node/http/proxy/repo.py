@@ -87,7 +87,7 @@ class RepoCommands:
     async def _collect(
         self, *, is_silent: bool, lists_errors: bool, force: bool
     ) -> AsyncGenerator[Lines]:
-        members = await self._backend.pins.collect_garbage(force=force)
+        members = await self._backend.garbage.collect(force=force)
         failed: list[str] = []
         for garbage in members:
             name = garbage.peername or str(garbage.peer)

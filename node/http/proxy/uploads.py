@@ -25,7 +25,7 @@ from node.http.pin_options import pin_options
 from node.http.proxy.command import Command
 from node.http.proxy.replies import streamed
 from node.http.upload.request import UploadRequest, upload_request
-from node.http.upload.uploader import Uploader, uploads_of, with_failure
+from node.http.upload.uploader import Uploader, with_failure
 from node.ipfs.commands import checked
 from node.ipfs.importer import MAX_ROOTS, query_of
 from node.ipfs.multipart import NO_FILE, BadUpload, boundary_of, checked_body
@@ -49,7 +49,7 @@ class UploadCommands:
 
     def __init__(self, backend: Backend) -> None:
         self._uploader = Uploader(backend)
-        self._uploads = uploads_of(backend)
+        self._uploads = backend.uploads
         self._pins = backend.pins
         self._ipfs = backend.ipfs
         self._config = backend.config

@@ -20,8 +20,6 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from keys.peer_id import PeerID
-from node.content.replication.drain import Drain
-from node.content.replication.manual_repair import Repair
 from node.content.replication.progress import Progress
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, Failure
@@ -34,8 +32,8 @@ class MoveHandlers:
     """Handlers of requests that change the holders of many pins."""
 
     def __init__(self, backend: Backend) -> None:
-        self._drain = Drain(backend.consensus, backend.pins, backend.cordon)
-        self._repair = Repair(backend.consensus, backend.pins)
+        self._drain = backend.drain
+        self._repair = backend.repair
         self._timeout_s = backend.config.operation_timeout_s
 
     def routes(self) -> list[Route]:

@@ -38,7 +38,7 @@ class PeerHandlers:
         self._consensus = backend.consensus
         self._directory = backend.directory
         self._leadership = backend.leadership
-        self._duties = backend.duties
+        self._repinning = backend.repinning
         self._timeout_s = backend.config.operation_timeout_s
 
     def routes(self) -> list[Route]:
@@ -98,7 +98,7 @@ class PeerHandlers:
         # Move its pins while it can still provide the content, as IPFS Cluster does. The members move
         # the rest after the removal.
         with trio.move_on_after((deadline - trio.current_time()) / 2):
-            await self._duties.vacate(peer)
+            await self._repinning.vacate(peer)
         await self._consensus.log_rm_peer(peer, timeout_s=deadline - trio.current_time())
 
     async def _set_vote(self, request: Request) -> Response:

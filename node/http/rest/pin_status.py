@@ -37,7 +37,7 @@ class PinStatusHandlers:
     """
 
     def __init__(self, backend: Backend) -> None:
-        self._pins = backend.pins
+        self._cluster = backend.status
         self._consensus = backend.consensus
 
     def routes(self) -> list[Route]:
@@ -79,12 +79,12 @@ class PinStatusHandlers:
             each = self._get_each([cid_of(cid) for cid in cids.split(",")], query)
             return StreamResponse(each, headers)
         wanted = wanted_statuses(query.get("filter", ""))
-        found = self._pins.status_all(wanted, is_local=asks_only_this_peer(query))
+        found = self._cluster.status_all(wanted, is_local=asks_only_this_peer(query))
         return StreamResponse(status_lines(found), headers)
 
     async def _status(self, query: QueryParams, cid: bytes) -> GlobalPinInfo:
         """Only ``?size=true`` asks for the size, so that clients that poll the status do not pay for it."""
-        ask = self._pins.sized_status if query.get("size") == "true" else self._pins.status
+        ask = self._cluster.sized_status if query.get("size") == "true" else self._cluster.status
         return await ask(cid, is_local=asks_only_this_peer(query))
 
     async def _get_each(
@@ -97,12 +97,12 @@ class PinStatusHandlers:
     async def _recover(self, request: Request) -> Response:
         cid = cid_of(request.path_params["cid"])
         headers = await self._sync_headers()
-        info = await self._pins.recover(cid, is_local=asks_only_this_peer(request.query_params))
+        info = await self._cluster.recover(cid, is_local=asks_only_this_peer(request.query_params))
         return json_response(pin_info_to_json(info), headers)
 
     async def _recover_all(self, request: Request) -> StreamResponse:
         headers = await self._sync_headers(is_list=True)
-        found = self._pins.recover_all(is_local=asks_only_this_peer(request.query_params))
+        found = self._cluster.recover_all(is_local=asks_only_this_peer(request.query_params))
         return StreamResponse(status_lines(found), headers)
 
 

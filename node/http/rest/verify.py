@@ -50,7 +50,9 @@ class VerifyHandlers:
     ) -> AsyncGenerator[list[JSONObject]]:
         """Verify ``cids``, or all pins, and yield the lines of the response."""
         backend = self._backend
-        verifying = VerifyRound(backend.consensus, backend.pins, backend.ipfs, heals=heals)
+        verifying = VerifyRound(
+            backend.consensus, backend.pins, backend.trackers, backend.ipfs, heals=heals
+        )
         async with aclosing(verifying.run(cids, timeout_s=timeout_s)) as steps:
             async for results in steps:
                 yield [*map(self._pin_line, results), _counts(verifying, is_complete=False)]

@@ -15,7 +15,6 @@ import trio
 
 from keys.peer_id import PeerID
 from node.blocks.upload_content import MissingBlocks
-from node.content.transfer.uploads import Uploads
 from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
@@ -34,24 +33,11 @@ _CHECK_AFTER_S: Final = 0.1
 _CID: Final = re.compile(r"\b(Qm\w{44}|ba[a-z2-7]{30,})\b")
 
 
-def uploads_of(backend: Backend) -> Uploads:
-    """Return the ``Uploads`` that copies content from this peer's IPFS daemon to the holders."""
-    return Uploads(
-        backend.consensus,
-        backend.pins,
-        backend.owned_pins,
-        backend.ipfs,
-        backend.rpc,
-        backend.directory,
-        backend.call_groups,
-    )
-
-
 class Uploader:
     """Stores uploads for any of the APIs."""
 
     def __init__(self, backend: Backend) -> None:
-        self._uploads = uploads_of(backend)
+        self._uploads = backend.uploads
         self._ipfs = backend.ipfs
         self._pins = backend.pins
         self._scratch_folder = backend.scratch_folder

@@ -134,7 +134,7 @@ async def test_only_the_holders_of_a_cid_are_asked_for_its_status(autojump_clock
     theirs.report(TrackerStatus.PINNING, CID)
     member.client.replies[OTHER, "PinTracker.Status"] = encode_pin_info(theirs.infos[CID])
 
-    found = await member.pins().status(CID)
+    found = await member.content().status.status(CID)
 
     assert "n" == found.pin.name
     assert {
@@ -164,7 +164,7 @@ async def test_member_that_does_not_tell_the_status_is_reported_with_the_reason(
     member.client.replies[OTHER, "PinTracker.Status"] = reply
     member.client.replies[THIRD, "PinTracker.Status"] = reply
 
-    found = await member.pins().status(CID)
+    found = await member.content().status.status(CID)
 
     assert TrackerStatus.PINNED is found.peers[OWN].status
     assert TrackerStatus.CLUSTER_ERROR is found.peers[OTHER].status
@@ -175,7 +175,7 @@ async def test_local_status_asks_only_this_peer() -> None:
     member = _member(EVERYWHERE)
     member.tracker.report(TrackerStatus.PINNED, CID, pin=EVERYWHERE)
 
-    found = await member.pins().status(CID, is_local=True)
+    found = await member.content().status.status(CID, is_local=True)
 
     assert [OWN] == list(found.peers)
     assert CID == found.pin.cid
@@ -188,7 +188,7 @@ async def test_recovering_a_cid_asks_its_holders_to_retry() -> None:
     theirs.report(TrackerStatus.PINNED, CID)
     member.client.replies[THIRD, "PinTracker.Recover"] = encode_pin_info(theirs.infos[CID])
 
-    found = await member.pins().recover(CID)
+    found = await member.content().status.recover(CID)
 
     assert [CID] == member.tracker.recovered
     assert TrackerStatus.PINNED is found.peers[THIRD].status
@@ -206,7 +206,7 @@ async def test_statuses_of_all_members_are_merged_by_cid(autojump_clock) -> None
         theirs.report(TrackerStatus.PINNED, *cids)
         member.client.answer(theirs)
 
-    found = {info.cid: info async for info in member.pins().status_all()}
+    found = {info.cid: info async for info in member.content().status.status_all()}
 
     assert set(cids) == set(found)
     expected = {
@@ -223,7 +223,7 @@ async def test_wanted_statuses_are_passed_on_to_the_members() -> None:
     member = _member(EVERYWHERE)
     member.tracker.report(TrackerStatus.PINNED, CID)
 
-    found = [info async for info in member.pins().status_all(TrackerStatus.PIN_ERROR)]
+    found = [info async for info in member.content().status.status_all(TrackerStatus.PIN_ERROR)]
 
     assert not found
     assert {(OTHER, "PinTracker.StatusAll", b"\x04"), (THIRD, "PinTracker.StatusAll", b"\x04")} == {
@@ -235,7 +235,9 @@ async def test_pins_of_a_member_that_does_not_answer_are_among_the_errors(autoju
     member = _member(_pin(1, OTHER_ID), _pin(1, THIRD_ID, cid=NEW_CID))
     member.client.replies[OTHER, "PinTracker.StatusAll"] = [CallOutcomeUnknown("stream reset")]
 
-    [found] = [info async for info in member.pins().status_all(TrackerStatus.CLUSTER_ERROR)]
+    [found] = [
+        info async for info in member.content().status.status_all(TrackerStatus.CLUSTER_ERROR)
+    ]
 
     assert CID == found.cid
     assert "stream reset" == found.peers[OTHER].error
@@ -246,7 +248,7 @@ async def test_status_is_remote_at_a_silent_member_that_does_not_hold_the_pin() 
     member.tracker.report(TrackerStatus.PINNED, CID)
     member.client.replies[OTHER, "PinTracker.StatusAll"] = [CallOutcomeUnknown("stream reset")]
 
-    [found] = [info async for info in member.pins().status_all()]
+    [found] = [info async for info in member.content().status.status_all()]
 
     assert TrackerStatus.REMOTE is found.peers[OTHER].status
     assert not found.peers[OTHER].error
@@ -261,7 +263,9 @@ async def test_replies_before_a_broken_stream_are_kept(autojump_clock) -> None:
         CallOutcomeUnknown("stream reset"),
     ]
 
-    found = {info.cid: info.peers[OTHER].status async for info in member.pins().status_all()}
+    found = {
+        info.cid: info.peers[OTHER].status async for info in member.content().status.status_all()
+    }
 
     assert {CID: TrackerStatus.PINNED, NEW_CID: TrackerStatus.CLUSTER_ERROR} == found
 
@@ -273,7 +277,7 @@ async def test_member_with_endless_replies_is_cut_off(autojump_clock, monkeypatc
     theirs.report(TrackerStatus.UNPINNING, *(raw_sha256_cid(bytes([n])) for n in range(50)))
     member.client.answer(theirs)
 
-    found = [info async for info in member.pins().status_all()]
+    found = [info async for info in member.content().status.status_all()]
 
     assert 11 == len(found)
     [held] = [info for info in found if info.cid == CID]
@@ -284,7 +288,7 @@ async def test_frozen_member_delays_the_statuses_for_a_limited_time(autojump_clo
     member = _member(_pin(1, OTHER_ID))
     member.client.replies[OTHER, "PinTracker.StatusAll"] = [None]
 
-    [found] = [info async for info in member.pins().status_all()]
+    [found] = [info async for info in member.content().status.status_all()]
 
     assert "did not answer within" in found.peers[OTHER].error
 
@@ -293,7 +297,7 @@ async def test_own_ipfs_daemon_that_is_down_is_reported_like_a_member(autojump_c
     member = _member(_pin(1, OWN_ID))
     member.tracker.error = IPFSUnavailable("connection refused")
 
-    [found] = [info async for info in member.pins().status_all(is_local=True)]
+    [found] = [info async for info in member.content().status.status_all(is_local=True)]
 
     assert "connection refused" == found.peers[OWN].error
     assert not member.client.calls
@@ -303,7 +307,7 @@ async def test_survey_may_be_left_early() -> None:
     member = _member(EVERYWHERE, EVERYWHERE.replace(cid=NEW_CID))
     member.tracker.report(TrackerStatus.PINNED, CID, NEW_CID)
 
-    async for info in member.pins().status_all(is_local=True):
+    async for info in member.content().status.status_all(is_local=True):
         assert info.cid in {CID, NEW_CID}
         break  # A forgotten async generator would warn, which fails the test.
 
@@ -312,7 +316,7 @@ async def test_recovering_all_pins_asks_all_members() -> None:
     member = _member(EVERYWHERE)
     member.tracker.report(TrackerStatus.PIN_ERROR, CID)
 
-    [found] = [info async for info in member.pins().recover_all()]
+    [found] = [info async for info in member.content().status.recover_all()]
 
     assert [OWN] == list(found.peers)
     assert {"Cluster.RecoverAllLocal"} == {method for _, method, _ in member.client.calls}
@@ -332,7 +336,7 @@ async def test_members_answer_all_questions_over_rpc(autojump_clock, nursery) ->
     member = _member(_pin(1, OTHER_ID))
     member.client = RpcClient(swarm.host(OWN))
     member.consensus.members = [OWN, OTHER]
-    pins = member.pins()
+    pins = member.content().status
 
     found = [await pins.status(CID), await pins.recover(CID)]
     found += [info async for info in pins.status_all(TrackerStatus.PIN_ERROR)]

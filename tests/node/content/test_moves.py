@@ -77,17 +77,17 @@ async def test_old_holders_stay_until_the_new_one_has_the_content(
 async def test_no_copy_is_given_up_while_a_staying_holder_has_none(autojump_clock) -> None:
     pin = _pin(2, OWN, OTHER, THIRD, replication_factor_min=1)
 
-    assert [] == await _member(pin, lacking={(OTHER, CID)}).pins().moves.finish([pin])
+    assert [] == await _member(pin, lacking={(OTHER, CID)}).content().moves.finish([pin])
 
 
 async def test_leaving_holder_that_is_silent_may_have_a_copy(autojump_clock) -> None:
     pin = _pin(2, OWN, OTHER, THIRD, replication_factor_min=1)
     member = _member(pin, lacking={(OTHER, CID)})
     member.monitor.silent.add(THIRD)
-    assert [] == await member.pins().moves.finish([pin])
+    assert [] == await member.content().moves.finish([pin])
 
     member.lacking.clear()
-    await member.pins().moves.finish([pin])
+    await member.content().moves.finish([pin])
 
     assert [[OWN, OTHER]] == _commits(member)
 
@@ -115,7 +115,9 @@ async def test_holder_counts_only_with_this_version_and_its_own_copy(
     )
     member.client.replies[OTHER, "PinTracker.Status"] = encode_pin_info(info)
 
-    confirmed = await member.pins().holders.verified([pin], {pin.cid: 0}, apart_from=str(own_ipfs))
+    confirmed = await member.content().holders.verified(
+        [pin], {pin.cid: 0}, apart_from=str(own_ipfs)
+    )
 
     assert count == len(confirmed[CID])
 
@@ -224,7 +226,7 @@ async def test_bare_cid_keeps_a_pin_that_this_peer_has_not_applied(autojump_cloc
 @pytest.mark.parametrize("wrong", [OWN, OTHER])
 async def test_member_whose_clock_is_off_is_named(autojump_clock, wrong) -> None:
     await trio.sleep(1)
-    clocks = _member(clock_offsets_s={wrong: 3600}).pins().clocks
+    clocks = _member(clock_offsets_s={wrong: 3600}).content().clocks
 
     assert NANOSECONDS_PER_S == await clocks.agreed_time()
     assert {wrong: 3600} == clocks.offsets_s

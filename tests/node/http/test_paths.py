@@ -37,7 +37,7 @@ async def test_extra_slashes_reach_the_same_route_with_every_method(
     original = Route.__init__
     monkeypatch.setattr(Route, "__init__", create)
     backend = fake_backend(FakeConsensus(), config := api_config(tmp_path))
-    app = build_app(backend) if api == "REST" else build_pinning_service(backend.pins, config)
+    app = build_app(backend) if api == "REST" else build_pinning_service(backend, config)
     async with client_of(app) as client:
         for route, method in [(r, m) for r in app.routes for m in r.methods]:
             path = re.sub(r"\{.*?\}", CID_V0, route.path)

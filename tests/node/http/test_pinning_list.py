@@ -11,12 +11,11 @@ import pytest
 import trio
 
 from node.content.placement.replaced_pins import marked
-from node.http.pinning_service import build_pinning_service
 from node.tracker.interface import TrackerStatus
 from raft_over_libp2p.errors import ForwardingUnsupported
 from raft_over_libp2p.types import ServerID
 from tests.node.cluster_fakes import THIRD as STRANGER
-from tests.node.fakes import api_config, client_of
+from tests.node.fakes import api_config, client_of, pinning_service
 from tests.node.survey_rig import Cluster, pin_of, surveying
 
 EVERY = "status=queued,pinning,pinned,failed"
@@ -29,7 +28,9 @@ async def _service(
     """Serve the pins 0 to 29, of which the higher ones are newer."""
     async with surveying(folder, **options) as cluster:
         await cluster.add(*(pin_of(n, metadata={"odd": str(n % 2)}) for n in range(30)))
-        async with client_of(build_pinning_service(cluster.pins[0], api_config(folder))) as client:
+        async with client_of(
+            pinning_service(api_config(folder), content=cluster.parts[0])
+        ) as client:
             yield cluster, client
 
 
@@ -142,7 +143,7 @@ async def test_pins_after_the_created_of_a_new_pin_are_those_that_were_added_lat
             with pytest.raises(ForwardingUnsupported):
                 await cluster.world.peers[cluster.peers[1]].raft.propose(b"")
         async with client_of(
-            build_pinning_service(cluster.pins[1], api_config(tmp_path))
+            pinning_service(api_config(tmp_path), content=cluster.parts[1])
         ) as client:
             added = [
                 (await client.post("/pins", json={"cid": pin.cid_text, "name": pin.name})).json()

@@ -12,7 +12,6 @@ import httpx
 import pytest
 
 from keys.peer_id import PeerID
-from node.http.pinning_service import build_pinning_service
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin
@@ -30,6 +29,7 @@ from tests.node.fakes import (
     FakeConsensus,
     api_config,
     client_of,
+    pinning_service,
 )
 from tests.pinstate.cluster_vectors import FIXTURES
 
@@ -39,10 +39,10 @@ EXCHANGES = json.loads((FIXTURES / "service/pinning-service.json").read_text())
 
 @asynccontextmanager
 async def _client(
-    folder: Path, pins: FakeClusterPins | None = None, **settings: object
+    folder: Path, pins: FakeClusterPins | None = None, content=None, **settings: object
 ) -> AsyncIterator[httpx.AsyncClient]:
-    pins = pins or FakeClusterPins(FakeConsensus())
-    async with client_of(build_pinning_service(pins, api_config(folder, **settings))) as client:
+    parts = {"pins": pins} if pins else {"content": content}
+    async with client_of(pinning_service(api_config(folder, **settings), **parts)) as client:
         yield client
 
 
@@ -280,7 +280,7 @@ async def test_failed_pins_are_those_without_a_holder_but_no_sharded_or_removed_
     member = Member()
     member.consensus.pins = PinState([orphan, *member.store_sharded_file(parse_cid(CID_V1))])
     member.tracker.report(TrackerStatus.UNPIN_ERROR, parse_cid(CID_ABSENT))
-    async with _client(tmp_path, member.pins()) as client:
+    async with _client(tmp_path, content=member.content()) as client:
         [failed] = (await client.get("/pins?status=failed")).json()["results"]
         sharded = (await client.get(f"/pins/{CID_V1}")).json()
 
@@ -293,7 +293,7 @@ async def test_sharded_file_that_lost_a_shard_has_failed(tmp_path: Path) -> None
     root, *_, shard = member.store_sharded_file(parse_cid(CID_V1))
     member.tracker.report(TrackerStatus.SHARDED, root.cid)
     member.tracker.report(TrackerStatus.UNEXPECTEDLY_UNPINNED, shard.cid)
-    async with _client(tmp_path, member.pins()) as client:
+    async with _client(tmp_path, content=member.content()) as client:
         alone = (await client.get(f"/pins/{CID_V1}")).json()
         listed = (await client.get("/pins?status=failed")).json()["results"]
 

@@ -51,7 +51,7 @@ def _bearer(token: str) -> dict[str, str]:
 
 def _app(api: str, config: APIConfig) -> Starlette:
     backend = fake_backend(FakeConsensus(), config)
-    return build_app(backend) if api == "REST" else build_pinning_service(backend.pins, config)
+    return build_app(backend) if api == "REST" else build_pinning_service(backend, config)
 
 
 def _documented(api: str) -> dict[str, Role]:

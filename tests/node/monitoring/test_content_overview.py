@@ -9,6 +9,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.content.counts.copy_counts import CopyCounts
+from node.content.members.member_trackers import MemberTrackers
 from node.http.rest.app import build_app
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
@@ -133,7 +134,10 @@ async def test_own_full_ipfs_daemon_is_shown(
 ) -> None:
     tracker = ListingTracker(failures=(2, "a later error"), infos=[_failed(error)])
     space = IPFSSpace(
-        OWN, tracker, FakeContent(stat=RepoStat(size_bytes=size_bytes, max_bytes=10)), None
+        OWN,
+        MemberTrackers(FakeConsensus(peer_id=OWN), tracker, None),
+        FakeContent(stat=RepoStat(size_bytes=size_bytes, max_bytes=10)),
+        None,
     )
     await space.check(OWN)
 
@@ -164,7 +168,14 @@ async def test_member_that_reports_no_space_is_asked_for_it(
         RepoStat(size_bytes=size_bytes, max_bytes=10)
     )
 
-    other = (await _gather(client, space=IPFSSpace(OWN, None, None, client)))["members"][1]
+    other = (
+        await _gather(
+            client,
+            space=IPFSSpace(
+                OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client), None, client
+            ),
+        )
+    )["members"][1]
 
     assert (problem, None) == (other["problem"], other["leftovers"])
     assert other["free_bytes"] == (0 if problem else 1)
@@ -182,7 +193,7 @@ async def test_member_of_release_0_3_shows_its_space_until_the_measurement_is_ol
     )
     stat = RepoStat(size_bytes=4, max_bytes=10)
     client.replies[OTHER, "IPFSConnector.RepoStat"] = encode_repo_stat(stat)
-    space = IPFSSpace(OWN, None, None, client)
+    space = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client), None, client)
 
     fresh = (await _gather(client, space=space))["members"][1]
     await trio.sleep(60)

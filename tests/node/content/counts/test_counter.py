@@ -13,6 +13,7 @@ from node.consensus import Consensus
 from node.content.counts.copy_counts import CopyCounts, decode_counts
 from node.content.counts.counter import PAUSE_FACTOR, CopyCounter
 from node.content.members.go_services import ContentServices
+from node.content.members.member_trackers import MemberTrackers
 from node.content.status.survey_result import status_without_asking
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
@@ -93,7 +94,12 @@ async def counting(*, go_members: int = 0) -> AsyncIterator[Cluster]:
             services = ContentServices(tracker, None, None)
             methods = services.methods()
             if peer not in [each.peer_id for each in world.followers[:go_members]]:
-                counter = CopyCounter(consensus, tracker, RpcClient(host), clock=lambda: NOW_NS)
+                counter = CopyCounter(
+                    consensus,
+                    MemberTrackers(consensus, tracker, client := RpcClient(host)),
+                    client,
+                    clock=lambda: NOW_NS,
+                )
                 cluster.censuses.append(counter)
                 methods |= counter.methods()
                 nursery.start_soon(counter.run)

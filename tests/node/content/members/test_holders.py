@@ -56,7 +56,7 @@ def member_with(*holders: PeerID, cids: tuple[bytes, ...] = (CID,)) -> Member:
 async def verified(member: Member, began: float = 0, **options: object) -> dict[bytes, set[PeerID]]:
     pins = list(member.consensus.pins.unordered())
     times = {pin.cid: began for pin in pins}
-    found = await member.pins().holders.verified(pins, times, **options)
+    found = await member.content().holders.verified(pins, times, **options)
     return {cid: set(map(PeerID, peers)) for cid, peers in found.items()}
 
 
@@ -171,7 +171,7 @@ async def test_many_pins_are_verified_in_bounded_calls(autojump_clock) -> None:
     cids = [raw_sha256_cid(b"%d" % number) for number in range(MAX_VERIFY_PINS + 1)]
     member = Member().answer_statuses()
     member.findings[OTHER, cids[-1]] = Finding.DAMAGED
-    found = await member.pins().trackers.verify(OTHER, dict.fromkeys(cids, 0))
+    found = await member.trackers().verify(OTHER, dict.fromkeys(cids, 0))
     assert [found[cid].finding for cid in cids] == [Finding.WHOLE] * (len(cids) - 1) + [
         Finding.DAMAGED
     ]
@@ -213,7 +213,7 @@ def many_cids(count: int) -> tuple[bytes, ...]:
 
 async def reporting(member: Member) -> list[int]:
     pins = list(member.consensus.pins.unordered())
-    return list(map(len, (await member.pins().holders.reporting(pins, Inquiry())).values()))
+    return list(map(len, (await member.content().holders.reporting(pins, Inquiry())).values()))
 
 
 async def test_python_holder_is_asked_about_many_pins_in_one_call(autojump_clock) -> None:

@@ -4,21 +4,18 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 import trio
 
 from node.content.placement.replaced_pins import marked
-from node.content.replication.automatic_repair import Duties
-from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
 from pinstate.cid import cid_text, raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from pinstate.pin_json import pin_to_json
 from pinstate.state import PinState
 from tests.node.cluster_fakes import OTHER, OWN, Member
-from tests.node.fakes import FakeConsensus, api_config, client_of, fake_backend
+from tests.node.fakes import FakeConsensus, api_config, client_of, fake_backend, pinning_service
 
 STORED = Pin.of(raw_sha256_cid(b"stored"))
 OLD, NEW = STORED.cid_text, cid_text(raw_sha256_cid(b"new"))
@@ -46,11 +43,12 @@ FILE = {"files": {"file": b"content"}}
 async def test_write_is_refused(tmp_path: Path, api: str, request_line: str, body: dict) -> None:
     member, config = Member(), api_config(tmp_path)
     member.consensus.pins = PinState([STORED])
-    pins = member.pins()
-    pins.is_follower = True
-    rest = build_app(fake_backend(FakeConsensus(), config, pins=pins))
+    content = member.content(settings={"follower_mode": True})
+    rest = build_app(fake_backend(FakeConsensus(), config, content=content))
 
-    async with client_of(rest if api == "rest" else build_pinning_service(pins, config)) as client:
+    async with client_of(
+        rest if api == "rest" else pinning_service(config, content=content)
+    ) as client:
         response = await client.request(*request_line.split(), **body)
 
     assert "configured to be in follower mode. Write operations are disabled" in response.text
@@ -69,24 +67,12 @@ async def test_follower_expires_moves_and_replaces_nothing(
     orphan = Pin.of(raw_sha256_cid(b"3"), allocations=[b"\x00\x01x"], **factors)
     vacated = Pin.of(raw_sha256_cid(b"4"), allocations=[OWN.multihash], **factors)
     member.consensus.pins = PinState([expiring, replaced, orphan, vacated])
-    pins = member.answer_statuses().pins()
-    pins.is_follower = is_follower
-    config = SimpleNamespace(
-        state_sync_interval_s=60, pin_recover_interval_s=720, disable_repinning=False
-    )
-    duties = Duties(
-        member.consensus,
-        pins,
-        member.directory,
-        member.monitor,
-        member.tracker,
-        member.ipfs,
-        config,
-    )
+    settings = {"state_sync_interval_s": 60, "follower_mode": is_follower}
+    content = member.answer_statuses().content(settings=settings)
 
     with trio.move_on_after(600):
-        await duties.run()
-    await duties.vacate(OWN)
+        await content.run_upkeep()
+    await content.repinning.vacate(OWN)
 
     changed = {*member.consensus.unpinned, *(pin.cid for pin in member.consensus.committed)}
     assert (0 if is_follower else 4) == len(changed)

@@ -15,6 +15,7 @@ from node.content.placement.metric_store import WITHDRAWN, Metric
 from node.errors import IPFSUnavailable
 from node.ipfs.daemon import RepoStat
 from node.rpc.peer_description import IPFSDescription
+from node.work.task import run_all
 from pinstate.pin import NANOSECONDS_PER_S
 from tests.node.fake_floodsub import FakeFloodsub, metrics_config, wall_clock
 
@@ -76,7 +77,7 @@ class World:
             is_closed=lambda: self.is_draining,
             clock=wall_clock,
         )
-        self._nursery.start_soon(informer.run)
+        self._nursery.start_soon(run_all, informer.tasks)
         await trio.sleep(seconds)
 
     def names(self) -> list[str]:

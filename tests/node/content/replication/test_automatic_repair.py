@@ -13,10 +13,8 @@ import trio
 from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.consensus.services import consensus_methods
-from node.content.counts.counter import CopyCounter
-from node.content.counts.repair_queue import RepairQueue
 from node.content.members.go_services import ContentServices
-from node.content.replication.automatic_repair import Duties
+from node.content.parts import ContentParts
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
@@ -32,7 +30,7 @@ pytestmark = pytest.mark.slow
 
 AFTER_S = 20.0
 LATE_S = 18.0
-"""For two counts, and for the duties to look at the queue."""
+"""For two counts, and for the repair to look at the queue."""
 CONFIG = SimpleNamespace(
     state_sync_interval_s=300, pin_recover_interval_s=720, disable_repinning=True
 )
@@ -63,7 +61,7 @@ class Cluster:
     peers: dict[str, PeerID]
     monitor: MetricStore = field(default_factory=lambda: MetricStore(dict.fromkeys(PEERS, 1)))
     trackers: dict[str, FailingTracker] = field(default_factory=dict)
-    duties: dict[str, Duties] = field(default_factory=dict)
+    parts: dict[str, ContentParts] = field(default_factory=dict)
 
     async def pin(self, holders: str, factor: int) -> None:
         allocations = [self.peers[name].multihash for name in holders]
@@ -101,19 +99,15 @@ async def repairing(settings: Sequence[float | None] = (AFTER_S,) * 3) -> AsyncI
             host = world.swarm.host(consensus.peer_id)
             tracker = cluster.trackers[name] = FailingTracker(consensus)
             member = Member(consensus, cluster.monitor, client=RpcClient(host), tracker=tracker)
-            pins = member.pins()
-            pins.is_follower = after_s is None
-            repair_queue = None if after_s is None else RepairQueue(consensus, after_s)
-            counter = CopyCounter(consensus, tracker, member.client, repair_queue=repair_queue)
-            parts = member.directory, member.monitor, tracker, member.ipfs
+            own = {"repair_after_s": after_s, "follower_mode": after_s is None}
+            parts = cluster.parts[name] = member.content(settings=vars(CONFIG) | own)
+            counter = parts.counter
             services = ContentServices(tracker, None, None)
             methods = consensus_methods(consensus) | services.methods() | counter.methods()
             server = RpcServer(methods, streams=services.streams())
             host.serve(PROTOCOL_ID, server.handle)
             nursery.start_soon(counter.run)
-            config = SimpleNamespace(**vars(CONFIG), repair_after_s=after_s)
-            cluster.duties[name] = Duties(consensus, pins, *parts, config, repair_queue)
-            nursery.start_soon(cluster.duties[name].run)
+            nursery.start_soon(parts.run_upkeep)
         yield cluster
         nursery.cancel_scope.cancel()
 
@@ -227,7 +221,7 @@ async def test_new_peer_takes_the_pins_of_a_removed_holder_at_once(
         await cluster.pin(holders, factor)
         cluster.stop_ipfs("b")
         with trio.fail_after(5):
-            await cluster.duties["c"].restore()
+            await cluster.parts["c"].restore.run()
 
         assert restored == cluster.holders()
 
@@ -237,10 +231,10 @@ async def test_new_peer_restores_only_when_it_can_take_pins(autojump_clock) -> N
         await cluster.pin("ax", 2)
         for name in "bc":
             cluster.stop_ipfs(name)
-        nursery.start_soon(cluster.duties["c"].restore)
+        nursery.start_soon(cluster.parts["c"].restore.run)
         await trio.sleep(5)
-        assert ("ax", True) == (cluster.holders(), cluster.duties["c"].is_restoring)
+        assert ("ax", True) == (cluster.holders(), cluster.parts["c"].restore.is_running)
         cluster.start_ipfs("c")
         await trio.sleep(5)
 
-        assert ("ac", False) == (cluster.holders(), cluster.duties["c"].is_restoring)
+        assert ("ac", False) == (cluster.holders(), cluster.parts["c"].restore.is_running)

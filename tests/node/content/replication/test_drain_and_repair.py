@@ -14,10 +14,9 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.content.members.member_trackers import VERIFY_WAIT_S
-from node.content.moves import Moves
 from node.content.placement.planner import Plan
 from node.content.replication.drain import BLOCKED, COMMIT_S, NOT_HELD, Drain
-from node.content.replication.manual_repair import MEMBER_DOWN, Repair
+from node.content.replication.manual_repair import MEMBER_DOWN
 from node.content.replication.progress import (
     BATCH_PINS,
     MAX_EXAMPLES,
@@ -90,7 +89,7 @@ class Cordon:
 
 
 def drain_of(member: Member, **cordon: object) -> Drain:
-    return Drain(member.consensus, member.pins(), Cordon(member, **cordon))
+    return member.content(cordon=Cordon(member, **cordon)).drain
 
 
 async def last_of(steps: AsyncIterator[Progress]) -> Progress:
@@ -102,7 +101,7 @@ async def drain(member: Member, **cordon: object) -> Progress:
 
 
 async def repair(member: Member, **options: bool) -> Progress:
-    return await last_of(Repair(member.consensus, member.pins()).run_round(timeout_s=5, **options))
+    return await last_of(member.content().repair.run_round(timeout_s=5, **options))
 
 
 @pytest.mark.parametrize("is_go", [False, True])
@@ -490,7 +489,7 @@ async def test_repair_reports_each_batch_and_only_some_examples(autojump_clock: 
     count = BATCH_PINS + 1
     pins = [pin_on(OWN, cid=raw_sha256_cid(b"%d" % number)) for number in range(count)]
     member = member_with(*pins, lacking=(OWN,))
-    steps = Repair(member.consensus, member.pins()).run_round(timeout_s=5)
+    steps = member.content().repair.run_round(timeout_s=5)
 
     assert BATCH_PINS == (await anext(steps)).checked
     unfinished = (await last_of(steps)).reasons[NO_COPY]
@@ -585,7 +584,7 @@ async def test_count_before_a_removal_tells_the_pins_of_others_apart(
 ) -> None:
     member = member_with(pin_on(OWN), pin_on(THIRD, cid=raw_sha256_cid(b"")), lacking=(OWN,))
 
-    backend = fake_backend(member.consensus, api_config(tmp_path), pins=member.pins())
+    backend = fake_backend(member.consensus, api_config(tmp_path), content=member.content())
 
     async with client_of(build_app(backend)) as client:
         answer = await client.get(f"/raft/drain/{THIRD}")
@@ -596,13 +595,13 @@ async def test_count_before_a_removal_tells_the_pins_of_others_apart(
 
 async def test_allocator_gets_the_stored_pin_in_a_drain(autojump_clock: object) -> None:
     member = member_with(pin_on(THIRD).replace(metadata={"region": "eu"}))
-    pins = member.pins()
 
     def rank(pin: Pin, _chosen: object, others: list[bytes]) -> list[bytes]:
         is_european = (pin.metadata or {}).get("region") == "eu"
         return [peer for peer in others if not is_european or peer != OWN.multihash]
 
-    pins.moves = Moves(member.consensus, member.monitor, pins.holders, ("freespace",), rank)
-    await last_of(Drain(member.consensus, pins, Cordon(member)).run_round(THIRD, timeout_s=5))
+    await last_of(
+        member.content(cordon=Cordon(member), rank=rank).drain.run_round(THIRD, timeout_s=5)
+    )
 
     assert [OTHER, THIRD] == holders(member)

@@ -23,7 +23,7 @@ async def confirmed(
     """Return the copies of a pin for all members. Each member that is asked says that it lacks the pin."""
     pin = pin_on()
     member = member_with(pin, lacking=(OWN, OTHER, THIRD))
-    pins, table = member.pins(), StatusTable(None)
+    pins, table = member.content(), StatusTable(None)
     members = [Surveyed(peer=peer, is_proven=True) for peer in (OWN, THIRD)]
     members.append(Surveyed(peer=OTHER, **{"is_proven": True} | other))
     if change == "reported":

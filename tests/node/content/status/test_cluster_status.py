@@ -49,7 +49,7 @@ def _without_ipfs(pin: Pin) -> Member:
     ],
 )
 async def test_pin_that_no_member_holds_is_an_error(pin: Pin, peer: object, reason: str) -> None:
-    pins = _without_ipfs(pin).pins()
+    pins = _without_ipfs(pin).content().status
 
     [listed] = [info async for info in pins.status_all()]
     [filtered] = [info async for info in pins.status_all(ANY_ERROR)]
@@ -63,7 +63,7 @@ async def test_new_holder_that_has_not_applied_the_move_is_queued() -> None:
     member = _without_ipfs(_pin(OTHER.multihash))
     member.client.replies[OTHER, STATUS] = _reply(TrackerStatus.REMOTE, pin=_pin(OWN.multihash))
 
-    found = await member.pins().status(CID)
+    found = await member.content().status.status(CID)
 
     assert TrackerStatus.PIN_QUEUED is found.peers[OTHER].status
 
@@ -79,7 +79,7 @@ async def test_holder_that_reports_an_earlier_version_is_queued(
     known = pin.replace(timestamp=second * NANOSECONDS_PER_S)
     member.client.replies[OTHER, STATUS] = _reply(TrackerStatus.PINNED, pin=known)
 
-    assert status is (await member.pins().status(CID)).peers[OTHER].status
+    assert status is (await member.content().status.status(CID)).peers[OTHER].status
 
 
 @pytest.mark.parametrize("pin", [_pin(), Pin.of(CID)])
@@ -87,14 +87,14 @@ async def test_meta_pin_is_not_listed_as_an_error_if_a_member_is_down(pin: Pin) 
     member = _without_ipfs(pin.replace(type=PinType.META))
     member.client.replies[OTHER, STATUS_ALL] = [CallNotSent("connection refused")]
 
-    assert [] == [info async for info in member.pins().status_all(FAILED)]
+    assert [] == [info async for info in member.content().status.status_all(FAILED)]
 
 
 async def test_sharded_file_with_a_copy_of_each_part_is_no_error_if_a_member_is_down() -> None:
     member = Member()
     member.store_sharded_file(CID)
 
-    found = await member.pins().status(CID)
+    found = await member.content().status.status(CID)
 
     assert {TrackerStatus.SHARDED} == {info.status for info in found.peers.values()}
 
@@ -131,7 +131,7 @@ async def test_sharded_file_has_the_status_of_a_part_without_a_copy(
         case "list unreadable":
             member.ipfs.error = IPFSError("no such block")
 
-    info = (await member.pins().status(CID)).peers[OWN]
+    info = (await member.content().status.status(CID)).peers[OWN]
 
     assert status is info.status
     assert reason.format(shard=shard.cid_text, dag=dag.cid_text) in info.error
@@ -153,7 +153,7 @@ async def test_members_are_asked_about_a_cid_that_is_not_in_the_pinset(
     member.tracker.report(TrackerStatus.UNPIN_QUEUED, CID)
     member.client.replies[OTHER, STATUS] = reply
 
-    found = await member.pins().status(CID)
+    found = await member.content().status.status(CID)
 
     assert [TrackerStatus.UNPIN_QUEUED, status] == [info.status for info in found.peers.values()]
 
@@ -163,7 +163,7 @@ async def test_filter_for_errors_makes_go_members_tell_queued_pins_and_failed_re
     member.consensus.pins, member.consensus.members = PinState([Pin.of(CID)]), [OWN, OTHER]
     member.client.replies[OTHER, STATUS_ALL] = [_reply(TrackerStatus.PIN_QUEUED)]
 
-    assert [] == [info async for info in member.pins().status_all(FAILED)]
+    assert [] == [info async for info in member.content().status.status_all(FAILED)]
 
     filters = [go_msgpack.unpack_first(argument) for _, _, argument in member.client.calls]
     assert [FAILED | FETCHING, TrackerStatus.UNPIN_ERROR] == filters
@@ -176,8 +176,8 @@ async def test_pin_that_waits_for_a_dead_ipfs_daemon_is_an_error() -> None:
         cid=CID, status=TrackerStatus.PIN_QUEUED, since=1, peer=OWN, error="refused"
     )
 
-    found = [info async for info in member.pins().status_all(FAILED)]
-    found.append(await member.pins().status(CID))
+    found = [info async for info in member.content().status.status_all(FAILED)]
+    found.append(await member.content().status.status(CID))
 
     assert [TrackerStatus.PIN_ERROR] * 2 == [info.peers[OWN].status for info in found]
 
@@ -194,7 +194,7 @@ async def test_direct_pin_of_a_go_member_is_listed_with_its_true_status(
     member.client.replies[OTHER, STATUS_ALL] = [_reply(TrackerStatus.UNEXPECTEDLY_UNPINNED)]
     member.client.replies[OTHER, STATUS] = _reply(status)
 
-    found = [info.peers[OTHER].status async for info in member.pins().status_all(wanted)]
+    found = [info.peers[OTHER].status async for info in member.content().status.status_all(wanted)]
 
     assert ([status] if wanted is None or wanted & status else []) == found
 
@@ -203,7 +203,7 @@ async def test_pin_with_too_few_holders_is_an_error_that_hides_no_copy() -> None
     member = Member()
     member.consensus.pins = PinState([_pin(OWN.multihash).replace(replication_factor_min=2)])
     member.tracker.report(TrackerStatus.PINNED, CID)
-    pins = member.pins()
+    pins = member.content().status
 
     found = [info.peers[OWN] for wanted in (FAILED, None) async for info in pins.status_all(wanted)]
     found.append((await pins.status(CID)).peers[OWN])

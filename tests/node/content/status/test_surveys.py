@@ -74,7 +74,7 @@ async def test_lists_equal_those_of_members_that_name_every_pin(
     async def lists(cluster: Cluster) -> list[dict[str, str]]:
         await _mixed_pins(cluster)
         filters = (None, FAILED, PINNED, QUEUED, TrackerStatus.REMOTE | TrackerStatus.PIN_ERROR)
-        return [await _table(cluster, cluster.pins[0].status_all(each)) for each in filters]
+        return [await _table(cluster, cluster.parts[0].status.status_all(each)) for each in filters]
 
     async with surveying(tmp_path) as cluster:
         short = await lists(cluster)
@@ -95,7 +95,7 @@ async def test_templates_give_the_same_results_as_single_pins(
     async with surveying(tmp_path) as cluster:
         await _mixed_pins(cluster)
         cluster.world.swarm.down.add(cluster.peers[2])
-        pins = cluster.pins[0]
+        pins = cluster.parts[0].status
         infos = [info async for info in pins.status_all(wanted)]
         lines = b"".join([piece async for piece in status_lines(pins.status_all(wanted))])
         results = [one async for page in pin_statuses(pins.status_all(wanted)) for one in page]
@@ -113,8 +113,8 @@ async def test_errors_of_a_large_pinset_need_no_scan_and_no_new_list(
     monkeypatch.setattr("node.content.status.surveyor.ALWAYS_FRESH_PINS", 100)
     async with surveying(tmp_path) as cluster:
         await _mixed_pins(cluster)
-        survey = await cluster.pins[0].surveyor.statuses(FAILED)
-        await cluster.pins[0].surveyor.statuses(TrackerStatus.UNEXPECTEDLY_UNPINNED)
+        survey = await cluster.parts[0].surveyor.statuses(FAILED)
+        await cluster.parts[0].surveyor.statuses(TrackerStatus.UNEXPECTEDLY_UNPINNED)
 
     assert not survey.needs_scan
     assert {"", "pin 5", "pin 6", "pin 9"} == {info.pin.name for info in survey.reported()}
@@ -127,7 +127,7 @@ async def test_busy_member_is_not_counted_as_failed(tmp_path: Path, autojump_clo
         await cluster.add(pin_of(1))
         cluster.trackers[1].busy_s = 35
 
-        assert {} == await _table(cluster, cluster.pins[0].status_all(FAILED))
+        assert {} == await _table(cluster, cluster.parts[0].status.status_all(FAILED))
 
 
 async def test_queued_pin_is_an_error_only_while_the_ipfs_daemon_is_down(
@@ -139,7 +139,7 @@ async def test_queued_pin_is_an_error_only_while_the_ipfs_daemon_is_down(
             tracker.special[pin_of(1).cid] = QUEUED
         cluster.trackers[2].outage = "refused"
 
-        found = await _table(cluster, cluster.pins[0].status_all(FAILED))
+        found = await _table(cluster, cluster.parts[0].status.status_all(FAILED))
 
     assert {"pin 1": "- - pin_error"} == found
 
@@ -151,8 +151,8 @@ async def test_outage_of_an_ipfs_daemon_is_one_fact(tmp_path: Path, autojump_clo
         cluster.trackers[2].outage = "refused"
         cluster.trackers[2].special[pin_of(3).cid] = QUEUED
 
-        found = await _table(cluster, cluster.pins[0].status_all())
-        survey = await cluster.pins[0].surveyor.statuses(FAILED)
+        found = await _table(cluster, cluster.parts[0].status.status_all())
+        survey = await cluster.parts[0].surveyor.statuses(FAILED)
 
     assert {
         "pin 1": "pinned pinned cluster_error",
@@ -170,7 +170,7 @@ async def test_member_that_lags_names_its_pins_itself(tmp_path: Path, autojump_c
         cluster.world.network.isolate(ServerID(str(cluster.peers[2])))
         await cluster.add(pin_of(2))
 
-        found = await _table(cluster, cluster.pins[0].status_all())
+        found = await _table(cluster, cluster.parts[0].status.status_all())
 
     assert {"pin 1": "pinned pinned pinned", "pin 2": "pinned pinned -"} == found
 
@@ -184,7 +184,9 @@ async def test_peer_that_lags_claims_no_pin_that_the_others_have_removed(
         await cluster.world.leader.log_unpin(pin_of(1))
         await trio.sleep(0.2)
 
-        assert {"pin 1": "- - pinned"} == await _table(cluster, cluster.pins[2].status_all())
+        assert {"pin 1": "- - pinned"} == await _table(
+            cluster, cluster.parts[2].status.status_all()
+        )
 
 
 @pytest.mark.parametrize("most_ops", [4096, 0])
@@ -201,7 +203,7 @@ async def test_pin_that_is_added_during_the_survey_is_asked_about(
             await cluster.add(pin_of(1))
 
         nursery.start_soon(add_later)
-        found = await _table(cluster, cluster.pins[0].status_all())
+        found = await _table(cluster, cluster.parts[0].status.status_all())
 
     assert {"pin 1": "pinned pin_queued pinned"} == found
 
@@ -243,7 +245,7 @@ async def test_index_of_another_history_proves_nothing(tmp_path: Path, autojump_
         await cluster.add(pin_of(1))
         _answer_with(cluster, _OPENING, encode_message(Closing(1)))
 
-        survey = await cluster.pins[0].surveyor.unusual(is_fresh=False)
+        survey = await cluster.parts[0].surveyor.unusual(is_fresh=False)
 
     assert set(cluster.peers[:2]) == {each.peer for each in survey.members if each.is_proven}
 
@@ -265,7 +267,7 @@ async def test_malformed_list_is_a_failure_of_its_member(
         await cluster.add(pin_of(1))
         _answer_with(cluster, *replies)
 
-        [info] = [info async for info in cluster.pins[0].status_all(FAILED)]
+        [info] = [info async for info in cluster.parts[0].status.status_all(FAILED)]
 
     assert [cluster.peers[2]] == list(info.peers)
     assert reason in info.peers[cluster.peers[2]].error
@@ -276,7 +278,7 @@ async def test_members_stop_when_the_survey_is_cancelled(tmp_path: Path, autojum
         for tracker in cluster.trackers:
             tracker.busy_s = 500
         with trio.move_on_after(1):
-            await anext(cluster.pins[0].status_all())
+            await anext(cluster.parts[0].status.status_all())
         await trio.sleep(2)
 
         assert [(["fresh"], 0)] * 3 == [(t.questions, t.open_lists) for t in cluster.trackers]
@@ -290,11 +292,11 @@ async def test_many_reports_go_to_a_file_without_a_name_and_its_failure_blames_n
     async with surveying(tmp_path) as cluster:
         await cluster.add(*map(pin_of, range(300)))
         cluster.trackers[1].special = {pin_of(number).cid: QUEUED for number in range(300)}
-        found = await _table(cluster, cluster.pins[0].status_all())
+        found = await _table(cluster, cluster.parts[0].status.status_all())
         await trio.Path(tmp_path).rmdir()  # This fails if a file is left.
 
         with pytest.raises(ScratchFailed, match=tmp_path.name):
-            await anext(cluster.pins[0].status_all())
+            await anext(cluster.parts[0].status.status_all())
 
     assert ["pinned pin_queued pinned"] * 300 == list(found.values())
 
@@ -350,7 +352,7 @@ async def test_member_that_fails_several_questions_at_once_is_one_failure(
             await cluster.add(pin_of(1), pin_of(2))
 
         nursery.start_soon(add_later)
-        found = await _table(cluster, cluster.pins[0].status_all())
+        found = await _table(cluster, cluster.parts[0].status.status_all())
 
     assert ["cluster_error pinned pinned"] * 2 == list(found.values())
 
@@ -364,7 +366,7 @@ async def test_table_that_fails_for_several_members_is_one_error(
         await cluster.add(*map(pin_of, range(300)))
 
         with pytest.raises(ScratchFailed):
-            await anext(cluster.pins[0].status_all())
+            await anext(cluster.parts[0].status.status_all())
 
 
 def test_table_is_not_used_after_a_full_disk() -> None:
@@ -386,7 +388,7 @@ async def test_list_of_statuses_that_breaks_off_ends_with_a_line_that_is_no_json
     monkeypatch.setattr(Survey, "pages", first_page)
     async with surveying(tmp_path) as cluster:
         await cluster.add(pin_of(1))
-        lines = status_lines(cluster.pins[0].status_all())
+        lines = status_lines(cluster.parts[0].status.status_all())
 
         assert "pin 1" == json.loads(await anext(lines))["name"]
         assert b"error: the disk failed\n" == await anext(lines)

@@ -10,9 +10,7 @@ import trio
 from keys.peer_id import PeerID
 from node.blocks import sending, upload_content
 from node.content.transfer.delivery import TooFewCopies
-from node.content.transfer.uploads import Uploads
 from node.errors import IPFSError
-from node.rpc.errors import CALL_FAILED
 from node.rpc.methods import (
     PIN_TRACKER_SETTLED,
     PIN_TRACKER_STATUS,
@@ -20,7 +18,6 @@ from node.rpc.methods import (
     PIN_TRACKER_VERIFY,
 )
 from node.tracker.verification import Finding
-from node.work.call_groups import CallGroups
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -51,8 +48,7 @@ async def store(
     cluster: Cluster, factor: int = -1, *named: PeerID, has_custody: bool = True, **flags: bool
 ) -> list[PeerID]:
     owned_pins = cluster if has_custody else None
-    parts = cluster.consensus, cluster.pins(), owned_pins, cluster, cluster, cluster
-    uploads = Uploads(*parts, CallGroups(CALL_FAILED))
+    uploads = cluster.content(owned_pins=owned_pins).uploads
     options = pin_of(factor).replace(user_allocations=tuple(peer.multihash for peer in named))
     [holders] = await uploads.store([ROOT], options, timeout_s=10, **flags)
     return holders

@@ -43,7 +43,7 @@ def member_with(*pins: Pin) -> Member:
 
 
 def round_of(member: Member, *, heals: bool = True) -> VerifyRound:
-    return VerifyRound(member.consensus, member.pins(), member.ipfs, heals=heals)
+    return VerifyRound(member.consensus, member.pins(), member.trackers(), member.ipfs, heals=heals)
 
 
 async def verify(
@@ -223,7 +223,9 @@ async def test_sharded_file_is_verified_by_its_parts(autojump_clock, cids: list 
 async def ask(member: Member, folder: Path, method: str, body: object = None) -> tuple[int, list]:
     pins = member.pins()
     pins.is_follower = True
-    backend = fake_backend(member.consensus, api_config(folder), pins=pins)
+    backend = fake_backend(
+        member.consensus, api_config(folder), pins=pins, trackers=member.trackers()
+    )
     async with client_of(build_app(replace(backend, directory=member.directory))) as client:
         response = await client.request(method, "/raft/verify", json=body)
     return response.status_code, [json.loads(line) for line in response.text.splitlines()]

@@ -114,7 +114,7 @@ class Rig:
         config, member = _config(json.dumps(self.settings)), self.member
         parts = dict.fromkeys(("owned_pins", "ipfs", "rpc", "directory"), member)
         backend = fake_backend(
-            member.consensus, config.api, **{"pins": member.pins(), **parts, **self.parts}
+            member.consensus, config.api, **{"content": member.content(), **parts, **self.parts}
         )
         upstream = Upstream(
             self._connect,

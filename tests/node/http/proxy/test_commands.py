@@ -318,7 +318,7 @@ async def test_gc_lists_the_blocks_and_fails_if_a_member_failed(rig: Rig, error:
             PeerGarbage(peer=OTHER, peername="other", error=error),
         ]
 
-    rig.parts["pins"] = SimpleNamespace(collect_garbage=collect_garbage)
+    rig.parts["garbage"] = SimpleNamespace(collect=collect_garbage)
 
     first, *others = lines_of(await rig.ask("repo/gc"))
 
@@ -336,7 +336,7 @@ async def test_refused_gc_is_not_done_unless_it_is_forced(rig: Rig) -> None:
             return [PeerGarbage(peer=OWN, removed=[RemovedBlock(cid=parse_cid(A))])]
         return [Refusal(peer=OWN, peername="own", error=f"refused, because of {A}")]
 
-    rig.parts["pins"] = SimpleNamespace(collect_garbage=collect_garbage)
+    rig.parts["garbage"] = SimpleNamespace(collect=collect_garbage)
 
     [refusal] = lines_of(await rig.ask("repo/gc"))
 
@@ -347,7 +347,7 @@ async def test_refused_gc_is_not_done_unless_it_is_forced(rig: Rig) -> None:
 @pytest.mark.parametrize("target", [f"pin/add?arg={C}", f"pin/rm?arg={A}", "add", "dag/put?pin=1"])
 async def test_follower_refuses_before_it_stores_anything(rig: Rig, target: str) -> None:
     with_pins(rig)
-    rig.parts["pins"] = rig.member.pins()
+    rig.parts["pins"] = rig.member.content().pins
     rig.parts["pins"].is_follower = True
 
     [error] = lines_of(await rig.upload(target, b""))

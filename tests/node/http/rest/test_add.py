@@ -37,7 +37,9 @@ async def _add(
     """Return the status and the objects of the response."""
     cluster = cluster or Cluster(added=[FILE, FOLDER])
     parts = dict.fromkeys(("owned_pins", "ipfs", "rpc", "directory"), cluster)
-    backend = fake_backend(cluster.consensus, api_config(folder), pins=cluster.pins(), **parts)
+    backend = fake_backend(
+        cluster.consensus, api_config(folder), content=cluster.content(), **parts
+    )
     async with client_of(build_app(backend)) as client:
         answer = await client.post(
             f"/add?{query}", **request or {"files": {"file": ("a", b"hello")}}

@@ -36,9 +36,15 @@ class Peer:
     def __init__(self, folder: Path) -> None:
         self.cluster, self.kubo = Cluster(block_count=len(BLOCKS)), KuboModel(1, lambda: 0)
         parts = dict.fromkeys(("owned_pins", "rpc", "directory"), self.cluster)
-        ipfs, pins = IPFSDaemon(KuboClient(self.kubo), CONFIG), self.cluster.pins()
+        ipfs = IPFSDaemon(KuboClient(self.kubo), CONFIG)
         self._app = build_app(
-            fake_backend(self.cluster.consensus, api_config(folder), pins=pins, ipfs=ipfs, **parts)
+            fake_backend(
+                self.cluster.consensus,
+                api_config(folder),
+                content=self.cluster.content(ipfs),
+                ipfs=ipfs,
+                **parts,
+            )
         )
 
     async def add(self, body: bytes | AsyncIterator[bytes], query: str = "") -> tuple[int, Any]:

@@ -168,7 +168,7 @@ async def test_only_the_probe_for_content_needs_the_content(
         api_config(tmp_path),
         tracker=SimpleNamespace(outage="10.1.2.3 refused" if reason == "no-ipfs" else ""),
         cordon=SimpleNamespace(is_draining=reason == "draining"),
-        duties=SimpleNamespace(is_restoring=reason == "restoring"),
+        restore=SimpleNamespace(is_running=reason == "restoring"),
     )
     async with client_of(build_app(backend)) as client:
         plain, answer, wrong = [

@@ -25,7 +25,7 @@ from tests.node.fakes import (
     B,
     C,
     FakeConsensus,
-    FakeDuties,
+    FakeRepinning,
     api_client,
     api_config,
     client_of,
@@ -77,18 +77,18 @@ async def test_a_peer_is_removed_without_a_body(tmp_path: Path, autojump_clock: 
 async def test_pins_of_a_peer_are_moved_before_its_removal(
     tmp_path: Path, autojump_clock: object
 ) -> None:
-    class SlowDuties(FakeDuties):
+    class SlowRepinning(FakeRepinning):
         async def vacate(self, peer: PeerID) -> None:
             await super().vacate(peer)
             await trio.sleep_forever()
 
-    consensus, duties = FakeConsensus(), SlowDuties()
-    app = build_app(fake_backend(consensus, api_config(tmp_path), duties=duties))
+    consensus, repinning = FakeConsensus(), SlowRepinning()
+    app = build_app(fake_backend(consensus, api_config(tmp_path), repinning=repinning))
 
     async with client_of(app) as client:
         await client.delete(f"/peers/{C}?timeout=3s")
 
-    assert [C] == duties.vacated
+    assert [C] == repinning.vacated
     assert [1.5] == consensus.timeouts_s
 
 
@@ -97,13 +97,13 @@ async def test_a_refused_removal_moves_no_pins(tmp_path: Path) -> None:
         async def check_removal(self, peer: PeerID, *, timeout_s: float | None = None) -> None:
             raise ChangeConflict("writes would stop")
 
-    consensus, duties = Refusing(), FakeDuties()
-    app = build_app(fake_backend(consensus, api_config(tmp_path), duties=duties))
+    consensus, repinning = Refusing(), FakeRepinning()
+    app = build_app(fake_backend(consensus, api_config(tmp_path), repinning=repinning))
 
     async with client_of(app) as client:
         answer = await client.delete(f"/peers/{C}")
 
-    assert (409, [], []) == (answer.status_code, duties.vacated, consensus.changes)
+    assert (409, [], []) == (answer.status_code, repinning.vacated, consensus.changes)
 
 
 @pytest.mark.parametrize(("query", "target"), [("", ""), (f"?to={B}", B)])

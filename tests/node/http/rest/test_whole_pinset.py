@@ -33,7 +33,7 @@ async def test_request_can_be_cancelled_after_a_page(
     member.consensus.pins = pinset
     # The reachable peer is the ID that this member has in other tests.
     consensus = FakeConsensus(pinset) if "check" in request_line else member.consensus
-    parts = {"pins": member.pins(), "cordon": Cordon(member), "rpc": OneReachablePeer([])}
+    parts = {"content": member.content(cordon=Cordon(member)), "rpc": OneReachablePeer([])}
     app = build_app(fake_backend(consensus, api_config(tmp_path), **parts))
 
     class Leaves(trio.abc.Instrument):

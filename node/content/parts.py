@@ -1,0 +1,166 @@
+"""Builds each part of this package once, and gives it what it uses."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import trio
+
+from node.config.settings import ClusterConfig
+from node.consensus.services import VERSION
+from node.content.cluster_pins import ClusterPins
+from node.content.counts.counter import CopyCounter
+from node.content.counts.repair_queue import RepairQueue
+from node.content.members.clocks import Clocks
+from node.content.members.holders import Holders
+from node.content.members.member_trackers import MemberTrackers
+from node.content.members.pin_sizes import PinSizes
+from node.content.moves import Moves
+from node.content.placement.allocation import Rank
+from node.content.placement.cordon import Cordon
+from node.content.placement.metric_store import MetricStore
+from node.content.replication.automatic_repair import AutomaticRepair
+from node.content.replication.drain import Drain
+from node.content.replication.manual_repair import Repair
+from node.content.replication.peer_restore import PeerRestore
+from node.content.replication.reconciler import Reconciler
+from node.content.replication.repinning import Repinning
+from node.content.replication.unfinished_moves import UnfinishedMoves
+from node.content.status.cluster_status import ClusterStatus
+from node.content.status.pinning_service_status import Outcomes
+from node.content.status.surveyor import Surveyor
+from node.content.sweeper import Sweeper
+from node.content.transfer.block_pushes import BlockPushes
+from node.content.transfer.uploads import Uploads
+from node.content.upkeep.expiry import Expiry
+from node.content.upkeep.garbage_collection import GarbageCollection
+from node.content.upkeep.ipfs_connections import ipfs_connections
+from node.content.upkeep.pin_retries import pin_retries
+from node.ipfs.daemon import IPFSDaemon
+from node.peers.directory import Directory
+from node.rpc.client import RpcClient
+from node.rpc.errors import CALL_FAILED
+from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.ownership.temporary_pins import TemporaryPins
+from node.work.call_groups import CallGroups
+from node.work.task import BackgroundTask, run_all
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+
+class ContentParts:
+    """The parts of one member. ``Member`` hands them to the APIs."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        directory: Directory,
+        monitor: MetricStore,
+        client: RpcClient,
+        trackers: MemberTrackers,
+        ipfs: IPFSDaemon,
+        cordon: Cordon,
+        config: ClusterConfig,
+        *,
+        allocate_by: Sequence[str],
+        rank: Rank | None = None,
+        owned_pins: OwnedPins | None = None,
+        temporary_pins: TemporaryPins | None = None,
+        scratch: Path | None = None,
+        clock: Callable[[], int] = time.time_ns,
+    ) -> None:
+        """``allocate_by`` and ``rank`` are for ``Moves``. Large tables are files in ``scratch``."""
+        tracker, may_write = trackers.own_tracker, not config.follower_mode
+        interval_s = config.state_sync_interval_s
+
+        self.holders = holders = Holders(consensus, trackers)
+        self.clocks = Clocks(consensus, trackers, clock=clock)
+        self.sizes = PinSizes(consensus, client, ipfs)
+        self.surveyor = surveyor = Surveyor(
+            consensus, directory, trackers, folder=scratch, clock=clock
+        )
+        self.status = status = ClusterStatus(
+            consensus, directory, trackers, holders, self.sizes, surveyor, ipfs, clock
+        )
+        self.outcomes = Outcomes(status, surveyor)
+        queue = RepairQueue(consensus, config.repair_after_s, scratch) if may_write else None
+        self.counter = CopyCounter(consensus, trackers, client, scratch=scratch, repair_queue=queue)
+
+        self.moves = moves = Moves(consensus, monitor, holders, allocate_by, rank)
+        self.pins = pins = ClusterPins(
+            consensus,
+            moves,
+            self.clocks,
+            ipfs,
+            temporary_pins,
+            clock=clock,
+            is_follower=not may_write,
+        )
+        self.garbage = GarbageCollection(
+            consensus, directory, client, ipfs, status, surveyor, trackers
+        )
+        self.call_groups = CallGroups(CALL_FAILED)
+        self.uploads = Uploads(
+            consensus, pins, moves, trackers, owned_pins, ipfs, client, directory, self.call_groups
+        )
+        self.pushes = BlockPushes(
+            consensus,
+            pins,
+            trackers,
+            ipfs,
+            client,
+            directory,
+            version=VERSION,
+            counts=lambda: self.counter.counts,
+        )
+
+        reconciler = Reconciler(moves, holders, trackers)
+        sweeper = Sweeper(consensus, pins, directory, monitor, interval_s)
+        self.repair = Repair(consensus, pins, status, surveyor, moves, holders, reconciler)
+        self.drain = Drain(
+            consensus, pins, status, surveyor, moves, holders, reconciler, trackers, cordon
+        )
+        repins = may_write and not config.disable_repinning
+        self.repinning = Repinning(consensus, pins, holders, reconciler, sweeper, is_enabled=repins)
+        repairs = may_write and bool(config.repair_after_s)
+        self.restore = PeerRestore(
+            consensus, pins, moves, holders, reconciler, sweeper, tracker, repairs=repairs
+        )
+
+        self._unfinished_moves: UnfinishedMoves | None = None
+        self._workers = [
+            *self.clocks.tasks,
+            *self.repinning.tasks,
+            pin_retries(consensus, tracker, config.pin_recover_interval_s),
+            ipfs_connections(consensus, directory, ipfs),
+        ]
+        if queue is not None:
+            self._unfinished_moves = UnfinishedMoves(consensus, pins, reconciler, interval_s)
+            self._workers += Expiry(consensus, pins, moves, self.clocks, sweeper, ipfs).tasks
+            self._workers += AutomaticRepair(
+                consensus, pins, moves, holders, reconciler, monitor, queue, interval_s
+            ).tasks
+
+    @property
+    def tasks(self) -> tuple[BackgroundTask, ...]:
+        """The background tasks of all parts."""
+        parts = self.pushes, self.restore, self._unfinished_moves
+        return *self._workers, *(task for part in parts if part for task in part.tasks)
+
+    async def run(self) -> None:
+        """Run the parts until cancelled, except ``restore``."""
+        async with trio.open_nursery() as nursery:
+            for part in (self.call_groups, self.counter, self.pushes):
+                nursery.start_soon(part.run)
+            await self.run_upkeep()
+
+    async def run_upkeep(self) -> None:
+        """Run the tasks of ``replication`` and ``upkeep`` until cancelled."""
+        async with trio.open_nursery() as nursery:
+            if self._unfinished_moves:
+                nursery.start_soon(self._unfinished_moves.run)
+            await run_all(self._workers)

@@ -1,0 +1,83 @@
+"""Replaces the holders that stop responding or are removed, as IPFS Cluster's re-pinning does."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from keys.peer_id import PeerID
+from node.content.cluster_pins import ClusterPins
+from node.content.members.holders import Holders
+from node.content.placement.planner import Goal
+from node.content.replication.known_copies import KnownCopies
+from node.content.replication.reconciler import Reconciler, results_of
+from node.content.sweeper import Sweeper
+from node.pinset.search import PinSearch
+from node.work.task import TaskFailed
+from pinstate.pin import Pin
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+
+class Repinning:
+    """Keeps ``replication_factor_min`` holders for each pin. It does nothing unless ``is_enabled``."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        pins: ClusterPins,
+        holders: Holders,
+        reconciler: Reconciler,
+        sweeper: Sweeper,
+        *,
+        is_enabled: bool,
+    ) -> None:
+        self._consensus = consensus
+        self._pins = pins
+        self._holders = holders
+        self._reconciler = reconciler
+        self._sweeper = sweeper
+        self._is_enabled = is_enabled
+        self.tasks = (sweeper.worker("repinning", self._replace_lost),) if is_enabled else ()
+
+    async def vacate(self, peer: PeerID) -> None:
+        """Add other holders to the pins of ``peer``, before it is removed from the cluster.
+
+        If this is cancelled or fails, the responsible members do the rest after the removal.
+
+        Raises:
+            RaftError: the pinset could not be read, for example because there is no leader.
+
+        """
+        if self._is_enabled:
+            await self._pins.latest_state()
+            search = PinSearch(allocated_to=peer.multihash)
+            await self._sweeper.sweep(
+                search, lambda _: True, partial(self._repin, leaving={peer.multihash})
+            )
+
+    async def _replace_lost(self, live: frozenset[bytes], unchanged_s: float) -> None:
+        def is_due(pin: Pin) -> bool:
+            return self._sweeper.is_responsible(pin, live, unchanged_s)
+
+        is_done = True
+        for holder in sorted(await self._consensus.index.allocated_peers() - live):
+            if self._sweeper.live_members() != live:
+                return  # The next sweep begins at once.
+            is_done &= await self._sweeper.sweep(
+                PinSearch(allocated_to=holder), is_due, self._repin
+            )
+        if not is_done:
+            raise TaskFailed("pins got no other holders: they or the members changed meanwhile")
+
+    async def _repin(self, pins: Sequence[Pin], leaving: Collection[bytes] = ()) -> list[str]:
+        """Give ``pins`` their minimum of holders without the silent and the ``leaving`` members."""
+        members = frozenset(peer.multihash for peer in self._consensus.peers())
+        goal = Goal(
+            fills=False, excluded=members.difference(self._sweeper.live_members()).union(leaving)
+        )
+        known = KnownCopies(self._consensus, self._holders)
+        plans = await self._reconciler.plan(pins, goal, known)
+        return results_of(plans, await self._reconciler.apply(plans, known))

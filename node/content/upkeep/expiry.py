@@ -1,0 +1,102 @@
+"""Removes the pins that have expired.
+
+The time is that of a majority (``Clocks``), and each removal depends on the pin being unchanged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from node.content.cluster_pins import ClusterPins
+from node.content.members.clocks import Clocks
+from node.content.moves import Moves
+from node.content.status.shards import parts_of
+from node.content.sweeper import NOT_DONE, Sweeper
+from node.errors import IPFSError
+from node.ipfs.daemon import IPFSDaemon
+from node.pinset.search import PinSearch
+from node.work.task import TaskFailed
+from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+
+_EXPIRES_WITH_ROOT: Final = frozenset({PinType.SHARD, PinType.CLUSTER_DAG})
+
+
+class Expiry:
+    """The task that removes the expired pins for which this peer is responsible."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        pins: ClusterPins,
+        moves: Moves,
+        clocks: Clocks,
+        sweeper: Sweeper,
+        ipfs: IPFSDaemon,
+    ) -> None:
+        self._consensus = consensus
+        self._pins = pins
+        self._moves = moves
+        self._clocks = clocks
+        self._sweeper = sweeper
+        self._ipfs = ipfs
+        self._obstacle = ""
+        self.tasks = (sweeper.worker("expiry", self._remove_expired),)
+
+    async def _remove_expired(self, live: frozenset[bytes], _unchanged_s: float) -> None:
+        now = await self._clocks.agreed_time()
+        if now is None:
+            raise TaskFailed("no pin expires, because no majority of the voters agrees on the time")
+
+        def is_due(pin: Pin) -> bool:
+            expired_s = _expired_s(pin, now)
+            return expired_s > 0 and self._sweeper.is_responsible(pin, live, expired_s)
+
+        # A user may have extended a pin while the clocks were read.
+        await self._pins.latest_state()
+        self._obstacle = "the pins or the members changed meanwhile"
+        if not await self._sweeper.sweep(
+            PinSearch(expired_at=now), is_due, partial(self._remove, now=now)
+        ):
+            raise TaskFailed(f"expired pins were not removed: {self._obstacle}")
+
+    async def _remove(self, pins: Sequence[Pin], now: int) -> list[str]:
+        changes, results = [], []
+        for pin in pins:
+            try:
+                if pin.type != PinType.META or await self._remove_parts(pin, now):
+                    changes.append((pin, None))
+            except IPFSError as error:
+                self._obstacle = str(error)
+                results.append(NOT_DONE)
+        done = await self._moves.commit(changes)
+        return results + ["expired and removed" if is_done else NOT_DONE for is_done in done]
+
+    async def _remove_parts(self, root: Pin, now: int) -> bool:
+        """Remove the parts of an expired sharded file. Return False if a user added it again."""
+        state = await self._pins.latest_state()
+        if state.get(root.cid) != root:
+            return False
+        parts = await parts_of(root, state, self._consensus.index, self._ipfs)
+        # Go writes the root last. So a later part belongs to an upload that is under way.
+        if any(
+            (part.timestamp or 0) > (root.timestamp or 0) and not 0 < (part.expire_at or 0) < now
+            for part in parts
+        ):
+            return False
+        for part in parts:
+            if not all(await self._moves.commit([(part, None)])):
+                return False
+        return True
+
+
+def _expired_s(pin: Pin, now: int) -> float:
+    """Return for how long ``pin`` has been expired; 0 if it is not."""
+    if pin.expire_at is None or pin.type in _EXPIRES_WITH_ROOT:
+        return 0
+    return max(0, now - pin.expire_at) / NANOSECONDS_PER_S

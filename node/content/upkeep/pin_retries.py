@@ -1,0 +1,48 @@
+"""Retries this peer's failed pins once in ``pin_recover_interval``."""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from node.consensus.interface import pinset_of
+from node.errors import IPFSError
+from node.tracker.interface import PinTracker
+from node.work.backoff import Backoff
+from node.work.worker import Worker
+from pinstate.cid import cid_text
+from raft_over_libp2p.errors import RaftError
+
+if TYPE_CHECKING:
+    from node.consensus import Consensus
+
+logger = logging.getLogger(__name__)
+
+RETRY_PAUSE_FACTOR: Final = 100
+"""The pause after a retry of all failed pins is at least this many times its duration. For that retry, the
+IPFS daemon lists all its pins."""
+_LISTED_PIN_S: Final = 0.0001
+"""The most that one pin adds to that duration."""
+
+
+def pin_retries(consensus: Consensus, tracker: PinTracker, interval_s: float) -> Worker:
+    """Return the task."""
+
+    async def retry_all() -> float:
+        started = trio.current_time()
+        async for info in tracker.recover_all():
+            logger.debug("retrying %s", cid_text(info.cid))
+        # A small pinset is slow only by chance, which must not delay the next retry.
+        took_s = min(trio.current_time() - started, len(pinset_of(consensus)) * _LISTED_PIN_S)
+        return max(interval_s, RETRY_PAUSE_FACTOR * took_s)
+
+    return Worker(
+        "pin-retries",
+        retry_all,
+        logger=logger,
+        errors=(IPFSError, RaftError),
+        delay_s=interval_s,
+        retry=Backoff(interval_s, interval_s),
+    )
