@@ -339,8 +339,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
 
     async def _status_in_time(self, cid: str, timeout_s: float) -> PinStatus:
         """Ask for the size only if the wait for it cannot use up ``timeout_s``."""
-        ask = self._sized_status if timeout_s >= _MIN_SIZED_STATUS_S else self._status
-        return await ask(cid, timeout_s)
+        return await self._status(cid, timeout_s, with_size=timeout_s >= _MIN_SIZED_STATUS_S)
 
     async def peers(self, *, timeout_s: float | None = None) -> list[PeerInfo]:
         """Return all members. A member that does not answer has an ``error``."""
@@ -528,12 +527,8 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         """``GET /raft/search``."""
 
     @abstractmethod
-    async def _status(self, cid: str, timeout_s: float) -> PinStatus:
-        """``GET /pins/<cid>``."""
-
-    async def _sized_status(self, cid: str, timeout_s: float) -> PinStatus:
-        """``GET /pins/<cid>?size=true``. By default the size is unknown."""
-        return await self._status(cid, timeout_s)
+    async def _status(self, cid: str, timeout_s: float, *, with_size: bool = False) -> PinStatus:
+        """``GET /pins/<cid>``, perhaps with ``size=true``."""
 
     @abstractmethod
     def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:

@@ -113,11 +113,8 @@ class HTTPCluster(HTTPContent, HTTPUpkeep, Cluster):
         call = _call("GET", SEARCH_PATH, query, timeout_s)
         return await self._daemons.fetch(call, search_page_from_json)
 
-    async def _status(self, cid: str, timeout_s: float) -> PinStatus:
-        return await self._daemons.fetch(_call("GET", pin_path(cid), {}, timeout_s), _status_of)
-
-    async def _sized_status(self, cid: str, timeout_s: float) -> PinStatus:
-        call = _call("GET", pin_path(cid), {"size": "true"}, timeout_s)
+    async def _status(self, cid: str, timeout_s: float, *, with_size: bool = False) -> PinStatus:
+        call = _call("GET", pin_path(cid), {"size": "true"} if with_size else {}, timeout_s)
         return await self._daemons.fetch(call, _status_of)
 
     def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:

@@ -177,13 +177,10 @@ class LocalCluster(LocalContent, LocalUpkeep, Cluster):
             await until_loaded(self._backend.consensus, cids)
             return pinset_of(self._backend.consensus)
 
-    async def _status(self, cid: str, timeout_s: float) -> PinStatus:
+    async def _status(self, cid: str, timeout_s: float, *, with_size: bool = False) -> PinStatus:
+        ask = self._backend.status.sized_status if with_size else self._backend.status.status
         with limited(timeout_s):
-            return pin_status_of(await self._backend.status.status(parse_cid(cid)))
-
-    async def _sized_status(self, cid: str, timeout_s: float) -> PinStatus:
-        with limited(timeout_s):
-            return pin_status_of(await self._backend.status.sized_status(parse_cid(cid)))
+            return pin_status_of(await ask(parse_cid(cid)))
 
     async def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus, None]:
         with limited(timeout_s):

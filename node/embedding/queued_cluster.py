@@ -67,9 +67,9 @@ class QueuedCluster(LocalCluster):
         async with self._turn(self._read_places, timeout_s) as left_s:
             return await super()._search(query, left_s)
 
-    async def _status(self, cid: str, timeout_s: float) -> PinStatus:
+    async def _status(self, cid: str, timeout_s: float, *, with_size: bool = False) -> PinStatus:
         async with self._turn(self._read_places, timeout_s) as left_s:
-            return await super()._status(cid, left_s)
+            return await super()._status(cid, left_s, with_size=with_size)
 
     async def _peers(self, timeout_s: float) -> list[PeerInfo]:
         async with self._turn(self._read_places, timeout_s) as left_s:

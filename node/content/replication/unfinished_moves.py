@@ -69,7 +69,8 @@ class UnfinishedMoves:
             self._search_if_due,
             logger=logger,
             errors=_ERRORS,
-            interval_s=poll_s, delay_s=poll_s,
+            interval_s=poll_s,
+            delay_s=poll_s,
             retry=Backoff(interval_s, interval_s),
         )
         self.tasks = self._watched, search

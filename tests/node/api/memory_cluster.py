@@ -66,7 +66,7 @@ class MemoryCluster(Cluster):
     async def _search(self, query, timeout_s):
         await self._record(query, timeout_s)
 
-    async def _status(self, cid, timeout_s):
+    async def _status(self, cid, timeout_s, *, with_size=False):
         if self.read_error:
             raise self.read_error
         return self.poll()
