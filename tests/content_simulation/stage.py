@@ -17,6 +17,7 @@ import pytest
 import trio
 import trio.testing
 
+from node.content.transfer.block_pushes import BlockPushes
 from node.work.transfers import Transfers
 from pinstate.cid import cid_text, raw_sha256_cid
 from tests.content_simulation import seams
@@ -98,6 +99,7 @@ def scenario(
                 tempfile.TemporaryDirectory() as folder,
                 patch.dict(BLOCKS),
                 nullcontext() if has_transfers else patch.object(Transfers, "request"),
+                nullcontext() if has_transfers else patch.object(BlockPushes, "_request"),
                 seams.replaced(rng, journal, has_tiny_limits=False),
             ):
                 cluster = Cluster(rng, journal, chosen, Path(folder))
