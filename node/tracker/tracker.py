@@ -27,6 +27,7 @@ from node.tracker.pinning.unpin_evidence import Witnesses
 from node.tracker.share import Share
 from node.tracker.statuses import Statuses
 from node.tracker.verification import DAMAGED, Finding, Verification
+from node.work.task import BackgroundTask
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -60,7 +61,12 @@ class IPFSTracker:
     ) -> None:
         """``record`` and ``inline`` are for ``PinRecord.open``."""
         self.owned_pins = OwnedPins(
-            consensus, ipfs, pinset=self._catch_up, review=self._review, clock=clock
+            consensus,
+            ipfs,
+            pinset=self._catch_up,
+            review=self._review,
+            scratch=record.parent,
+            clock=clock,
         )
         self._consensus = consensus
         self._ipfs = ipfs
@@ -135,6 +141,7 @@ class IPFSTracker:
         self._workers.on_success = self._healer.note_idle
         self._workers.on_failure = self._healer.note_failure
         self._watch.on_stop += [self._verifier.forget_all, self.owned_pins.made.clear]
+        self.tasks: tuple[BackgroundTask, ...] = ()
 
     @property
     def failures(self) -> tuple[int, str]:
@@ -181,9 +188,6 @@ class IPFSTracker:
         try:
             async with AsyncExitStack() as stack:
                 await self._open_record(stack)
-                record = self.owned_pins.histories.record
-                await self.damage.open(record, can_verify=self._ipfs.can_verify)
-                stack.callback(self.damage.close)
                 nursery = await stack.enter_async_context(trio.open_nursery())
                 nursery.start_soon(self._comparisons.run)  # Statuses need it before the first sync.
                 nursery.start_soon(self.scrub.run)
@@ -206,7 +210,7 @@ class IPFSTracker:
         """
         while True:
             try:
-                opening = self.owned_pins.histories.open(self._record_path, inline=self._is_inline)
+                opening = self.owned_pins.open(self._record_path, inline=self._is_inline)
                 return await stack.enter_async_context(opening)
             except DiskFull as error:
                 self._statuses.outage = str(error)
@@ -273,9 +277,7 @@ class IPFSTracker:
         unusual = ~USUAL if wanted is None else wanted & ~USUAL
         async with aclosing(self._statuses.pages(unusual, is_fresh=is_fresh)) as pages:
             async for page in pages:
-                for info in page:
-                    if info.status is TrackerStatus.UNEXPECTEDLY_UNPINNED:
-                        self._workers.plan(info.cid, self._share.wanted(info.cid))
+                await self._restore_lost(page)
                 yield page
 
     def usual(self, pin: Pin) -> PinInfo:
@@ -286,9 +288,7 @@ class IPFSTracker:
         """Retry a failed operation, and verify and heal a stored copy. A large one goes on afterwards."""
         until = trio.current_time() + _RECOVER_S
         info = await self.status(cid)
-        if info.status == TrackerStatus.UNEXPECTEDLY_UNPINNED and self._ipfs.can_verify:
-            with suppress(StorageError):
-                await self.damage.suspect(cid)  # A pin checks no hash of the blocks that are left.
+        await self._restore_lost([info])
         if not (info.status == TrackerStatus.PINNED or info.error.startswith(DAMAGED)):
             is_due = self._workers.restart(cid) or info.status & _RECOVERABLE
             return self._retry(cid) if is_due else info
@@ -300,10 +300,19 @@ class IPFSTracker:
         self._healer.retry_all()
         async with aclosing(self._statuses.pages(_RECOVERABLE, is_fresh=True)) as pages:
             async for page in pages:
+                await self._restore_lost(page)
                 for count, info in enumerate(page, 1):
                     yield self._retry(info.cid)
                     if count % limits.TRACKER_CHUNK_PINS == 0:
                         await trio.lowlevel.checkpoint()
+
+    async def _restore_lost(self, page: Sequence[PinInfo]) -> None:
+        """Queue the pins of ``page`` that the daemon has lost. Some may have been the operator's."""
+        lost = [info.cid for info in page if info.status == TrackerStatus.UNEXPECTEDLY_UNPINNED]
+        with suppress(StorageError):  # The marks stay in memory.
+            await self.owned_pins.note_lost(lost)
+        for cid in lost:
+            self._workers.plan(cid, self._share.wanted(cid))
 
     def _retry_operation(self, cid: bytes) -> None:
         """Repeat the pin of a damaged or healed copy, if it has failed or has stalled."""

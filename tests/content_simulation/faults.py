@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from tests.content_simulation import test_lost_pins
 from tests.content_simulation.seeds import run_seed
 from tests.simulation.faults import Fault, fault_of
 
@@ -129,7 +130,7 @@ FAULTS = (
     _fault(
         "a batch pins what is pinned already",
         "tracker.ownership.owned_pins:OwnedPins.pin_present",
-        "await self._ipfs.pinned_among(list(free))",
+        "await self._ipfs.pinned_among(free)",
         "{}",
         "an operator's pin stays",
         *_LOST,
@@ -294,6 +295,13 @@ FAULTS = (
             "upload", size=2, faults_s=12, request_pause_s=1, last_outage="kubos", recovery_s=40
         ),
     ),
+    _fault(
+        "a lost pin counts again without a verification",
+        "tracker.ownership.owned_pins:OwnedPins.note_lost",
+        "await self.damage.suspect(cids)",
+        "pass",
+        "copies heal",
+    ),
     # Repair without an operator.
     _fault(
         "no pin is repaired",
@@ -361,10 +369,25 @@ FAULTS = (
         ),
     ),
 )
+_SCENARIOS = {
+    "a lost pin counts again without a verification": partial(
+        test_lost_pins.test_lost_pins_with_altered_blocks_are_healed,
+        way="recover all",
+        is_operators=False,
+    ),
+}
+"""The scripts for the faults that need events which the nemesis does not cause."""
 
 
 def try_fault(fault: Fault) -> tuple[bool, str]:
     """Return whether one of the checks that ``fault`` names catches it, and a line that says how."""
+    if play := _SCENARIOS.get(fault.name):
+        try:
+            with fault.seeded():
+                play()
+        except AssertionError as error:
+            return any(check in str(error) for check in fault.caught_by), f"{fault}: {error}"
+        return False, f"{fault}: not caught by its scenario"
     for seed in range(fault.first_seed, fault.first_seed + fault.within_seeds):
         with fault.seeded():
             violation = run_seed(seed, **fault.world).violation

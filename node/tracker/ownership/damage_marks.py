@@ -12,13 +12,14 @@ import logging
 import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from itertools import chain
 from typing import Final, NamedTuple
 
 import trio
 
 from node.pinset.scratch_tables import marks
 from node.tracker import limits
-from node.tracker.ownership.pin_record import PinRecord
+from node.tracker.ownership.pin_record import PinRecord, Write, for_each
 from node.tracker.verification import NO_SOURCE
 from pinstate.cid import cid_text
 from raft_over_libp2p.errors import StorageError
@@ -136,13 +137,15 @@ class Damage:
             self._set(cid, old, Mark(old.since if old and old.error else self._clock(), error))
             await self._try_to_save(cid)
 
-    async def suspect(self, cid: bytes) -> None:
-        """Record that the copy of ``cid`` counts only after a verification. Raises if that is not written."""
-        if self.get(cid) is None:
-            if self.is_full:
-                raise StorageError("the record of pins cannot be written")
-            self._set(cid, None, Mark(self._clock(), ""))
-        await self._save(cid)
+    async def suspect(self, cids: Sequence[bytes]) -> None:
+        """Record that a page of copies count only after a verification. Raises if that is not written."""
+        known = self.among(cids)
+        for cid in dict.fromkeys(cids):
+            if cid not in known:
+                if self.is_full:
+                    raise StorageError("the record of pins cannot be written")
+                self._set(cid, None, Mark(self._clock(), ""))
+        await self._save(cids)
 
     async def give_up(self, cid: bytes) -> None:
         """Make a damaged copy a suspect one. Its blocks may still be there when it is pinned again."""
@@ -166,8 +169,9 @@ class Damage:
 
     async def save_all(self) -> None:
         """Write the changes whose write has failed."""
-        for cid in list(self._unsaved):
-            await self._save(cid)
+        cids = list(self._unsaved)
+        for start in range(0, len(cids), limits.PAGE_PINS):
+            await self._save(cids[start : start + limits.PAGE_PINS])
 
     def _set(self, cid: bytes, old: Mark | None, new: Mark | None) -> None:
         self._count += bool(new) - bool(old)
@@ -178,20 +182,23 @@ class Damage:
     async def _try_to_save(self, cid: bytes) -> None:
         try:
             with trio.CancelScope(shield=True):
-                await self._save(cid)
+                await self._save([cid])
         except StorageError as error:
             logger.debug("the mark of %s stays in memory: %s", cid_text(cid), error)
 
-    async def _save(self, cid: bytes) -> None:
-        if cid not in self._unsaved:
+    async def _save(self, cids: Sequence[bytes]) -> None:
+        """Write the changes of a page of CIDs in one transaction."""
+        if not (changes := {cid: self._unsaved[cid] for cid in cids if cid in self._unsaved}):
             return
         if self._record is None:
             raise StorageError("the pin tracker does not run")
-        if mark := self._unsaved[cid]:
-            await self._record.write(
-                "REPLACE INTO damaged VALUES (?, ?, ?)", (cid, *mark), is_durable=True
-            )
-        else:
-            await self._record.write("DELETE FROM damaged WHERE cid = ?", (cid,))
-        if self._unsaved.get(cid, ()) is mark:
-            del self._unsaved[cid]
+        writes: list[Write] = []
+        if rows := [(cid, *mark) for cid, mark in changes.items() if mark]:
+            values = marks(len(rows), "(?, ?, ?)")
+            writes.append((f"REPLACE INTO damaged VALUES {values}", [*chain(*rows)]))  # noqa: S608
+        if cleared := [cid for cid, mark in changes.items() if not mark]:
+            writes.append(for_each("DELETE FROM damaged WHERE cid IN ({cids})", (), cleared))
+        await self._record.write_all(writes, is_durable=bool(rows))
+        for cid, mark in changes.items():
+            if self._unsaved.get(cid, ()) is mark:
+                del self._unsaved[cid]

@@ -12,14 +12,17 @@ Invariants:
    stays. A user may have extended the pin after the backup was made.
 6. Whether a CID is pinned is asked just before it is pinned, also in a batch. An earlier list is no
    proof, because the operator may have pinned it since.
+7. A pin that the daemon has lost is marked as suspect before it is made again. The daemon checks no hash
+   of the blocks that are left. A recorded pin counts as lost, unless this run has yet to make it.
 """
 
 from __future__ import annotations
 
 from collections import Counter, OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import ExitStack, aclosing, asynccontextmanager, closing, suppress
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
@@ -34,6 +37,7 @@ from node.tracker.ownership.adoption import find_copy, fits
 from node.tracker.ownership.damage_marks import Damage
 from node.tracker.ownership.pin_record import Entry, PinRecord
 from node.tracker.ownership.pinset_histories import Histories, UploadHolds, mode_of
+from node.tracker.scratch import CidTable
 from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
 from pinstate.state import PinState
@@ -63,6 +67,7 @@ class OwnedPins:
         *,
         pinset: Callable[[], PinState],
         review: Callable[[bytes], None],
+        scratch: Path,
         clock: Callable[[], int],
     ) -> None:
         """``review`` is called with a CID whose pin may not be needed any more."""
@@ -79,6 +84,16 @@ class OwnedPins:
         self.made: OrderedDict[bytes, None] = OrderedDict()
         """Recent pins that the daemon did not have before. It has just found each of their blocks."""
         self._locks: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
+        self._unmade = CidTable(scratch, on_loss=lambda _error: None)
+        """The pins that this run has recorded, and not made yet. Its loss only causes verifications."""
+
+    @asynccontextmanager
+    async def open(self, record: Path, *, inline: bool) -> AsyncIterator[None]:
+        """Use the file ``record`` during the block."""
+        async with self.histories.open(record, inline=inline), aclosing(self._unmade):
+            await self.damage.open(self._record, can_verify=self._ipfs.can_verify)
+            with closing(self.damage):
+                yield
 
     @property
     def _record(self) -> PinRecord:
@@ -158,19 +173,31 @@ class OwnedPins:
                 self._review(pin.cid)
 
     async def _pin(
-        self, pin: Pin, progress: Callable[[int], None], *, is_offline: bool = False
+        self,
+        pin: Pin,
+        progress: Callable[[int], None],
+        *,
+        is_offline: bool = False,
+        is_upload: bool = False,
     ) -> None:
         async with self._lock(pin.cid):
             held = await self._ipfs.held(pin.cid)
             if held is not None and covers(held.mode, pin):
-                await self.histories.join(pin)
+                self._unmade.discard(pin.cid)
+                if is_upload:
+                    self.made.pop(pin.cid, None)
+                    await self._record.set_upload(pin.cid, is_upload=True)
+                else:
+                    await self.histories.join(pin)
                 return
+            if held is None:
+                await self._note_absent([pin.cid])
             update = pin.pin_update if held is None else None
             if update:  # The new pin inherits the name of the old one.
                 old = await self._ipfs.held(update)
                 update = update if old and old.name in {self.histories.pin_name, None} else None
             if update and not self._ipfs.is_store:
-                await self.damage.suspect(pin.cid)  # An update reads only the blocks that differ.
+                await self.damage.suspect([pin.cid])  # An update reads only the blocks that differ.
             name = await self._claim(pin.cid, self.histories.mode_of(pin), held)
             await self._ipfs.pin(
                 pin.cid,
@@ -189,7 +216,20 @@ class OwnedPins:
             if await self._ipfs.held(cid):
                 await self._ipfs.pin(cid, max_depth=DEPTH_OF_MODE[PinMode.RECURSIVE])
 
+    async def note_lost(self, cids: Sequence[bytes]) -> None:
+        """Let a page of pins that the daemon has lost count again only after a verification."""
+        if self._ipfs.can_verify:
+            await self.damage.suspect(cids)
+
+    async def _note_absent(self, cids: Sequence[bytes]) -> None:
+        """Find the lost pins among ``cids``, which the daemon lacks. Call this before they are recorded."""
+        recorded = list(self._record.entries(cids))
+        unmade = self._unmade.among(recorded)
+        await self.note_lost([cid for cid in recorded if cid not in unmade])
+        self._unmade.add([cid for cid in cids if cid not in recorded])
+
     def _note_made(self, cid: bytes, before: HeldPin | None = None) -> None:
+        self._unmade.discard(cid)
         if before:  # Kubo does not check the root when it makes a direct pin recursive.
             self.made.pop(cid, None)
         else:
@@ -213,18 +253,32 @@ class OwnedPins:
             self._ipfs.tells_names and bool(pin.max_depth) and not (pin.pin_update or pin.origins)
         )
 
-    async def pin_present(self, pins: Sequence[Pin], stored: Callable[[bytes], None]) -> None:
-        """Pin content that is on the daemon already. Call ``stored`` for each pin that it confirms."""
+    async def pin_present(
+        self, pins: Sequence[Pin], stored: Callable[[bytes], None], *, is_upload: bool = False
+    ) -> None:
+        """Pin content that is on the daemon already. Call ``stored`` for each pin that it confirms.
+
+        A batch of uploads pins only CIDs whose uploads still wait, so :meth:`keep` releases each pin.
+        Any other batch leaves those CIDs out.
+        """
+
+        def due(cids: Iterable[bytes]) -> list[bytes]:
+            return [cid for cid in cids if self.is_uploading(cid) == is_upload]
+
         with ExitStack() as locks:
-            wanted = {pin.cid: pin for pin in pins if pin.cid not in self._holds.running}
-            free = {cid: wanted[cid] for cid in self._lock_free(wanted, locks)}
-            held = await self._ipfs.pinned_among(list(free))
-            recursive = [cid for cid, mode in held.items() if mode is PinMode.RECURSIVE]
-            await self.histories.join(*(free[cid] for cid in recursive))
-            for cid in recursive:
-                stored(cid)
-            if new := [cid for cid in free if cid not in held]:
-                await self._record.add(new, PinMode.RECURSIVE, is_named=True, is_upload=False)
+            wanted = {pin.cid: pin for pin in pins}
+            free = self._lock_free(due(wanted), locks)
+            held = await self._ipfs.pinned_among(free)
+            if not is_upload:  # The pin of an upload is not in the pinset yet.
+                recursive = [cid for cid, mode in held.items() if mode is PinMode.RECURSIVE]
+                await self.histories.join(*(wanted[cid] for cid in recursive))
+                for cid in recursive:
+                    self._unmade.discard(cid)
+                    stored(cid)
+            await self._note_absent(new := due(cid for cid in free if cid not in held))
+            if new := due(new):
+                await self._record.add(new, PinMode.RECURSIVE, is_named=True, is_upload=is_upload)
+            if new := due(new):
                 for cid in await self._ipfs.pin_present(new, name=self.histories.pin_name):
                     self._note_made(cid)
                     stored(cid)
@@ -298,6 +352,7 @@ class OwnedPins:
         cids = [entry.cid for entry, _ in pins]
         for cid in cids:
             self.made.pop(cid, None)
+            self._unmade.discard(cid)
             self.on_change(cid)
             await self.damage.give_up(cid)
         await self._record.remove(*cids)
@@ -399,7 +454,7 @@ class OwnedPins:
         self._holds.running[cid] += 1
         try:
             if not (pin_together and await pin_together(cid)):
-                await self._pin_offline(cid)
+                await self._pin(Pin.of(cid), lambda _blocks: None, is_offline=True, is_upload=True)
             yield
         except (OutcomeUnknown, trio.Cancelled, BaseExceptionGroup):
             if cid not in self._pinset() and self.is_recorded(cid):
@@ -415,33 +470,13 @@ class OwnedPins:
     async def pin_uploads(self, cids: Sequence[bytes]) -> list[bool]:
         """Pin small content for :meth:`keep` in one call, and tell for each CID whether that is done.
 
-        The batch leaves out a CID that is pinned or busy, and is given up after ``BATCH_S``. It pins only
-        CIDs that are recorded while their uploads still wait. So :meth:`keep` releases each pin.
+        The batch leaves out a CID that is pinned or busy, and is given up after ``BATCH_S``.
         """
-        running, made = self._holds.running, list[bytes]()
-        with ExitStack() as locks, suppress(IPFSError, StorageError), trio.move_on_after(BATCH_S):
-            can_batch = self._ipfs.tells_names and not self._ipfs.is_store
-            free = self._lock_free(cids if can_batch else (), locks)
-            held = await self._ipfs.pinned_among(free)
-            if new := [cid for cid in free if cid in running and cid not in held]:
-                await self._record.add(new, PinMode.RECURSIVE, is_named=True, is_upload=True)
-            if new := [cid for cid in new if cid in running]:
-                made = await self._ipfs.pin_present(new, name=self.histories.pin_name)
-            for cid in made:
-                self._note_made(cid)
+        made: set[bytes] = set()
+        if self._ipfs.tells_names and not self._ipfs.is_store:
+            with suppress(IPFSError, StorageError), trio.move_on_after(BATCH_S):
+                await self.pin_present([Pin.of(cid) for cid in cids], made.add, is_upload=True)
         return [cid in made for cid in cids]
-
-    async def _pin_offline(self, cid: bytes) -> None:
-        async with self._lock(cid):
-            held = await self._ipfs.held(cid)
-            if held is not None and held.mode is PinMode.RECURSIVE:
-                self.made.pop(cid, None)
-                await self._record.set_upload(cid, is_upload=True)
-                return
-            name = await self._claim(cid, PinMode.RECURSIVE, held)
-            depth = DEPTH_OF_MODE[PinMode.RECURSIVE]
-            await self._ipfs.pin(cid, max_depth=depth, name=name, is_offline=True)
-            self._note_made(cid, held)
 
     def is_uploading(self, cid: bytes) -> bool:
         """Tell whether an upload is inside :meth:`keep`."""

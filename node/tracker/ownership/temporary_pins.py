@@ -32,6 +32,7 @@ from node.tracker import limits as tracker_limits
 from node.tracker.limits import BATCH_S
 from node.work.backlog import Backlog
 from node.work.batch_size import BatchSize
+from node.work.task import BackgroundTask
 from node.work.turns import Turns
 from pinstate.pin import Pin, PinMode, PinType
 from raft_over_libp2p.errors import RaftError
@@ -121,6 +122,7 @@ class TemporaryPins:
         self._present: Turns[bytes] = Turns()
         """The jobs whose root block the daemon has. They gather while a shared call runs."""
         self._has_dropped = False
+        self.tasks: tuple[BackgroundTask, ...] = ()
 
     async def keep(self, pin: Pin, deadline: float) -> None:
         """Pin the content of the committed ``pin``, if the IPFS daemon has it. Return by ``deadline``."""

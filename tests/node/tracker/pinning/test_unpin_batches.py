@@ -132,7 +132,7 @@ async def test_burst_of_moved_pins_is_released_later_and_in_small_calls(
 
 
 async def test_batch_that_fails_late_is_followed_by_a_smaller_one(autojump_clock) -> None:
-    size = BatchSize()
+    size = BatchSize(64, usual_s=0.5)
 
     with suppress(trio.TooSlowError), size.adapting(64), trio.fail_after(1):
         await trio.sleep_forever()
