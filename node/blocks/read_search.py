@@ -19,18 +19,13 @@ from typing import Final
 import trio
 
 from keys.peer_id import PeerID
-from node.blocks.sources import (
-    CALL_S,
-    READ_FAILED,
-    BlockSources,
-    is_unable,
-    read_own,
-)
+from node.blocks.sources import CALL_S, BlockSources, read_own
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.hashes import can_check, is_intact
 from node.pinset.holders import is_holder
 from node.rpc.blocks import FULL_REPLY_BYTES, BlocksRequest
+from node.rpc.errors import MethodMissing, RpcError
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 
@@ -159,8 +154,8 @@ class HolderSearch:
                 is_slow = trio.current_time() - asked_at > _FIRST_TRY_S
                 source.slow_at = trio.current_time() if is_slow else -math.inf
                 return found
-        except (*READ_FAILED, IPFSError) as error:
-            if is_unable(error):
+        except (RpcError, IPFSError) as error:
+            if isinstance(error, MethodMissing):
                 source.hands_out = False
                 return _UNABLE
             reason = f"{_SILENT} ({str(error)[:200]})"

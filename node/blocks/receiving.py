@@ -10,7 +10,6 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
 
-from keys.peer_id import PeerID
 from node.rpc.wire import decode_object, read_map
 from pinstate import go_msgpack
 from pinstate.cid import check_cid_bytes
@@ -24,17 +23,13 @@ _PUT_BYTES: Final = 512 * 1024
 All served streams together then buffer 16 MiB."""
 
 
-async def store_blocks(
-    ipfs: IPFSDaemon, _caller: PeerID, arguments: AsyncIterator[bytes]
-) -> AsyncIterator[bytes]:
+async def store_blocks(ipfs: IPFSDaemon, arguments: AsyncIterator[bytes]) -> None:
     """Store the blocks of content that is added at another peer."""
     with ipfs.activity.putting():
         async with aclosing(_batches_of_blocks(arguments)) as batches:
             async for blocks in batches:
                 await ipfs.put_blocks(blocks)
                 ipfs.activity.stored(len(blocks), sum(len(data) for _, data in blocks))
-    return
-    yield  # The method has no replies, but has to be an async generator.
 
 
 async def _batches_of_blocks(

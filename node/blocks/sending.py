@@ -6,7 +6,8 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequen
 from typing import Final, NamedTuple
 
 from keys.peer_id import PeerID
-from node.rpc.client import RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import RemoteError
 from node.rpc.methods import BLOCK_STREAM
 
 BLOCK_S: Final = 60.0
@@ -43,8 +44,7 @@ async def send_parcels(client: RpcClient, peer: PeerID, parcels: Sequence[Parcel
     # The client writes a list together with the request.
     arguments = blocks if sum(map(len, blocks)) < PIECE_BYTES else pieces()
     try:
-        async with client.stream(peer, BLOCK_STREAM, arguments, timeout_s=BLOCK_S) as replies:
-            await anext(replies, None)
+        await BLOCK_STREAM.call(client, peer, arguments, timeout_s=BLOCK_S)
     except RemoteError:
         if len(parcels) == 1:
             raise

@@ -19,21 +19,16 @@ from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
 from node.rpc.blocks import (
     FULL_REPLY_BYTES,
-    MAX_BLOCKS_REPLY_BYTES,
     MAX_READ_BLOCKS,
     READ_BLOCKS,
     BlocksReply,
     BlocksRequest,
-    decode_blocks_reply,
-    decode_blocks_request,
-    encode_blocks,
 )
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import MethodMissing, RpcError
 from node.rpc.limits import SERVED_S
-from node.rpc.server import Method
-from node.rpc.wire import ErrorType
+from node.rpc.remote_method import Method
 from pinstate.pin import Pin
-from raft_over_libp2p.errors import MalformedMessage
 
 logger = logging.getLogger(__name__)
 
@@ -41,24 +36,21 @@ _SERVED_AT_ONCE: Final = 8
 _FULL_REPLY_S: Final = 2.0
 """A reply ends with the block that is read after this time."""
 CALL_S: Final = 15.0
-READ_FAILED: Final = (CallNotSent, CallOutcomeUnknown, RemoteError, MalformedMessage)
-"""The errors of :meth:`BlockSources.read`."""
 
 
 def block_methods(ipfs: IPFSDaemon) -> dict[str, Method]:
     """Return ``ReadBlocks`` by its name. A store without an IPFS daemon does not serve it."""
     places = trio.Semaphore(_SERVED_AT_ONCE)
 
-    async def serve(_caller: PeerID, argument: bytes) -> bytes:
-        request = decode_blocks_request(argument)
+    async def serve(_caller: PeerID, request: BlocksRequest) -> BlocksReply:
         if not ipfs.is_configured:
-            return encode_blocks(BlocksReply([False] * len(request.cids)))
+            return BlocksReply([False] * len(request.cids))
         with trio.move_on_after(SERVED_S):
             async with places:
-                return encode_blocks(await read_own(ipfs, request))
+                return await read_own(ipfs, request)
         raise IPFSUnavailable("the IPFS daemon does not answer in time")
 
-    return {} if ipfs.is_store and not ipfs.has_daemon else {str(READ_BLOCKS): serve}
+    return {} if ipfs.is_store and not ipfs.has_daemon else READ_BLOCKS.handler(serve)
 
 
 async def read_own(ipfs: IPFSDaemon, request: BlocksRequest) -> BlocksReply:
@@ -87,11 +79,6 @@ async def read_own(ipfs: IPFSDaemon, request: BlocksRequest) -> BlocksReply:
     return BlocksReply(blocks)
 
 
-def is_unable(error: Exception) -> bool:
-    """Tell whether ``error`` says that a member hands out no blocks at all."""
-    return isinstance(error, RemoteError) and error.error_type is ErrorType.SERVER
-
-
 class BlockSources:
     """The other members."""
 
@@ -116,15 +103,9 @@ class BlockSources:
     async def read(
         self, member: PeerID, cids: Sequence[bytes], *, is_streamed: bool = False
     ) -> list[bytes | bool]:
-        """Return ``BlocksReply.blocks``. Raises ``READ_FAILED``."""
-        reply = await self._rpc.call(
-            member,
-            READ_BLOCKS,
-            encode_blocks(BlocksRequest(list(cids[:MAX_READ_BLOCKS]), is_streamed)),
-            timeout_s=CALL_S,
-            max_reply_bytes=MAX_BLOCKS_REPLY_BYTES,
-        )
-        return decode_blocks_reply(reply).blocks
+        """Return ``BlocksReply.blocks``. Raises ``RpcError``."""
+        request = BlocksRequest(list(cids[:MAX_READ_BLOCKS]), is_streamed)
+        return (await READ_BLOCKS.call(self._rpc, member, request, timeout_s=CALL_S)).blocks
 
 
 class BlockSearch:
@@ -159,10 +140,10 @@ class BlockSearch:
             except trio.Cancelled:
                 self._sources.silent.add(member)
                 raise
-            except READ_FAILED as error:
+            except RpcError as error:
                 self._sources.silent.add(member)
                 logger.debug("%s hands out no blocks: %s", member, error)
-                (self.unable if is_unable(error) else self.unsure).add(member)
+                (self.unable if isinstance(error, MethodMissing) else self.unsure).add(member)
                 del self._members[member]
                 return
             self._sources.silent.discard(member)

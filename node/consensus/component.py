@@ -43,8 +43,8 @@ from node.consensus_config import ConsensusConfig
 from node.pinset.machine import DatabaseFSM
 from node.pinset.scanning import ScanningIndex
 from node.pinset.search import PinIndex
+from node.rpc.asking import ask_members
 from node.rpc.client import RpcClient
-from node.rpc.peer_description import ask_members
 from node.rpc.peer_report import RelayReport
 from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import NoAddresses, Peerstore, SwarmAddresses

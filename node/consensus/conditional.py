@@ -33,9 +33,9 @@ import trio
 
 from keys.peer_id import PeerID
 from node.consensus.arguments import checked_pin
-from node.consensus.forwarding import Forwarder, call_to_commit
+from node.consensus.forwarding import Forwarder, RemoteCall, call_to_commit
 from node.pinset.stored_state import look_up
-from node.rpc.client import RemoteCall
+from node.rpc.codecs import Codec
 from node.rpc.limits import MAX_CONCURRENT_CALLS_OUT, MAX_RPC_MESSAGE_BYTES
 from node.rpc.methods import LOG_IF_UNCHANGED
 from pinstate.log_op import LogOp, LogOpType, OpCodec
@@ -70,6 +70,10 @@ _Request: TypeAlias = Annotated[
     list[tuple[bytes, bytes]], msgspec.Meta(max_length=MAX_REQUEST_CHANGES)
 ]
 """The argument of ``LogIfUnchanged``: expected digests with log entries. The reply is a list of booleans."""
+_LOG_CHANGES: Final = LOG_IF_UNCHANGED.with_codecs(
+    Codec[_Request]("changes", msgspec.msgpack.encode, msgspec.msgpack.Decoder(_Request).decode),
+    Codec[list[bool]]("reply", msgspec.msgpack.encode, msgspec.msgpack.Decoder(list[bool]).decode),
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,15 +111,12 @@ async def log_if_unchanged(
 
 async def serve_request(oplog: _PinLog, argument: bytes, timeout_s: float) -> bytes:
     """Commit the request of a follower on the leader, and return the encoded reply."""
-    try:
-        request = msgspec.msgpack.decode(argument, type=_Request)
-    except msgspec.DecodeError as error:
-        raise ValueError(f"the argument is not a list of changes: {error}") from error
+    request = _LOG_CHANGES.argument.decode(argument)
     writes = [Write(digest, LogOp.decode(entry), entry) for digest, entry in request]
     cids = {w.op.subject.cid for w in writes if w.op.type in {LogOpType.PIN, LogOpType.UNPIN}}
     if len(cids) != len(writes):
         raise ValueError("the changes must be pins and unpins of different CIDs")
-    return msgspec.msgpack.encode(await _commit_as_leader(oplog, writes, timeout_s))
+    return _LOG_CHANGES.reply.encode(await _commit_as_leader(oplog, writes, timeout_s))
 
 
 def _digest(stored: Pin | None) -> bytes:
@@ -159,20 +160,16 @@ async def _request(
             f"the pin {writes[0].op.subject.cid_text} has more than {MAX_REQUEST_BYTES} bytes, so "
             "only the leader can change it"
         )
-    argument = msgspec.msgpack.encode([(write.expected_digest, write.entry) for write in writes])
-    reply = await forwarder.run_at_leader(
+    done = await forwarder.run_at_leader(
         oplog.raft,
         partial(_commit_as_leader, oplog, writes),
-        RemoteCall(LOG_IF_UNCHANGED, argument),
+        RemoteCall(_LOG_CHANGES, [(write.expected_digest, write.entry) for write in writes]),
         at_go_leader=partial(_compare_and_send, oplog, forwarder, writes),
         timeout_s=timeout_s,
         forwarded_by=None,
     )
-    if not isinstance(reply, bytes):
-        return reply
-    with suppress(msgspec.DecodeError):
-        if len(done := msgspec.msgpack.decode(reply, type=list[bool])) == len(writes):
-            return done
+    if len(done) == len(writes):
+        return done
     raise OutcomeUnknown("the changes may be applied: the reply of the leader is malformed")
 
 

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from keys.peer_id import PeerID
 from node.consensus.interface import ServedConsensus
-from node.rpc.pinset_digests import PINSET_DIGESTS, PinsetDigests, encode_digests
-from node.rpc.server import Method
+from node.rpc.pinset_digests import PINSET_DIGESTS, PinsetDigests
+from node.rpc.remote_method import Method
 
 
 def digests_method(consensus: ServedConsensus) -> dict[str, Method]:
     """Return the RPC method, or none for a pinset in memory, which has no digest."""
 
-    async def digests(_caller: PeerID, _argument: bytes) -> bytes:
-        return encode_digests(own_digests(consensus))
+    async def digests(_caller: PeerID, _: None) -> PinsetDigests:
+        return own_digests(consensus)
 
-    return {str(PINSET_DIGESTS): digests} if consensus.database else {}
+    return PINSET_DIGESTS.handler(digests) if consensus.database else {}
 
 
 def own_digests(consensus: ServedConsensus) -> PinsetDigests:

@@ -8,19 +8,22 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TypeAlias, TypeVar
+from dataclasses import dataclass
+from typing import Generic, TypeAlias, TypeVar
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus_config import ConsensusConfig
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteCall, RemoteError, RpcClient
+from node.rpc.client import RpcClient
 from node.rpc.error_codes import decode_error
+from node.rpc.errors import CallNotSent, CallOutcomeUnknown, MethodMissing, RemoteError
 from node.rpc.methods import LOG_PIN, LOG_UNPIN
+from node.rpc.remote_method import RemoteMethod
 from node.rpc.wire import ErrorType, ServiceID
 from pinstate.log_op import LogOp, LogOpType
-from pinstate.pin_msgpack import encode_pin
+from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import (
     NoLeader,
@@ -34,19 +37,29 @@ from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.types import ServerID, Term
 
 T = TypeVar("T")
+A = TypeVar("A")
+R = TypeVar("R")
 
 RunAtGoLeader: TypeAlias = Callable[[PeerID, float], Awaitable[T]]
 """Runs an operation for which a Go leader has no method. Takes its ID and the seconds left."""
 
 
-def call_to_commit(op: LogOp) -> RemoteCall:
+@dataclass(frozen=True)
+class RemoteCall(Generic[A, R]):
+    """A method of the leader, and its argument."""
+
+    method: RemoteMethod[A, R]
+    argument: A
+
+
+def call_to_commit(op: LogOp) -> RemoteCall[Pin, None]:
     """Return the gorpc call that asks the leader to commit ``op``, a pin or an unpin."""
     pin = op.subject
     if op.type == LogOpType.UNPIN:
-        return RemoteCall(LOG_UNPIN, encode_pin(pin))
+        return RemoteCall(LOG_UNPIN, pin)
     # In the log of a Go leader, a pin without an expiry gets that of an earlier pin. IPFS Cluster
     # takes the year 1970 for no expiry.
-    return RemoteCall(LOG_PIN, encode_pin(pin.replace(expire_at=pin.expire_at or 0)))
+    return RemoteCall(LOG_PIN, pin.replace(expire_at=pin.expire_at or 0))
 
 
 class _LeaderUnavailable(NoLeader):
@@ -97,18 +110,18 @@ class Forwarder:
         self,
         raft: Raft[bytes, PinState],
         local: Callable[[float], Awaitable[T]],
-        remote: RemoteCall,
+        remote: RemoteCall[A, R],
         *,
         at_go_leader: RunAtGoLeader[T] | None = None,
         before_call: Callable[[float], Awaitable[None]] | None = None,
         timeout_s: float | None,
         forwarded_by: PeerID | None,
-    ) -> T | bytes:
+    ) -> T | R:
         """Run ``local(seconds left)`` if this peer leads, otherwise call ``remote`` on the leader.
 
         If the leader does not have the method, run ``at_go_leader``. An operation that came from
         ``forwarded_by`` is not forwarded back to it. Returns the result of the function that ran, or the
-        encoded reply of the leader. ``before_call(seconds left)`` runs before each attempt at another
+        reply of the leader. ``before_call(seconds left)`` runs before each attempt at another
         peer, and may refuse the operation.
 
         Raises:
@@ -154,12 +167,12 @@ class Forwarder:
         self,
         raft: Raft[bytes, PinState],
         local: Callable[[float], Awaitable[T]],
-        remote: RemoteCall,
+        remote: RemoteCall[A, R],
         at_go_leader: RunAtGoLeader[T] | None,
         before_call: Callable[[float], Awaitable[None]] | None,
         deadline: float,
         forwarded_by: PeerID | None,
-    ) -> T | bytes:
+    ) -> T | R:
         left_s = deadline - trio.current_time()
         leader = raft.leader() or await raft.wait_for_leader(
             timeout_s=min(left_s, self._config.leader_timeout_s)
@@ -176,17 +189,21 @@ class Forwarder:
             left_s = deadline - trio.current_time()
         if at_go_leader is None:
             return await self._call_while_it_leads(raft, leader, remote, left_s)
-        if not self.is_missing(remote.service_id, term := raft.current_term):
+        if not self.is_missing(remote.method, term := raft.current_term):
             with suppress(_NoSuchMethod):
                 return await self._call_while_it_leads(raft, leader, remote, left_s)
-            self._missing_in[remote.service_id] = term
+            self._missing_in[remote.method] = term
         return await at_go_leader(peer, deadline - trio.current_time())
 
     async def _call_while_it_leads(
-        self, raft: Raft[bytes, PinState], leader: ServerID, remote: RemoteCall, timeout_s: float
-    ) -> bytes:
+        self,
+        raft: Raft[bytes, PinState],
+        leader: ServerID,
+        remote: RemoteCall[A, R],
+        timeout_s: float,
+    ) -> R:
         """Call ``leader``, which may hang, until ``REPLACED_LEADER_ANSWER_S`` after it was replaced."""
-        is_sent, reply = trio.Event(), None
+        is_sent, replies = trio.Event(), list[R]()
 
         async def stop_if_replaced() -> None:
             with suppress(ProposalRefused):  # This peer stops. The leader may still answer.
@@ -198,12 +215,11 @@ class Forwarder:
         with single_error():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(stop_if_replaced)
-                reply = await self.call(
-                    PeerID.parse(leader), remote, timeout_s=timeout_s, is_sent=is_sent
-                )
+                peer = PeerID.parse(leader)
+                replies.append(await self.call(peer, remote, timeout_s=timeout_s, is_sent=is_sent))
                 nursery.cancel_scope.cancel()
-        if reply is not None:
-            return reply
+        if replies:
+            return replies[0]
         text = f"{leader} did not answer, and another peer leads now"
         if is_sent.is_set():
             raise OutcomeUnknown(f"the operation may be applied: {text}")
@@ -212,11 +228,11 @@ class Forwarder:
     async def call(
         self,
         leader: PeerID,
-        call: RemoteCall,
+        call: RemoteCall[A, R],
         *,
         timeout_s: float,
         is_sent: trio.Event | None = None,
-    ) -> bytes:
+    ) -> R:
         """Return the reply to one call to ``leader``, within ``timeout_s`` and the network timeout.
 
         ``is_sent`` is that of ``RpcClient.call``.
@@ -228,16 +244,16 @@ class Forwarder:
         """
         timeout_s = min(timeout_s, self._config.network_timeout_s)
         try:
-            return await self.client.call(
-                leader, call.service_id, call.argument, timeout_s=timeout_s, is_sent=is_sent
+            return await call.method.call(
+                self.client, leader, call.argument, timeout_s=timeout_s, is_sent=is_sent
             )
         except CallNotSent as error:
             raise _LeaderUnavailable(str(error)) from error
         except CallOutcomeUnknown as error:
             raise OutcomeUnknown(f"the operation may be applied: the leader {error}") from error
+        except MethodMissing as error:
+            raise _NoSuchMethod(f"the leader {leader} answered: {error}") from error
         except RemoteError as error:
-            if error.error_type is ErrorType.SERVER:
-                raise _NoSuchMethod(f"the leader {leader} answered: {error}") from error
             if error.error_type is ErrorType.AUTHORISATION:
                 raise ProposalRefused(
                     f"the leader {leader} refused it: this peer is neither a member nor trusted"

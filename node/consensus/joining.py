@@ -13,9 +13,8 @@ from node.config.peer_multiaddr import split_peer_address
 from node.consensus.interface import ServedConsensus
 from node.consensus_config import DIAL_TIMEOUT_S
 from node.rpc.methods import CLUSTER_PEER_ADD, CONNECT_TO, WAIT_FOR_SYNC
-from node.rpc.peer_description import Describe, decode_description, encode_description
-from node.rpc.server import Method
-from node.rpc.wire import EMPTY_STRUCT, decode_bytes
+from node.rpc.peer_description import Describe, PeerDescription, encode_description
+from node.rpc.remote_method import Method
 from raft_over_libp2p.errors import ChangeConflict, ProposalRefused
 from raft_over_libp2p.host.errors import DialFailed
 
@@ -36,8 +35,7 @@ def joining_methods(
 ) -> dict[str, Method]:
     """Return the methods that a member calls on a new peer while a Go peer leads."""
 
-    async def connect_to(_caller: PeerID, argument: bytes) -> bytes:
-        description = decode_description(argument)
+    async def connect_to(_caller: PeerID, description: PeerDescription) -> None:
         addresses = [Multiaddr(address) for address in description.addresses]
         try:
             await swarm.connect(
@@ -52,13 +50,11 @@ def joining_methods(
             ) from error
         if description.cluster_peers and str(consensus.peer_id) not in description.cluster_peers:
             await consensus.raft.confirm_removal(description.cluster_peers)
-        return EMPTY_STRUCT
 
-    async def wait_for_sync(_caller: PeerID, _argument: bytes) -> bytes:
+    async def wait_for_sync(_caller: PeerID, _: None) -> None:
         await consensus.wait_for_sync(timeout_s=_SYNC_S)
-        return EMPTY_STRUCT
 
-    return {str(CONNECT_TO): connect_to, str(WAIT_FOR_SYNC): wait_for_sync}
+    return CONNECT_TO.handler(connect_to) | WAIT_FOR_SYNC.handler(wait_for_sync)
 
 
 def peer_add_method(
@@ -66,8 +62,7 @@ def peer_add_method(
 ) -> dict[str, Method]:
     """Return ``Cluster.PeerAdd``. A Go daemon that starts with ``--bootstrap`` calls it on a member."""
 
-    async def peer_add(_caller: PeerID, argument: bytes) -> bytes:
-        peer = PeerID.from_bytes(decode_bytes(argument))
+    async def peer_add(_caller: PeerID, peer: PeerID) -> bytes:
         described = await describe(peer)
         lines = described.addresses[: limits.MAX_ADDRESSES_OF_NEW_PEER]
         named = [split_peer_address(line)[1] for line in lines]
@@ -76,7 +71,7 @@ def peer_add_method(
         await _add(consensus, f"/p2p/{peer}" if address is None else str(Multiaddr(address)))
         return encode_description(await describe(peer))
 
-    return {str(CLUSTER_PEER_ADD): peer_add}
+    return CLUSTER_PEER_ADD.handler(peer_add)
 
 
 async def _add(consensus: ServedConsensus, multiaddr: str) -> None:

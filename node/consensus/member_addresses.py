@@ -15,11 +15,10 @@ import trio
 from keys.peer_id import PeerID
 from node.config.peer_multiaddr import split_peer_address
 from node.consensus.interface import ServedConsensus
+from node.rpc.asking import ask_description
 from node.rpc.client import RpcClient
 from node.rpc.methods import LOG_PEER_ADDRESS
-from node.rpc.peer_description import ask_description
-from node.rpc.server import Method
-from node.rpc.wire import EMPTY_STRUCT, decode_bytes
+from node.rpc.remote_method import Method
 from node.swarm.addresses import SwarmAddresses
 from pinstate.log_op import LogOp, OpCodec
 from raft_over_libp2p.errors import NotAMember, NotLeader, ProposalRefused, RaftError
@@ -43,8 +42,8 @@ async def log_address(consensus: ServedConsensus, op: LogOp) -> None:
 def address_method(consensus: ServedConsensus, addresses: SwarmAddresses) -> dict[str, Method]:
     """Return the method that logs the address of the caller, if it is a member and answers there."""
 
-    async def log_peer_address(caller: PeerID, argument: bytes) -> bytes:
-        raft, op = consensus.raft, LogOp.add_peer(decode_bytes(argument))
+    async def log_peer_address(caller: PeerID, multiaddr: bytes) -> None:
+        raft, op = consensus.raft, LogOp.add_peer(multiaddr)
         if op.peer != caller.multihash:
             raise ProposalRefused(f"{caller} may announce only its own address")
         if not raft.is_leader:
@@ -56,9 +55,8 @@ def address_method(consensus: ServedConsensus, addresses: SwarmAddresses) -> dic
         if not raft.configuration().has(ServerID(str(caller))):
             raise NotAMember(f"{caller} is not a member of this cluster")
         await log_address(consensus, op)
-        return EMPTY_STRUCT
 
-    return {str(LOG_PEER_ADDRESS): log_peer_address}
+    return LOG_PEER_ADDRESS.handler(log_peer_address)
 
 
 async def keep_learning_addresses(

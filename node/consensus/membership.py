@@ -32,24 +32,26 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from keys.peer_id import PeerID
-from node.consensus.forwarding import Forwarder
+from node.consensus.forwarding import Forwarder, RemoteCall
 from node.consensus.majority_rule import CheckedChange, change_voters, check_change
 from node.consensus.voter_survey import check_removal_as_follower, check_successor
 from node.consensus.voters import refuse_leader
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteCall, RemoteError
+from node.rpc.asking import ask_description
 from node.rpc.error_codes import decode_error
+from node.rpc.errors import MethodMissing, RemoteError, RpcError
 from node.rpc.methods import (
     ADD_NON_VOTER,
     ADD_PEER,
+    CHECK_REMOVAL,
     CONNECT_TO,
     LOG_ADD_PEER,
     LOG_RM_PEER,
     RM_PEER,
     WAIT_FOR_SYNC,
 )
-from node.rpc.peer_description import PeerDescription, ask_description, encode_description
+from node.rpc.peer_description import PeerDescription
 from node.rpc.peer_report import RelayReport
-from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID, encode_bytes
+from node.rpc.wire import ErrorType
 from pinstate.log_op import LogOp, LogOpType
 from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.errors import (
@@ -72,8 +74,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-CHECK_REMOVAL: Final = ServiceID("Consensus", "CheckRemoval")
-"""Fail if the removal of the given peer would be refused. Go peers and releases before 0.4 lack it."""
 
 _UNDO_S: Final = 5.0
 """To remove a peer that a Go leader added and that does not follow it."""
@@ -83,10 +83,10 @@ _CALL_S: Final = 10.0
 _RETRY_S: Final = 0.2
 
 
-def _parse(multiaddr: str) -> tuple[LogOp, PeerID, LogOp | None]:
-    """Return the operation that adds the peer, its ID, and the operation again if it has an address."""
+def _parse(multiaddr: str) -> tuple[PeerID, LogOp | None]:
+    """Return the ID of the peer, and the operation that logs its address if it has one."""
     op = LogOp.add_peer(multiaddr)
-    return op, PeerID.from_bytes(op.peer), None if multiaddr.startswith("/p2p/") else op
+    return PeerID.from_bytes(op.peer), None if multiaddr.startswith("/p2p/") else op
 
 
 class ClusterMembership:
@@ -131,7 +131,7 @@ class ClusterMembership:
     def remember_founders(self, multiaddrs: Sequence[str], own: PeerID) -> None:
         """Store the addresses that a program has given for the other first voters."""
         for multiaddr in multiaddrs:
-            _, peer, op = _parse(multiaddr)
+            peer, op = _parse(multiaddr)
             if op is not None and peer != own:
                 self._addresses.remember(peer, op.multiaddr)
 
@@ -171,7 +171,7 @@ class ClusterMembership:
             ValueError: ``multiaddr`` does not end in a peer ID.
 
         """
-        op, peer, address = _parse(multiaddr)
+        peer, address = _parse(multiaddr)
         if self._oplog().raft.configuration().suffrage(ServerID(str(peer))) is Suffrage.NONVOTER:
             # A leader of an earlier release would answer ``LogAddPeer`` by giving it a vote.
             await self.add_non_voter(multiaddr, timeout_s=timeout_s, forwarded_by=forwarded_by)
@@ -179,7 +179,7 @@ class ClusterMembership:
         await self._forwarder.run_at_leader(
             self._oplog().raft,
             lambda left_s: self._add_as_leader(peer, address, left_s),
-            RemoteCall(LOG_ADD_PEER, encode_bytes(op.multiaddr)),
+            RemoteCall(LOG_ADD_PEER, multiaddr),
             # A Go leader does not log the address. The next Python leader does.
             at_go_leader=lambda leader, left_s: self._add_at_go_leader(
                 peer, address, leader, left_s
@@ -192,11 +192,11 @@ class ClusterMembership:
         self, multiaddr: str, *, timeout_s: float | None, forwarded_by: PeerID | None
     ) -> None:
         """As :meth:`add`, but a new member gets no vote."""
-        op, peer, address = _parse(multiaddr)
+        peer, address = _parse(multiaddr)
         await self._forwarder.run_at_leader(
             self._oplog().raft,
             lambda left_s: self._add_as_leader(peer, address, left_s, is_voter=False),
-            RemoteCall(ADD_NON_VOTER, encode_bytes(op.multiaddr)),
+            RemoteCall(ADD_NON_VOTER, multiaddr),
             at_go_leader=refuse_leader,
             timeout_s=timeout_s,
             forwarded_by=forwarded_by,
@@ -276,7 +276,7 @@ class ClusterMembership:
         if str(peer) in described.cluster_peers:
             return
         await self._connect_to_leader(peer, described, deadline - trio.current_time())
-        call = RemoteCall(ADD_PEER, encode_bytes(peer.multihash))
+        call = RemoteCall(ADD_PEER, peer)
         is_known = False
         try:
             with suppress(OutcomeUnknown):  # the peer follows the leader only if it was added
@@ -321,12 +321,12 @@ class ClusterMembership:
     ) -> None:
         """Have ``peer`` connect to ``leader``, unless it is a new Go peer."""
         try:
-            await self._forwarder.client.call(
-                peer, CONNECT_TO, encode_description(leader), timeout_s=min(_CALL_S, timeout_s)
+            await CONNECT_TO.call(
+                self._forwarder.client, peer, leader, timeout_s=min(_CALL_S, timeout_s)
             )
         except RemoteError as error:
             reason = str(decode_error(str(error)))
-            if error.error_type is ErrorType.SERVER:  # only Python peers have the method
+            if isinstance(error, MethodMissing):
                 described = await self._describe(peer, timeout_s)
                 if not described.error and not described.cluster_peers:
                     return
@@ -334,7 +334,7 @@ class ClusterMembership:
             elif error.error_type is ErrorType.AUTHORISATION:
                 reason = "it belongs to another cluster"
             raise PeerNotAdded(f"{peer} was not added: {reason}") from error
-        except (CallNotSent, CallOutcomeUnknown) as error:
+        except RpcError as error:
             raise PeerNotAdded(f"{peer} was not added: it does not answer: {error}") from error
 
     async def _wait_until_synced(self, peer: PeerID, deadline: float) -> str:
@@ -346,12 +346,10 @@ class ClusterMembership:
         """
         while True:
             try:
-                await self._forwarder.client.call(
-                    peer, WAIT_FOR_SYNC, EMPTY_STRUCT, timeout_s=_CALL_S
-                )
+                await WAIT_FOR_SYNC.call(self._forwarder.client, peer, None, timeout_s=_CALL_S)
+            except MethodMissing:
+                return await self._wait_until_go_peer_follows(peer, deadline)
             except RemoteError as error:
-                if error.error_type is ErrorType.SERVER:
-                    return await self._wait_until_go_peer_follows(peer, deadline)
                 cause = decode_error(str(error))
                 if isinstance(cause, NoLeader):
                     return str(cause)
@@ -360,7 +358,7 @@ class ClusterMembership:
                         f"{peer} is a member, and has not caught up yet: {cause}"
                     ) from error
                 await trio.sleep(_RETRY_S)
-            except (CallNotSent, CallOutcomeUnknown) as error:
+            except RpcError as error:
                 return str(error)
             else:
                 return ""
@@ -412,7 +410,7 @@ class ClusterMembership:
             await self._forwarder.run_at_leader(
                 raft,
                 as_leader,
-                RemoteCall(CHECK_REMOVAL, encode_bytes(peer.multihash)),
+                RemoteCall(CHECK_REMOVAL, peer),
                 at_go_leader=as_follower,
                 timeout_s=timeout_s,
                 forwarded_by=forwarded_by,
@@ -445,7 +443,7 @@ class ClusterMembership:
         await self._forwarder.run_at_leader(
             self._oplog().raft,
             lambda left_s: self._remove_as_leader(peer, left_s, deletes_address=deletes_address),
-            RemoteCall(LOG_RM_PEER if deletes_address else RM_PEER, encode_bytes(peer.multihash)),
+            RemoteCall(LOG_RM_PEER if deletes_address else RM_PEER, peer),
             at_go_leader=lambda leader, left_s: self._remove_at_go_leader(leader, peer, left_s),
             before_call=before_call,
             timeout_s=timeout_s,
@@ -472,7 +470,7 @@ class ClusterMembership:
         described = await self._describe(leader, timeout_s / 4)  # It waits for its IPFS daemon.
         if not described.error and str(peer) not in described.cluster_peers:
             raise NotAMember(f"{peer} is not a member of this cluster")
-        call = RemoteCall(RM_PEER, encode_bytes(peer.multihash))
+        call = RemoteCall(RM_PEER, peer)
         await self._forwarder.call(leader, call, timeout_s=deadline - trio.current_time())
 
     async def _delete_address(self, peer: PeerID) -> None:

@@ -21,10 +21,11 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import RemoteError, RpcError
 from node.rpc.methods import PIN_TRACKER_STATUS
 from node.rpc.pin_status import READY_CID
-from node.rpc.wire import PROTOCOL_ID, encode_bytes
+from node.rpc.wire import PROTOCOL_ID
 from node.swarm.stream_host import SwarmStreams
 from raft_over_libp2p.types import ServerID
 from raft_over_libp2p.wire.protocols import GO, READ_INDEX
@@ -59,12 +60,12 @@ class Readiness:
 
     async def _answers(self, peer: PeerID) -> bool:
         try:
-            await self._client.call(
-                peer, PIN_TRACKER_STATUS, encode_bytes(READY_CID), timeout_s=limits.READY_ANSWER_S
+            await PIN_TRACKER_STATUS.call(
+                self._client, peer, READY_CID, timeout_s=limits.READY_ANSWER_S
             )
         except RemoteError:
             return True  # a peer without a pin tracker is ready
-        except (CallNotSent, CallOutcomeUnknown):
+        except RpcError:
             return False
         return True
 

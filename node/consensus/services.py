@@ -13,13 +13,13 @@ from node.consensus.interface import Operation, ServedConsensus, pinset_of
 from node.consensus.joining import joining_methods, peer_add_method
 from node.consensus.loading import until_loaded
 from node.consensus.member_addresses import address_method
-from node.consensus.membership import CHECK_REMOVAL
 from node.consensus_config import ConsensusConfig
 from node.pinset.stored_state import pages_of
 from node.rpc.limits import SERVED_S, served_timeout_s
 from node.rpc.methods import (
     ADD_NON_VOTER,
     ADD_PEER,
+    CHECK_REMOVAL,
     CLUSTER_ID,
     CLUSTER_PEER_REMOVE,
     CLUSTER_VERSION,
@@ -35,15 +35,13 @@ from node.rpc.methods import (
     RM_PEER,
     TRANSFER_LEADERSHIP,
 )
-from node.rpc.peer_description import Describe, PeerDescription, encode_description, encode_version
-from node.rpc.server import Method
+from node.rpc.peer_description import Describe, PeerDescription, Standing, encode_version
+from node.rpc.remote_method import Method, RemoteMethod
 from node.rpc.streaming import StreamingMethod
-from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, decode_bytes, encode_bytes, encode_object
+from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import SwarmAddresses
-from pinstate import go_msgpack, pin_protobuf
-from pinstate.multiaddr_check import parse_multiaddr
+from pinstate import pin_protobuf
 from pinstate.pin import Pin
-from pinstate.pin_msgpack import decode_pin, encode_pin
 from raft_over_libp2p.errors import NotAMember, ProposalRefused
 from raft_over_libp2p.types import Index
 
@@ -64,13 +62,9 @@ def member_methods(
     config: ConsensusConfig,
 ) -> dict[str, Method]:
     """Return the methods that every member serves, whether or not it stores content."""
-
-    async def encoded_self() -> bytes:
-        return encode_description(await describe(consensus.peer_id))
-
     served_s = served_timeout_s(config.network_timeout_s)
     return (
-        cluster_methods(encoded_self, encode_version(VERSION))
+        cluster_methods(lambda: describe(consensus.peer_id))
         | consensus_methods(consensus, served_s)
         | transfer_method(consensus, served_s)
         | address_method(consensus, addresses)
@@ -82,10 +76,7 @@ def member_methods(
 def member_streams(consensus: ServedConsensus) -> dict[str, StreamingMethod]:
     """Return the streaming methods that every member serves."""
 
-    async def pinset(_caller: PeerID, arguments: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-        index = 0
-        async for argument in arguments:
-            index = max(index, go_msgpack.read_int(go_msgpack.unpack_first(argument)))
+    async def pinset(index: int) -> AsyncIterator[Pin]:
         try:
             await consensus.raft.wait_applied(Index(index), timeout_s=limits.PINSET_LAG_S)
         except ProposalRefused as error:  # A merge of its old pins would undo newer writes.
@@ -93,9 +84,9 @@ def member_streams(consensus: ServedConsensus) -> dict[str, StreamingMethod]:
         await until_loaded(consensus)
         async for page in pages_of(pinset_of(consensus)):
             for cid, value in page:
-                yield encode_pin(pin_protobuf.decode_pin(value, cid))
+                yield (pin_protobuf.decode_pin(value, cid))
 
-    return {str(PINSET): pinset}
+    return PINSET.stream_handler(pinset)
 
 
 def description_of(
@@ -132,75 +123,49 @@ def consensus_methods(consensus: ServedConsensus, served_s: float = SERVED_S) ->
     async def log_if_unchanged(_caller: PeerID, argument: bytes) -> bytes:
         return await consensus.serve_log_if_unchanged(argument, timeout_s=served_s)
 
-    async def non_voters(_caller: PeerID, _argument: bytes) -> bytes:
+    async def non_voters(_caller: PeerID, _: None) -> Standing:
         raft = consensus.raft
         members = raft.configuration()
         ids = [each for each in members.ids if not members.is_voter(each)]
-        return encode_object(
-            {"ids": ids, "cluster_id": raft.status().cluster_id, "is_in_sync": raft.is_in_sync}
-        )
+        return Standing(ids, raft.status().cluster_id, raft.is_in_sync)
 
-    return {
-        str(LOG_IF_UNCHANGED): log_if_unchanged,
-        str(LOG_PIN): _method(consensus.log_pin, _pin, served_s),
-        str(LOG_UNPIN): _method(consensus.log_unpin, _pin, served_s),
-        str(ADD_PEER): _method(consensus.add_peer, _peer, served_s),
-        str(RM_PEER): _method(rm_peer, _peer, served_s),
-        str(LOG_ADD_PEER): _method(consensus.log_add_peer, _multiaddr, served_s),
-        str(ADD_NON_VOTER): _method(consensus.add_non_voter, _multiaddr, served_s),
-        str(PROMOTE_PEER): _method(consensus.promote_peer, _peer, served_s),
-        str(DEMOTE_PEER): _method(consensus.demote_peer, _peer, served_s),
-        str(NON_VOTERS): non_voters,
-        str(CHECK_REMOVAL): _method(consensus.check_removal, _peer, served_s),
-        str(LOG_RM_PEER): _method(consensus.log_rm_peer, _peer, served_s),
-        str(CLUSTER_PEER_REMOVE): _method(consensus.log_rm_peer, _peer, served_s),
-    }
+    def change(method: RemoteMethod[_T, None], operation: Operation[_T]) -> dict[str, Method]:
+        async def serve(caller: PeerID, argument: _T) -> None:
+            await operation(argument, timeout_s=served_s, forwarded_by=caller)
+
+        return method.handler(serve)
+
+    return (
+        LOG_IF_UNCHANGED.handler(log_if_unchanged)
+        | NON_VOTERS.handler(non_voters)
+        | change(LOG_PIN, consensus.log_pin)
+        | change(LOG_UNPIN, consensus.log_unpin)
+        | change(ADD_PEER, consensus.add_peer)
+        | change(RM_PEER, rm_peer)
+        | change(LOG_ADD_PEER, consensus.log_add_peer)
+        | change(ADD_NON_VOTER, consensus.add_non_voter)
+        | change(PROMOTE_PEER, consensus.promote_peer)
+        | change(DEMOTE_PEER, consensus.demote_peer)
+        | change(CHECK_REMOVAL, consensus.check_removal)
+        | change(LOG_RM_PEER, consensus.log_rm_peer)
+        | change(CLUSTER_PEER_REMOVE, consensus.log_rm_peer)
+    )
 
 
 def transfer_method(consensus: ServedConsensus, served_s: float = SERVED_S) -> dict[str, Method]:
     """Return the method with which another member has this peer transfer its leadership."""
 
-    async def transfer_leadership(_caller: PeerID, argument: bytes) -> bytes:
-        wanted = decode_bytes(argument)
+    async def transfer_leadership(_caller: PeerID, wanted: bytes) -> PeerID:
         target = PeerID.from_bytes(wanted) if wanted else None
-        leader = await consensus.transfer_leadership(target, timeout_s=served_s)
-        return encode_bytes(leader.multihash)
+        return await consensus.transfer_leadership(target, timeout_s=served_s)
 
-    return {str(TRANSFER_LEADERSHIP): transfer_leadership}
+    return TRANSFER_LEADERSHIP.handler(transfer_leadership)
 
 
-def cluster_methods(
-    identity_reply: Callable[[], Awaitable[bytes]], version_reply: bytes
-) -> dict[str, Method]:
+def cluster_methods(describe_self: Callable[[], Awaitable[PeerDescription]]) -> dict[str, Method]:
     """Return the ``Cluster`` methods that every peer may call."""
 
-    async def cluster_id(_caller: PeerID, _argument: bytes) -> bytes:
-        return await identity_reply()
+    async def version(_caller: PeerID, _: None) -> bytes:
+        return encode_version(VERSION)
 
-    async def version(_caller: PeerID, _argument: bytes) -> bytes:
-        return version_reply
-
-    return {str(CLUSTER_ID): cluster_id, str(CLUSTER_VERSION): version}
-
-
-def _method(operation: Operation[_T], decode: Callable[[bytes], _T], served_s: float) -> Method:
-    async def serve(caller: PeerID, argument: bytes) -> bytes:
-        await operation(decode(argument), timeout_s=served_s, forwarded_by=caller)
-        return EMPTY_STRUCT
-
-    return serve
-
-
-def _pin(argument: bytes) -> Pin:
-    try:
-        return decode_pin(argument)
-    except ValueError as error:
-        raise ValueError(f"the argument is not a pin: {error}") from error
-
-
-def _peer(argument: bytes) -> PeerID:
-    return PeerID.from_bytes(decode_bytes(argument))
-
-
-def _multiaddr(argument: bytes) -> str:
-    return str(parse_multiaddr(decode_bytes(argument)))
+    return CLUSTER_ID.handler(lambda *_: describe_self()) | CLUSTER_VERSION.handler(version)

@@ -34,14 +34,14 @@ from node.consensus.majority_rule import (
     refusal,
 )
 from node.consensus.topology import Topology
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.asking import ask_description
+from node.rpc.client import RpcClient
+from node.rpc.errors import MethodMissing, RemoteError, RpcError
 from node.rpc.methods import CLUSTER_PEERS, PEER_REPORT
-from node.rpc.peer_description import ask_description, decode_description
-from node.rpc.peer_report import PeerReport, RelayReport, decode_report
-from node.rpc.wire import EMPTY_STRUCT, ErrorType
+from node.rpc.peer_report import PeerReport, RelayReport
 from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.core.quorum import majority
-from raft_over_libp2p.errors import ChangeConflict, ProposalRefused, RemoteProtocolError
+from raft_over_libp2p.errors import ChangeConflict, ProposalRefused
 from raft_over_libp2p.types import ServerID
 
 if TYPE_CHECKING:
@@ -50,7 +50,6 @@ if TYPE_CHECKING:
 _ASK_S: Final = 2.0
 _RECONNECT_S: Final = 1.0
 """For members that have just started to connect to each other."""
-_CALL_FAILED: Final = (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError)
 
 
 async def check_successor(
@@ -192,14 +191,11 @@ class _Survey:
             return
         peer = PeerID.parse(member)
         try:
-            reply = await self._client.call(
-                peer, PEER_REPORT, EMPTY_STRUCT, timeout_s=self._timeout_s
-            )
-            report = decode_report(reply)
-        except (CallNotSent, CallOutcomeUnknown, RemoteProtocolError):
+            report = await PEER_REPORT.call(self._client, peer, None, timeout_s=self._timeout_s)
+        except RemoteError as error:
+            is_usable = isinstance(error, MethodMissing)  # It is a Go peer.
+        except RpcError:
             return
-        except RemoteError as error:  # A Go peer lacks the method.
-            is_usable = error.error_type is ErrorType.SERVER
         else:
             is_usable = not report.is_disk_full
             self._record(member, report)
@@ -231,12 +227,11 @@ class _Survey:
         self.working |= self.silent & self._reached_by_leader
         if self._reached_by_leader:
             return
-        with trio.move_on_after(self._timeout_s), suppress(*_CALL_FAILED):
-            async with self._client.stream(
-                leader, CLUSTER_PEERS, timeout_s=self._timeout_s
+        with trio.move_on_after(self._timeout_s), suppress(RpcError):
+            async with CLUSTER_PEERS.stream(
+                self._client, leader, None, timeout_s=self._timeout_s
             ) as replies:
-                async for reply in replies:
-                    described = decode_description(reply)
+                async for described in replies:
                     if described.id in self.silent and described.id in described.cluster_peers:
                         self.working.add(ServerID(described.id))
                     if self.can_elect():

@@ -20,13 +20,13 @@ from typing import TYPE_CHECKING, Final, NoReturn, TypeAlias
 import trio
 
 from keys.peer_id import PeerID
-from node.consensus.forwarding import Forwarder
+from node.consensus.forwarding import Forwarder, RemoteCall
 from node.consensus.majority_rule import CheckedChange, change_voters, committed_status, refusal
 from node.consensus.voter_survey import check_successor
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteCall, RemoteError
+from node.rpc.errors import MethodMissing, RpcError
 from node.rpc.methods import DEMOTE_PEER, NON_VOTERS, PROMOTE_PEER
 from node.rpc.peer_report import RelayReport
-from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID, encode_bytes
+from node.rpc.remote_method import RemoteMethod
 from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.errors import (
     ChangeConflict,
@@ -82,7 +82,7 @@ class Voters:
     async def _change(
         self,
         attempt: _Attempt,
-        method: ServiceID,
+        method: RemoteMethod[PeerID, None],
         peer: PeerID,
         timeout_s: float | None,
         forwarded_by: PeerID | None,
@@ -94,7 +94,7 @@ class Voters:
                 await self._forwarder.run_at_leader(
                     self._raft(),
                     lambda left_s: attempt(ServerID(str(peer)), trio.current_time() + left_s),
-                    RemoteCall(method, encode_bytes(peer.multihash)),
+                    RemoteCall(method, peer),
                     at_go_leader=refuse_leader,
                     timeout_s=deadline - trio.current_time(),
                     forwarded_by=forwarded_by,
@@ -165,12 +165,12 @@ class Voters:
         """Return why ``member`` may not know non-voters, or an empty text if it knows them."""
         timeout_s = min(_ASK_S, _left_s(deadline))
         try:
-            await self._forwarder.client.call(
-                PeerID.parse(member), NON_VOTERS, EMPTY_STRUCT, timeout_s=timeout_s
+            await NON_VOTERS.call(
+                self._forwarder.client, PeerID.parse(member), None, timeout_s=timeout_s
             )
-        except (CallNotSent, CallOutcomeUnknown, RemoteError) as error:
-            if isinstance(error, RemoteError) and error.error_type is ErrorType.SERVER:
-                return "it is a Go peer, or runs an earlier release"
+        except MethodMissing:
+            return "it is a Go peer, or runs an earlier release"
+        except RpcError as error:
             return f"it does not answer, so it may be a Go peer ({error})"
         return ""
 

@@ -4,10 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from keys.peer_id import PeerID
 from node.ipfs.daemon import RemovedBlock, RepoStat
-from node.rpc.wire import encode_object, read_text, without_empty
+from node.rpc.codecs import EMPTY, Codec
+from node.rpc.limits import MAX_GARBAGE_REPLY_BYTES
+from node.rpc.methods import REPO_GC_LOCAL, REPO_STAT
+from node.rpc.remote_method import RemoteMethod
+from node.rpc.wire import decode_object, encode_object, read_text, without_empty
 from pinstate import go_msgpack
 from raft_over_libp2p.errors import MalformedMessage
 
@@ -91,3 +96,29 @@ def encode_block(cid: bytes, data: bytes) -> bytes:
 
 def _fields(value: object, *names: bytes) -> dict[bytes, object]:
     return dict(go_msgpack.read_struct(value, names, skip_unknown=True))
+
+
+def _parse_cids(data: bytes) -> list[bytes]:
+    cids = decode_object(data)
+    if not (isinstance(cids, list) and all(isinstance(cid, bytes) for cid in cids)):
+        raise ValueError("expected byte strings")
+    return cids
+
+
+def _parse_result(data: bytes) -> PeerGarbage | list[bytes]:
+    return _CIDS.decode(data) if isinstance(decode_object(data), list) else decode_garbage(data)
+
+
+def _encode_result(result: PeerGarbage | list[bytes]) -> bytes:
+    return encode_garbage(result) if isinstance(result, PeerGarbage) else _CIDS.encode(result)
+
+
+_CIDS: Final = Codec[list[bytes]]("list of CIDs", encode_object, _parse_cids, iter)
+_RESULT: Final = Codec("result", _encode_result, _parse_result)
+REPO_GC_UNLESS: Final = RemoteMethod(
+    "Cluster", "RepoGCUnless", _CIDS, _RESULT, max_reply_bytes=MAX_GARBAGE_REPLY_BYTES
+)
+"""Takes a list of CIDs. The reply is a list of those blocks that the called peer may have. If there is
+none, the peer has collected its garbage, and the reply is that of ``RepoGCLocal``."""
+REPO_GC: Final = REPO_GC_LOCAL.with_codecs(EMPTY, Codec("result", encode_garbage, decode_garbage))
+REPO_SIZE: Final = REPO_STAT.with_codecs(EMPTY, Codec("size", encode_repo_stat, decode_repo_stat))

@@ -24,11 +24,11 @@ import trio
 from keys.peer_id import PeerID
 from node.consensus.digests import own_digests
 from node.monitoring.events import Events
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import MethodMissing, RpcError
 from node.rpc.peer_report import PinsetReport
-from node.rpc.pinset_digests import PINSET_DIGESTS, PinsetDigests, decode_digests
-from node.rpc.wire import EMPTY_STRUCT, ErrorType
-from raft_over_libp2p.errors import ProposalRefused, RemoteProtocolError
+from node.rpc.pinset_digests import PINSET_DIGESTS, PinsetDigests
+from raft_over_libp2p.errors import ProposalRefused
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -95,13 +95,12 @@ class DigestCheck:
 
     async def _ask(self, peer: PeerID) -> None:
         try:
-            reply = await self._client.call(peer, PINSET_DIGESTS, EMPTY_STRUCT, timeout_s=RETRY_S)
-            self._compare(peer, own_digests(self._consensus), decode_digests(reply))
-        except RemoteError as error:
-            if error.error_type is ErrorType.SERVER:  # Go, or an earlier release
-                self._results.pop(peer, None)
-                self._due_at[peer] = trio.current_time() + INTERVAL_S
-        except (CallNotSent, CallOutcomeUnknown, RemoteProtocolError, ProposalRefused):
+            digests = await PINSET_DIGESTS.call(self._client, peer, None, timeout_s=RETRY_S)
+            self._compare(peer, own_digests(self._consensus), digests)
+        except MethodMissing:
+            self._results.pop(peer, None)
+            self._due_at[peer] = trio.current_time() + INTERVAL_S
+        except (RpcError, ProposalRefused):
             return
 
     def _compare(self, peer: PeerID, own: PinsetDigests, other: PinsetDigests) -> None:

@@ -18,12 +18,10 @@ import trio
 from keys.peer_id import PeerID
 from node.content.members.member_trackers import MemberTrackers
 from node.ipfs.blocks import RepoStat
-from node.ipfs.repo_info import decode_repo_stat
+from node.ipfs.repo_info import REPO_SIZE
 from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED
-from node.rpc.methods import REPO_STAT
 from node.rpc.peer_report import MAX_BYTES, SpaceReport
-from node.rpc.wire import EMPTY_STRUCT
 from node.tracker.interface import TrackerStatus
 
 if TYPE_CHECKING:
@@ -127,9 +125,7 @@ class IPFSSpace:
     async def _repo_stat(self, peer: PeerID) -> RepoStat:
         if peer == self._own:
             return await self._ipfs.repo_stat()
-        return decode_repo_stat(
-            await self._client.call(peer, REPO_STAT, EMPTY_STRUCT, timeout_s=CHECK_S)
-        )
+        return await REPO_SIZE.call(self._client, peer, None, timeout_s=CHECK_S)
 
 
 def _in_range(size_bytes: int) -> int:

@@ -45,7 +45,8 @@ from node.monitoring.unconnected import (
     unconnected_pairs,
     unconnected_problems,
 )
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import RemoteError, RpcError
 from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_report import (
     ContentReport,
@@ -55,17 +56,15 @@ from node.rpc.peer_report import (
     PinsetReport,
     RelayReport,
     SpaceReport,
-    decode_report,
-    encode_report,
     why_not_ready,
 )
-from node.rpc.server import Method
-from node.rpc.wire import EMPTY_STRUCT, ErrorType
+from node.rpc.remote_method import Method
+from node.rpc.wire import ErrorType
 from node.tracker.interface import PinTracker
 from pinstate.cid import cid_text
 from pinstate.pin import NANOSECONDS_PER_S
 from raft_over_libp2p.core.ready import Role
-from raft_over_libp2p.errors import InconsistentState, RaftError, RemoteProtocolError
+from raft_over_libp2p.errors import InconsistentState, RaftError
 from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.types import Configuration, Server, ServerID, Suffrage
 
@@ -133,11 +132,11 @@ class Overview:
     def methods(self) -> dict[str, Method]:
         """Return the RPC method that other peers call."""
 
-        async def report(_caller: PeerID, _argument: bytes) -> bytes:
+        async def report(_caller: PeerID, _: None) -> PeerReport:
             await self.content.refresh_space()
-            return encode_report(self._own_report())
+            return self._own_report()
 
-        return {str(PEER_REPORT): report}
+        return PEER_REPORT.handler(report)
 
     def _own_report(self) -> PeerReport:
         status, election = self._consensus.status(), self._raft_monitor.election
@@ -282,18 +281,17 @@ class Overview:
 
         async def ask(peer: PeerID) -> None:
             try:
-                reply = await self._client.call(
-                    peer, PEER_REPORT, EMPTY_STRUCT, timeout_s=limits.OVERVIEW_CALL_S
+                answers[peer] = await PEER_REPORT.call(
+                    self._client, peer, None, timeout_s=limits.OVERVIEW_CALL_S
                 )
-                answers[peer] = decode_report(reply)
-            except (CallNotSent, CallOutcomeUnknown, RemoteProtocolError):
-                return
             except RemoteError as error:
                 if error.error_type is ErrorType.AUTHORISATION:
                     refusing.append(peer)
                 elif len(connected) < len(links):
                     nursery.start_soon(add_reached, self._client, peer, reached_by_go)
                 answers[peer] = None  # A Go peer has no such method.
+            except RpcError:
+                return
             report = answers[peer]
             if report:
                 self._directory.add_names(report.names)

@@ -9,10 +9,9 @@ from typing import Final
 
 from keys.peer_id import PeerID
 from node import limits
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import RpcError
 from node.rpc.methods import CLUSTER_PEERS
-from node.rpc.peer_description import decode_description
-from raft_over_libp2p.errors import RemoteProtocolError
 from raft_over_libp2p.raft.status import RaftStatus
 
 _SHOWN_PAIRS: Final = 6
@@ -32,12 +31,12 @@ async def add_reached(client: RpcClient, member: PeerID, reached: set[str]) -> N
 
     The caller may cancel this, because Go takes 15 s to give up on a member that does not answer.
     """
-    with suppress(CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError):
-        async with client.stream(
-            member, CLUSTER_PEERS, timeout_s=limits.OVERVIEW_CALL_S
+    with suppress(RpcError):
+        async with CLUSTER_PEERS.stream(
+            client, member, None, timeout_s=limits.OVERVIEW_CALL_S
         ) as replies:
-            async for reply in replies:
-                if not (described := decode_description(reply)).error:
+            async for described in replies:
+                if not described.error:
                     reached.add(described.id)
 
 

@@ -15,12 +15,12 @@ import trio
 from multiaddr import Multiaddr
 
 from node.consensus.member_addresses import learn_missing_addresses, log_address
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import CALL_FAILED, MethodMissing
 from node.rpc.methods import LOG_PEER_ADDRESS
-from node.rpc.wire import ErrorType, encode_bytes
 from node.swarm.addresses import is_loopback
 from pinstate.log_op import LogOp
-from raft_over_libp2p.errors import ProposalRefused, RaftError
+from raft_over_libp2p.errors import ProposalRefused
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-_CALL_FAILED: Final = (RaftError, CallNotSent, CallOutcomeUnknown, RemoteError)
 _SETTLE_S: Final = 2.0
 """A new leader first logs the addresses that it knows. This peer's may be among them."""
 _CHECK_EVERY_S: Final = 30.0
@@ -77,7 +76,7 @@ class AddressSync:
                     line = f"{address}/p2p/{self._consensus.peer_id}"
                     await self._announce(line)
                     report(f"the cluster knows this peer at {line}")
-            except _CALL_FAILED as error:
+            except CALL_FAILED as error:
                 logger.warning("the address of this peer was not logged: %s", error)
             await trio.sleep(_CHECK_EVERY_S)
 
@@ -94,15 +93,12 @@ class AddressSync:
             await log_address(self._consensus, op)
             return
         try:
-            argument = encode_bytes(op.multiaddr)
             timeout_s = self._addresses.dial_timeout_s + _CALL_S
-            await self._client.call(leader, LOG_PEER_ADDRESS, argument, timeout_s=timeout_s)
-        except RemoteError as error:
-            if error.error_type is ErrorType.SERVER:
-                raise ProposalRefused(
-                    f"the leader {leader} is a Go peer, which does not log addresses"
-                ) from error
-            raise
+            await LOG_PEER_ADDRESS.call(self._client, leader, op.multiaddr, timeout_s=timeout_s)
+        except MethodMissing as error:
+            raise ProposalRefused(
+                f"the leader {leader} is a Go peer, which does not log addresses"
+            ) from error
 
 
 def address_to_log(

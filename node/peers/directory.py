@@ -20,17 +20,11 @@ from node.consensus.services import description_of
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.recent import TOO_SLOW
+from node.rpc.asking import all_or_raise, ask_all, ask_description
 from node.rpc.client import RpcClient
 from node.rpc.methods import CLUSTER_ID
-from node.rpc.peer_description import (
-    IPFSDescription,
-    PeerDescription,
-    ask_description,
-    describe_all,
-    encode_description,
-)
-from node.rpc.server import Method
-from node.rpc.wire import EMPTY_STRUCT, encode_object
+from node.rpc.peer_description import IPFSDescription, PeerDescription
+from node.rpc.remote_method import Method
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -42,7 +36,6 @@ _FIRST_PAUSE_S: Final = 1.0
 _REFRESH_EVERY_S: Final = 15.0
 """The interval at which IPFS Cluster's peers publish their metrics."""
 _ASK_NAME_AGAIN_S: Final = 0.25
-_BRIEFLY: Final = encode_object({"brief": True})
 _WORD: Final = re.compile(r"`[^`]*`|[\w/]+")
 MAX_FORMER_NAMES: Final = 256
 """Removed members whose names are kept, because events still mention them."""
@@ -82,13 +75,13 @@ class Directory:
     def methods(self) -> dict[str, Method]:
         """Return the handler of ``Cluster.ID``, which also serves requests for a brief description."""
 
-        async def describe(caller: PeerID, argument: bytes) -> bytes:
+        async def describe(caller: PeerID, is_brief: bool) -> PeerDescription:  # noqa: FBT001
             # A peer that was removed learns that from the list of members.
-            if argument == _BRIEFLY and caller in self._consensus.peers():
-                return encode_description(await self._describe_briefly(self._consensus.peer_id))
-            return await self.encoded_self()
+            if is_brief and caller in self._consensus.peers():
+                return await self._describe_briefly(self._consensus.peer_id)
+            return await self.describe_self()
 
-        return {str(CLUSTER_ID): describe}
+        return CLUSTER_ID.handler(describe)
 
     async def keep_up_to_date(self) -> None:
         """Ask each member for its description from time to time, until cancelled.
@@ -100,7 +93,7 @@ class Directory:
         while True:
             turns = {peer: turns.get(peer) or _Turn() for peer in self._consensus.peers()}
             due = [peer for peer, turn in turns.items() if turn.due_at <= trio.current_time()]
-            found = dict(zip(due, await describe_all(due, self._describe_briefly), strict=True))
+            found = all_or_raise(await ask_all(due, self._describe_briefly))
             self._latest = {peer: found.get(peer) or self.latest(peer) for peer in turns}
             for peer in due:
                 turn = turns[peer]
@@ -184,10 +177,6 @@ class Directory:
         own = description_of(self._consensus, self._addresses, self._version)
         return replace(own, ipfs=ipfs, peername=self._peername)
 
-    async def encoded_self(self) -> bytes:
-        """Return the reply of ``Cluster.ID``."""
-        return encode_description(await self.describe_self())
-
     async def _describe_ipfs(
         self, identity: Callable[[], Awaitable[IPFSDescription]]
     ) -> IPFSDescription:
@@ -202,7 +191,7 @@ class Directory:
         if peer != self._consensus.peer_id:
             # Only a member of this version is known to accept the argument.
             is_alike = self.latest(peer).version == self._version
-            return await self._ask(peer, _BRIEFLY if is_alike else EMPTY_STRUCT)
+            return await self._ask(peer, is_brief=is_alike)
         ipfs = await self._describe_ipfs(self._ipfs.recent.identity)
         return PeerDescription(
             id=str(peer),
@@ -216,10 +205,10 @@ class Directory:
         """Ask ``peer`` for its description. If it does not answer, the result has an ``error``."""
         if peer == self._consensus.peer_id:
             return await self.describe_self()
-        return await self._ask(peer, EMPTY_STRUCT)
+        return await self._ask(peer, is_brief=False)
 
-    async def _ask(self, peer: PeerID, argument: bytes) -> PeerDescription:
-        found = await ask_description(self._client, peer, argument=argument)
+    async def _ask(self, peer: PeerID, *, is_brief: bool) -> PeerDescription:
+        found = await ask_description(self._client, peer, is_brief=is_brief)
         if found.peername or not found.error:
             self._remember(peer, found.peername)
         # A member that answered earlier keeps its name.
@@ -236,6 +225,5 @@ class Directory:
     async def describe_peers(self) -> Sequence[PeerDescription]:
         """Return the descriptions of all members, sorted by ID, as :meth:`describe_peer` does."""
         peers = sorted(self._consensus.peers())
-        found = await describe_all(peers, self.describe_peer)
-        self._latest = dict(zip(peers, found, strict=True))
-        return found
+        self._latest = all_or_raise(await ask_all(peers, self.describe_peer))
+        return list(self._latest.values())

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from typing import TYPE_CHECKING, Annotated, Final, TypeVar
+from dataclasses import replace
+from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 from multiaddr import Multiaddr
@@ -13,12 +14,12 @@ from keys.peer_id import PeerID
 from node.config.founders import MAX_ADDRESS_CHARS, MAX_FOUNDERS
 from node.consensus_config import DIAL_TIMEOUT_S
 from node.peers.places import MAX_PLACES, Holder
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
-from node.rpc.methods import CLUSTER_VERSION, FOUNDER_REPORT
-from node.rpc.peer_description import ask_description
-from node.rpc.wire import EMPTY_STRUCT, ErrorType, decode_bytes, encode_bytes
+from node.rpc.asking import ask_description
+from node.rpc.client import RpcClient
+from node.rpc.codecs import EMPTY, message
+from node.rpc.errors import MethodMissing, RpcError
+from node.rpc.methods import CLUSTER_VERSION, FOUNDER_REPORT, TAKE_PLACE
 from raft_over_libp2p import cluster_id
-from raft_over_libp2p.errors import MalformedMessage, RemoteProtocolError
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.raft.founding import ListReport, Seat
 from raft_over_libp2p.transport.founders import Stage
@@ -29,10 +30,7 @@ if TYPE_CHECKING:
 
 ASK_S: Final = 3.0
 """For one call that is answered at once."""
-CALL_FAILED: Final = (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError)
 _MAX_REFUSAL_CHARS: Final = 200
-
-_T = TypeVar("_T")
 
 
 class Report(msgspec.Struct, frozen=True):
@@ -53,26 +51,14 @@ class Claim(msgspec.Struct, frozen=True):
     """The caller's entry, or else the DNS name that it announces. It may have neither."""
 
 
-def encode(message: Report | Claim | Holder | bool) -> bytes:  # noqa: FBT001
-    return encode_bytes(msgspec.json.encode(message))
+_REPORT: Final = message("report of a founder", Report, is_json=True)
 
 
-def decode(data: bytes, kind: type[_T]) -> _T:
-    """Return the message of the type ``kind`` in ``data``, or raise ``MalformedMessage``."""
-    try:
-        return msgspec.json.decode(decode_bytes(data), type=kind)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise MalformedMessage(f"invalid {kind.__name__}: {error}") from error
-
-
-def decode_report(data: bytes) -> Report:
-    """Return the report in ``data``, or raise ``MalformedMessage``. Its seats may become voters."""
-    report = decode(data, Report)
+def _parse_report(data: bytes) -> Report:
+    """Return the report in ``data``, or raise ``ValueError``. Its seats may become voters."""
+    report = _REPORT.parse(data)
     founding = report.founding
-    try:
-        ids = [str(PeerID.parse(seat.server_id)) for seat in (founding.seat, *founding.seats)]
-    except ValueError as error:
-        raise MalformedMessage(f"invalid Report: {error}") from error
+    ids = [str(PeerID.parse(seat.server_id)) for seat in (founding.seat, *founding.seats)]
     if (
         ids[1:] != list(dict.fromkeys(seat.server_id for seat in founding.seats))
         or len(founding.seats) > MAX_FOUNDERS
@@ -80,8 +66,14 @@ def decode_report(data: bytes) -> Report:
         or not re.match(cluster_id.PATTERN, founding.cluster_id)
         or not re.match(cluster_id.PATTERN, founding.current_id)
     ):
-        raise MalformedMessage("invalid Report: a field cannot be used")
+        raise ValueError("a field cannot be used")
     return report
+
+
+REPORT_FOUNDING: Final = FOUNDER_REPORT.with_codecs(EMPTY, replace(_REPORT, parse=_parse_report))
+CLAIM_PLACE: Final = TAKE_PLACE.with_codecs(
+    message("claim", Claim, is_json=True), message("holder", Holder, is_json=True)
+)
 
 
 class FounderCalls:
@@ -109,10 +101,9 @@ class FounderCalls:
     async def report_of(self, peer: PeerID) -> Report | str:
         """Return the report of ``peer``, or why it has none. A member without a list is active."""
         try:
-            reply = await self.client.call(peer, FOUNDER_REPORT, EMPTY_STRUCT, timeout_s=ASK_S)
-            report = decode_report(reply)
-        except CALL_FAILED as error:
-            if not is_unsupported(error):
+            report = await REPORT_FOUNDING.call(self.client, peer, None, timeout_s=ASK_S)
+        except RpcError as error:
+            if not isinstance(error, MethodMissing):
                 return str(error)
         else:
             return report if report.peer == peer else "it reports on another peer"
@@ -123,12 +114,7 @@ class FounderCalls:
 
     async def answers(self, peer: PeerID) -> bool:
         """Tell whether ``peer``, a Go or a Python peer, answers at any known address."""
-        with suppress(*CALL_FAILED):
-            await self.client.call(peer, CLUSTER_VERSION, EMPTY_STRUCT, timeout_s=ASK_S)
+        with suppress(RpcError):
+            await CLUSTER_VERSION.call(self.client, peer, None, timeout_s=ASK_S)
             return True
         return False
-
-
-def is_unsupported(error: Exception) -> bool:
-    """Tell whether the called peer has no list: it lacks the setting, or cannot have it."""
-    return isinstance(error, RemoteError) and error.error_type is ErrorType.SERVER

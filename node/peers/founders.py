@@ -20,21 +20,13 @@ from multiaddr import Multiaddr
 
 from keys.peer_id import PeerID
 from node.config.founders import MAX_ADDRESS_CHARS, dns_names_of
-from node.peers.founder_calls import (
-    CALL_FAILED,
-    Claim,
-    FounderCalls,
-    Report,
-    decode,
-    encode,
-    is_unsupported,
-)
+from node.peers.founder_calls import CLAIM_PLACE, REPORT_FOUNDING, Claim, FounderCalls, Report
 from node.peers.places import Holder, Places
 from node.peers.replacing import Replacing
-from node.rpc.client import RemoteError
 from node.rpc.error_codes import decode_error
-from node.rpc.methods import FOUNDER_REPORT, REACHES, TAKE_PLACE
-from node.rpc.server import Method
+from node.rpc.errors import MethodMissing, RemoteError, RpcError
+from node.rpc.methods import REACHES
+from node.rpc.remote_method import Method
 from raft_over_libp2p.errors import NoLeader
 from raft_over_libp2p.raft.founding import ListFounding, ask_each, several_clusters
 from raft_over_libp2p.transport.founders import Stage
@@ -88,20 +80,19 @@ class Founders:
     def methods(self) -> dict[str, Method]:
         """Return the RPC methods that this peer serves."""
 
-        async def founder_report(_caller: PeerID, _argument: bytes) -> bytes:
-            return encode(self._own_report())
+        async def founder_report(_caller: PeerID, _: None) -> Report:
+            return self._own_report()
 
-        async def take_place(caller: PeerID, argument: bytes) -> bytes:
-            claim = decode(argument, Claim)
+        async def take_place(caller: PeerID, claim: Claim) -> Holder:
             await self._replacing.check_in_sync()
             await self._ask_all()  # This member may have missed an earlier replacement.
-            return encode(await self._replacing.give_place(caller, claim.address))
+            return await self._replacing.give_place(caller, claim.address)
 
-        return {
-            str(FOUNDER_REPORT): founder_report,
-            str(TAKE_PLACE): take_place,
-            str(REACHES): self._replacing.serve_reaches,
-        }
+        return (
+            REPORT_FOUNDING.handler(founder_report)
+            | CLAIM_PLACE.handler(take_place)
+            | REACHES.handler(lambda _, peer: self._calls.answers(peer))
+        )
 
     def members(self) -> list[str]:
         """Return the full multiaddrs of the other listed peers that belong to a cluster.
@@ -209,14 +200,12 @@ class Founders:
         is_done, doubt = False, "" if self._active() else "no member answers"
         for entry, member in self._active().items():
             try:
-                reply = await self._calls.client.call(
-                    member, TAKE_PLACE, encode(claim), timeout_s=_CLAIM_S
-                )
-                self.is_non_voter |= decode(reply, Holder).is_non_voter
+                own = await CLAIM_PLACE.call(self._calls.client, member, claim, timeout_s=_CLAIM_S)
+                self.is_non_voter |= own.is_non_voter
                 is_done = True
-            except CALL_FAILED as error:
-                if is_unsupported(error):
-                    continue
+            except MethodMissing:  # The member has no list of founders.
+                continue
+            except RpcError as error:
                 cause = decode_error(str(error)) if isinstance(error, RemoteError) else None
                 doubt = f"this peer has found a cluster; waiting for {entry} ({cause or error})"
                 if cause is not None and not isinstance(cause, NoLeader):

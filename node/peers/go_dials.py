@@ -23,11 +23,10 @@ from typing import Final
 import trio
 
 from keys.peer_id import PeerID
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import RpcError
 from node.rpc.methods import CLUSTER_PEERS
-from node.rpc.peer_description import decode_description
 from node.swarm.stream_host import SwarmStreams
-from raft_over_libp2p.errors import RemoteProtocolError
 from raft_over_libp2p.host.circuit_wire import STOP_PROTOCOL
 from raft_over_libp2p.host.host import PeerSwarm
 from raft_over_libp2p.wire import greeting
@@ -78,10 +77,10 @@ async def _reaches(client: RpcClient, member: PeerID, caller: str, timeout_s: fl
     """Make the Go ``member`` dial all members. Return whether it has reached ``caller``."""
     with trio.move_on_after(timeout_s):
         while True:
-            with suppress(CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError):
-                async with client.stream(member, CLUSTER_PEERS, timeout_s=timeout_s) as replies:
-                    async for reply in replies:
-                        if (described := decode_description(reply)).id == caller:
+            with suppress(RpcError):
+                async with CLUSTER_PEERS.stream(client, member, None, timeout_s=timeout_s) as peers:
+                    async for described in peers:
+                        if described.id == caller:
                             return not described.error
             await trio.sleep(_PAUSE_S)
     return False

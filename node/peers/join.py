@@ -30,25 +30,16 @@ from node.config.peer_multiaddr import split_peer_address
 from node.consensus_config import ConsensusConfig
 from node.errors import NodeError
 from node.peers.removal_proof import is_removed, non_voters_of
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.client import RpcClient
 from node.rpc.error_codes import decode_error
+from node.rpc.errors import MethodMissing, RemoteError, RpcError
 from node.rpc.limits import served_timeout_s
-from node.rpc.methods import (
-    ADD_NON_VOTER,
-    CLUSTER_ID,
-    CLUSTER_PEER_ADD,
-    LOG_ADD_PEER,
-)
-from node.rpc.peer_description import PeerDescription, decode_description
-from node.rpc.wire import (
-    EMPTY_STRUCT,
-    ErrorType,
-    ServiceID,
-    encode_bytes,
-)
+from node.rpc.methods import ADD_NON_VOTER, CLUSTER_ID, CLUSTER_PEER_ADD, LOG_ADD_PEER
+from node.rpc.peer_description import PeerDescription
+from node.rpc.remote_method import RemoteMethod
 from node.swarm.addresses import best_address
 from node.swarm.cluster_names import with_peer_ids
-from raft_over_libp2p.errors import MalformedMessage, PeerNotAdded
+from raft_over_libp2p.errors import PeerNotAdded
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.types import Suffrage
@@ -262,31 +253,31 @@ class Joiner:
 
     async def _describe(self, peer: PeerID) -> PeerDescription:
         try:
-            reply = await self._client.call(peer, CLUSTER_ID, EMPTY_STRUCT, timeout_s=self._call_s)
-            return decode_description(reply)
-        except (CallNotSent, CallOutcomeUnknown, RemoteError, MalformedMessage) as error:
+            return await CLUSTER_ID.call(self._client, peer, argument=False, timeout_s=self._call_s)
+        except RpcError as error:
             raise AttemptFailed(f"{peer} did not describe its cluster: {error}") from error
 
-    async def _ask_python_member(self, peer: PeerID, method: ServiceID, own: str) -> bool:
+    async def _ask_python_member(
+        self, peer: PeerID, method: RemoteMethod[str, None], own: str
+    ) -> bool:
         """Ask ``peer`` to add this peer; return False if it is a Go peer."""
-        argument = encode_bytes(Multiaddr(f"{own}/p2p/{self._own_id}").to_bytes())
+        multiaddr = f"{own}/p2p/{self._own_id}"
         try:
-            await self._client.call(peer, method, argument, timeout_s=self._call_s)
+            await method.call(self._client, peer, multiaddr, timeout_s=self._call_s)
+        except MethodMissing:
+            return False
         except RemoteError as error:
-            if error.error_type is ErrorType.SERVER:
-                return False
             cause = decode_error(str(error))
             failure = _NotAdded if isinstance(cause, PeerNotAdded) else AttemptFailed
             raise failure(f"{peer} answered: {cause}") from error
-        except (CallNotSent, CallOutcomeUnknown) as error:
+        except RpcError as error:
             raise AttemptFailed(f"{peer}: {error}") from error
         return True
 
     async def _ask_go_member(self, peer: PeerID) -> None:
-        argument = encode_bytes(self._own_id.multihash)
         try:
-            await self._client.call(peer, CLUSTER_PEER_ADD, argument, timeout_s=self._call_s)
-        except (CallNotSent, CallOutcomeUnknown, RemoteError) as error:
+            await CLUSTER_PEER_ADD.call(self._client, peer, self._own_id, timeout_s=self._call_s)
+        except RpcError as error:
             raise AttemptFailed(f"{peer} answered: {error}") from error
 
     async def _connect_to_all(self, description: PeerDescription) -> None:

@@ -21,6 +21,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
@@ -28,12 +29,12 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus.topology import relayed_pairs
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.asking import ask_all, ask_description, ask_peers, successes
+from node.rpc.client import RpcClient
+from node.rpc.errors import MethodMissing, RpcError
 from node.rpc.methods import NON_VOTERS, PEER_REPORT
-from node.rpc.peer_description import ask_description, ask_peers, describe_all
-from node.rpc.peer_report import RelayReport, decode_report
-from node.rpc.wire import EMPTY_STRUCT, ErrorType
-from raft_over_libp2p.errors import OutcomeUnknown, RaftError, RemoteProtocolError
+from node.rpc.peer_report import PeerReport, RelayReport
+from raft_over_libp2p.errors import OutcomeUnknown, RaftError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -52,7 +53,6 @@ _LASTING_S: Final = 12.0
 
 Together with the confirmation, this leaves time for four direct dials after the circuit has opened.
 """
-_NO_ANSWER: Final = (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError)
 
 
 class _Offer(NamedTuple):
@@ -127,9 +127,8 @@ class LeaderPlacement:
 
     async def _best_offer(self) -> _Offer | None:
         """Ask the voters whom they reach, if this peer leads and does not reach all members directly."""
-        silent = self._silent()
-        described = await describe_all(silent, lambda peer: ask_description(self._client, peer))
-        missed = frozenset(peer for peer, each in zip(silent, described, strict=True) if each.error)
+        described = await ask_all(self._silent(), partial(ask_description, self._client))
+        missed = frozenset(peer for peer, each in successes(described).items() if each.error)
         relayed = self._relayed() - missed
         if not missed and not relayed:
             return None
@@ -137,7 +136,7 @@ class LeaderPlacement:
         candidates: dict[PeerID, tuple[bool, frozenset[PeerID]]] = {}
 
         async def ask(voter: PeerID) -> None:
-            with suppress(*_NO_ANSWER, ValueError):
+            with suppress(RpcError, ValueError):
                 answers = await ask_peers(self._client, voter, timeout_s=limits.GRAPH_CALL_S)
                 reached = {PeerID.parse(each.id) for each in answers if not each.error}
                 if reached >= needed and ((stranded := missed & reached) or relayed):
@@ -171,38 +170,22 @@ class LeaderPlacement:
         A Go member does not tell. Its count is known only if every member that might relay has answered.
         """
         own = self._consensus.peer_id
-        reports, unanswered = {str(own): self._relay()}, members - {own}
-
-        async def ask(peer: PeerID) -> None:
-            try:
-                reply = await self._client.call(
-                    peer, PEER_REPORT, EMPTY_STRUCT, timeout_s=limits.OVERVIEW_CALL_S
-                )
-                if relay := decode_report(reply).relay:
-                    reports[str(peer)] = relay
-            except RemoteError as error:
-                if error.error_type is not ErrorType.SERVER:  # A Go peer lacks the method.
-                    return
-            except _NO_ANSWER:
-                return
-            unanswered.discard(peer)
-
-        async with trio.open_nursery() as nursery:
-            for peer in sorted(unanswered):
-                nursery.start_soon(ask, peer)
+        ask = partial(
+            PEER_REPORT.call, self._client, argument=None, timeout_s=limits.OVERVIEW_CALL_S
+        )
+        reports = {str(own): self._relay()}
+        answers = await ask_all(sorted(members - {own}), ask)
+        reports |= {str(peer): its.relay for peer, its in successes(answers).items() if its.relay}
+        is_complete = all(isinstance(each, PeerReport | MethodMissing) for each in answers.values())
         ids = set(map(str, members))
         pairs = relayed_pairs(self._consensus.raft.configuration().ids, reports)
         counts = Counter(end for pair in pairs if ids.issuperset(pair) for end in pair)
-        return {
-            peer: counts[str(peer)] for peer in members if str(peer) in reports or not unanswered
-        }
+        return {peer: counts[str(peer)] for peer in members if str(peer) in reports or is_complete}
 
     async def _is_python(self, voter: PeerID) -> bool:
         try:
-            await self._client.call(
-                voter, NON_VOTERS, EMPTY_STRUCT, timeout_s=limits.OVERVIEW_CALL_S
-            )
-        except _NO_ANSWER:
+            await NON_VOTERS.call(self._client, voter, None, timeout_s=limits.OVERVIEW_CALL_S)
+        except RpcError:
             return False
         return True
 

@@ -33,8 +33,8 @@ from msgspec.structs import replace
 from keys.peer_id import PeerID
 from node.peers.absence_note import Absence, AbsenceNote
 from node.peers.removal_proof import is_removed
+from node.rpc.asking import ask_description
 from node.rpc.client import RpcClient
-from node.rpc.peer_description import ask_description
 from raft_over_libp2p.errors import (
     ChangeConflict,
     NoLeader,

@@ -5,14 +5,12 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-import trio
-
 from keys.peer_id import PeerID
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.asking import ask_all, ask_description
+from node.rpc.client import RpcClient
+from node.rpc.errors import RpcError
 from node.rpc.methods import NON_VOTERS
-from node.rpc.peer_description import PeerDescription, ask_description
-from node.rpc.wire import EMPTY_STRUCT, decode_object, read_map, read_text
-from raft_over_libp2p.errors import MalformedMessage
+from node.rpc.peer_description import PeerDescription
 
 _DESCRIBE_S: Final = 15.0
 _CALL_S: Final = 5.0
@@ -36,9 +34,7 @@ async def is_removed(client: RpcClient, own: PeerID, description: PeerDescriptio
             agreeing.add(member)
 
     if str(own) not in members:
-        async with trio.open_nursery() as nursery:
-            for member in members:
-                nursery.start_soon(ask, member)
+        await ask_all(members, ask)
     return all(
         len(agreeing - non_voters) > len(members - non_voters) / 2
         for non_voters in views or {frozenset()}
@@ -47,8 +43,7 @@ async def is_removed(client: RpcClient, own: PeerID, description: PeerDescriptio
 
 async def non_voters_of(client: RpcClient, peer: PeerID) -> frozenset[str] | None:
     """Return the members that do not vote, as ``peer`` knows them; None if it does not tell."""
-    with suppress(CallNotSent, CallOutcomeUnknown, RemoteError, MalformedMessage, ValueError):
-        reply = await client.call(peer, NON_VOTERS, EMPTY_STRUCT, timeout_s=_CALL_S)
-        if isinstance(ids := read_map(decode_object(reply)).get("ids"), list):
-            return frozenset(map(read_text, ids))
+    with suppress(RpcError):
+        if (ids := (await NON_VOTERS.call(client, peer, None, timeout_s=_CALL_S)).ids) is not None:
+            return frozenset(ids)
     return None

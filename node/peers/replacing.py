@@ -22,11 +22,10 @@ from msgspec.structs import replace
 
 from keys.peer_id import PeerID
 from node.config.founders import dns_names_of
-from node.peers.founder_calls import ASK_S, CALL_FAILED, FounderCalls, Report, decode, encode
+from node.peers.founder_calls import ASK_S, FounderCalls, Report
 from node.peers.places import Holder, Places
+from node.rpc.asking import ask_all, ask_description, successes
 from node.rpc.methods import REACHES
-from node.rpc.peer_description import ask_description
-from node.rpc.wire import decode_bytes, encode_bytes
 from raft_over_libp2p.errors import NoLeader, NotAMember, ProposalRefused, RaftError
 from raft_over_libp2p.raft.founding import ask_each
 from raft_over_libp2p.transport.founders import Stage
@@ -170,7 +169,7 @@ class Replacing:
         if old == self._consensus.peer_id:
             return True
         witnesses = [peer for peer in self._consensus.peers() if peer not in {old, new}]
-        return any((await ask_each(witnesses, partial(self._reaches, old))).values())
+        return any(successes(await ask_all(witnesses, partial(self._reaches, old))).values())
 
     async def _replace(self, old: PeerID, new: PeerID, address: str) -> None:
         await self._remove(old)
@@ -183,12 +182,4 @@ class Replacing:
     async def _reaches(self, old: PeerID, witness: PeerID) -> bool:
         if witness == self._consensus.peer_id:
             return await self._calls.answers(old)
-        with suppress(*CALL_FAILED):
-            argument = encode_bytes(old.multihash)
-            reply = await self._calls.client.call(witness, REACHES, argument, timeout_s=2 * ASK_S)
-            return decode(reply, bool)
-        return False
-
-    async def serve_reaches(self, _caller: PeerID, argument: bytes) -> bytes:
-        """Serve ``Cluster.Reaches``."""
-        return encode(await self._calls.answers(PeerID.from_bytes(decode_bytes(argument))))
+        return await REACHES.call(self._calls.client, witness, old, timeout_s=2 * ASK_S)

@@ -38,11 +38,12 @@ from node.maintenance import raft_folder
 from node.peers.absence_note import Absence, AbsenceNote
 from node.peers.join import FIRST_PAUSE_S, LONGEST_PAUSE_S, AttemptFailed, Joiner
 from node.peers.leaving import until_member
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.asking import ask_description
+from node.rpc.client import RpcClient
+from node.rpc.errors import RemoteError, RpcError
 from node.rpc.methods import NON_VOTERS
-from node.rpc.peer_description import PeerDescription, ask_description
-from node.rpc.wire import EMPTY_STRUCT, decode_object, read_map, read_text
-from raft_over_libp2p.errors import RemoteProtocolError, StorageError
+from node.rpc.peer_description import PeerDescription
+from raft_over_libp2p.errors import StorageError
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.types import ServerID
 
@@ -195,7 +196,7 @@ class Return:
 
         async def ask(member: str) -> None:
             answers[member] = _Answer.SILENT
-            with suppress(CallNotSent, CallOutcomeUnknown, RemoteProtocolError, ValueError):
+            with suppress(RpcError, ValueError):
                 answers[member] = await self._answer_of(PeerID.parse(member), cluster)
             if answers[member] is _Answer.PROOF:
                 nursery.cancel_scope.cancel()
@@ -207,17 +208,14 @@ class Return:
 
     async def _answer_of(self, member: PeerID, cluster: PeerDescription) -> _Answer:
         try:
-            reply = await self._client.call(member, NON_VOTERS, EMPTY_STRUCT, timeout_s=_CALL_S)
+            theirs = await NON_VOTERS.call(self._client, member, None, timeout_s=_CALL_S)
         except RemoteError:  # It is a Go peer, or runs an earlier release.
             return _Answer.NO_ID
-        fields = read_map(decode_object(reply))
-        if (
-            theirs := read_text(fields.get("cluster_id", ""))
-        ) != self._consensus.history().cluster_id:
-            return _Answer.OTHER_ID if theirs else _Answer.NO_ID
+        if theirs.cluster_id != self._consensus.history().cluster_id:
+            return _Answer.OTHER_ID if theirs.cluster_id else _Answer.NO_ID
         described = await ask_description(self._client, member, timeout_s=_CALL_S)
         has_same_members = set(described.cluster_peers) == set(cluster.cluster_peers)
-        return _Answer.PROOF if fields.get("is_in_sync") and has_same_members else _Answer.SAME_ID
+        return _Answer.PROOF if theirs.is_in_sync and has_same_members else _Answer.SAME_ID
 
 
 def replace_log(config: NodeConfig, own: PeerID) -> None:

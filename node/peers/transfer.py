@@ -8,18 +8,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from keys.errors import InvalidPeerID
 from keys.peer_id import PeerID
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.client import RpcClient
 from node.rpc.error_codes import decode_error
+from node.rpc.errors import CallNotSent, CallOutcomeUnknown, MethodMissing, RemoteError
 from node.rpc.methods import TRANSFER_LEADERSHIP
-from node.rpc.wire import ErrorType, decode_bytes, encode_bytes
-from raft_over_libp2p.errors import (
-    ChangeConflict,
-    MalformedMessage,
-    OutcomeUnknown,
-    ProposalRefused,
-)
+from raft_over_libp2p.errors import ChangeConflict, OutcomeUnknown, ProposalRefused
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -50,19 +44,16 @@ class LeadershipTransfer:
         return await self._ask(leader, target, timeout_s)
 
     async def _ask(self, leader: PeerID, target: PeerID | None, timeout_s: float) -> PeerID:
-        argument = encode_bytes(target.multihash if target else b"")
+        wanted = target.multihash if target else b""
         try:
-            reply = await self._client.call(
-                leader, TRANSFER_LEADERSHIP, argument, timeout_s=timeout_s
-            )
-            return PeerID.from_bytes(decode_bytes(reply))
+            return await TRANSFER_LEADERSHIP.call(self._client, leader, wanted, timeout_s=timeout_s)
         except CallNotSent as error:
             raise ProposalRefused(f"leadership was not transferred: {error}") from error
-        except (CallOutcomeUnknown, MalformedMessage, InvalidPeerID) as error:
+        except CallOutcomeUnknown as error:
             raise OutcomeUnknown(f"leadership may have been transferred: {error}") from error
+        except MethodMissing as error:
+            raise ChangeConflict(
+                f"leadership stays with {leader}: a Go peer transfers it only when it is stopped"
+            ) from error
         except RemoteError as error:
-            if error.error_type is ErrorType.SERVER:
-                raise ChangeConflict(
-                    f"leadership stays with {leader}: a Go peer transfers it only when it is stopped"
-                ) from error
             raise decode_error(str(error)) from error

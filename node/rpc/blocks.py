@@ -5,16 +5,16 @@ Each message is msgpack inside one byte string of the RPC. Readers ignore unknow
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta, Struct
 
-from node.rpc.wire import ServiceID, decode_bytes, encode_bytes, encode_joined, view_bytes
-from pinstate.cid import check_cid_bytes
-from raft_over_libp2p.errors import MalformedMessage
+from node.rpc.codecs import Codec, message
+from node.rpc.remote_method import RemoteMethod
+from node.rpc.wire import encode_joined
 
-READ_BLOCKS: Final = ServiceID("IPFSConnector", "ReadBlocks")
 MAX_READ_BLOCKS: Final = 256
 """In one request."""
 FULL_REPLY_BYTES: Final = 1024 * 1024
@@ -42,14 +42,13 @@ class BlocksReply(Struct, frozen=True):
 _REPLY_HEAD: Final = b"\x81\xa6blocks\xdc"
 """A map whose only value is an array. Two bytes with the array's length follow."""
 _BIN_32: Final = b"\xc6"
-_REQUESTS: Final = msgspec.msgpack.Decoder(BlocksRequest)
-_REPLIES: Final = msgspec.msgpack.Decoder(BlocksReply)
+_REQUEST: Final = message("request for blocks", BlocksRequest, cids=lambda request: request.cids)
 
 
 def encode_blocks(message: BlocksRequest | BlocksReply) -> bytes:
     """Return ``message`` as an argument or a reply."""
     if isinstance(message, BlocksRequest):
-        return encode_bytes(msgspec.msgpack.encode(message))
+        return _REQUEST.encode(message)
     # msgspec would copy the blocks again whenever its buffer grows.
     pieces = [_REPLY_HEAD, len(message.blocks).to_bytes(2)]
     for block in message.blocks:
@@ -62,18 +61,13 @@ def encode_blocks(message: BlocksRequest | BlocksReply) -> bytes:
 
 def decode_blocks_request(data: bytes) -> BlocksRequest:
     """Return the request in an argument, or raise ``MalformedMessage``."""
-    try:
-        request = _REQUESTS.decode(decode_bytes(data))
-        for cid in request.cids:
-            check_cid_bytes(cid)
-    except (ValueError, msgspec.DecodeError, RecursionError) as error:
-        raise MalformedMessage(f"malformed request for blocks: {error}") from error
-    return request
+    return _REQUEST.decode(data)
 
 
-def decode_blocks_reply(data: bytes) -> BlocksReply:
-    """Return the blocks in a reply, or raise ``MalformedMessage``."""
-    try:
-        return _REPLIES.decode(view_bytes(data))
-    except (ValueError, msgspec.DecodeError, RecursionError) as error:
-        raise MalformedMessage(f"malformed reply with blocks: {error}") from error
+READ_BLOCKS: Final = RemoteMethod(
+    "IPFSConnector",
+    "ReadBlocks",
+    Codec[BlocksRequest]("request for blocks", encode_blocks, decode_blocks_request),
+    replace(message("reply with blocks", BlocksReply), encode=encode_blocks),
+    max_reply_bytes=MAX_BLOCKS_REPLY_BYTES,
+)

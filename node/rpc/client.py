@@ -6,23 +6,24 @@ import math
 from collections import defaultdict
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
-from dataclasses import dataclass
 
 import trio
 
 from keys.peer_id import PeerID
+from node.rpc.errors import CallNotSent, CallOutcomeUnknown, MethodMissing, RemoteError
 from node.rpc.iteration import closing
 from node.rpc.limits import (
     MAX_CONCURRENT_CALLS_OUT,
     MAX_CONCURRENT_STREAMS_OUT,
+    MAX_MISSING_METHODS,
     MAX_RPC_MESSAGE_BYTES,
     MAX_STREAM_MESSAGE_BYTES,
+    MISSING_METHOD_S,
     WRITE_S,
 )
 from node.rpc.objects import next_object, read_object
 from node.rpc.wire import (
     PROTOCOL_ID,
-    ErrorType,
     ObjectReader,
     ResponseHeader,
     ServiceID,
@@ -41,39 +42,39 @@ from raft_over_libp2p.transport.streams import (
 )
 
 
-class CallNotSent(Exception):
-    """The request was definitely not sent; the message says why."""
-
-
-class CallOutcomeUnknown(Exception):
-    """The request may have arrived, but no answer came."""
-
-
-class RemoteError(Exception):
-    """The peer answered with an error; ``error_type`` says which side caused it."""
-
-    def __init__(self, text: str, error_type: ErrorType) -> None:
-        self.error_type = error_type
-        super().__init__(text)
-
-
 def _slots(count: int) -> defaultdict[PeerID, trio.Semaphore]:
     """Return ``count`` slots for each peer. So a peer that hangs delays no calls to others."""
     return defaultdict(lambda: trio.Semaphore(count))
 
 
-@dataclass(frozen=True, slots=True)
-class RemoteCall:
-    """A method of another peer, and its encoded argument."""
+class MissingMethods:
+    """Remembers which members recently answered that they lack a method."""
 
-    service_id: ServiceID
-    argument: bytes
+    def __init__(self) -> None:
+        self._until: dict[tuple[PeerID, ServiceID], float] = {}
+
+    def has(self, peer: PeerID, method: ServiceID) -> bool:
+        """Tell whether ``peer`` recently lacked ``method``. It may have been upgraded since."""
+        return trio.current_time() < self._until.get((peer, method), -math.inf)
+
+    @contextmanager
+    def recording(self, peer: PeerID, method: ServiceID) -> Iterator[None]:
+        """Record the outcome of the call in the block."""
+        try:
+            yield
+        except MethodMissing:
+            self._until[peer, method] = trio.current_time() + MISSING_METHOD_S
+            if len(self._until) > MAX_MISSING_METHODS:
+                del self._until[next(iter(self._until))]
+            raise
+        self._until.pop((peer, method), None)
 
 
 class RpcClient:
     """Calls methods of peers. Calls above the limits of ``node.rpc.limits`` wait."""
 
     def __init__(self, host: SwarmStreams) -> None:
+        self.missing = MissingMethods()
         self._host = host
         self._call_slots = _slots(MAX_CONCURRENT_CALLS_OUT)
         self._stream_slots = _slots(MAX_CONCURRENT_STREAMS_OUT)
@@ -109,7 +110,8 @@ class RpcClient:
             try:
                 with _outcome(peer), trio.CancelScope(deadline=deadline):
                     await stream.write(request, WRITE_S)
-                    _check_header(await read_object(stream, reader))
+                    with self.missing.recording(peer, service_id):
+                        _check_header(await read_object(stream, reader))
                     reply = await read_object(stream, reader)
                     is_answered = True
                     return reply

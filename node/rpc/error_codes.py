@@ -13,6 +13,7 @@ from __future__ import annotations
 from typing import Final, TypeAlias
 
 from node.errors import IPFSError
+from node.rpc.errors import NOT_FOUND
 from raft_over_libp2p.errors import (
     ChangeConflict,
     ChangeInProgress,
@@ -32,8 +33,7 @@ LeaderError: TypeAlias = NoLeader | ProposalRefused | OutcomeUnknown
 """An error that a leader sent. After ``NoLeader`` the caller may try the next leader."""
 
 _REFUSED_BY_GORPC: Final = (
-    "rpc: can't find service ",
-    "rpc: can't find method ",
+    *NOT_FOUND,
     "error reading service ID: ",
     "client does not have permissions to call ",
 )

@@ -8,29 +8,52 @@ import trio
 
 from node import limits
 from node.errors import IPFSError
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
 from node.rpc.wire import ErrorType
 from raft_over_libp2p.errors import RaftError
 
-CALL_FAILED: Final = (
-    CallNotSent,
-    CallOutcomeUnknown,
-    RemoteError,
-    IPFSError,
-    RaftError,
-    trio.TooSlowError,
-)
-"""Why a member, or this peer, cannot tell the status of a pin."""
-_REFUSALS: Final = {
-    ErrorType.SERVER: "it runs an earlier version, which holds no content",
-    ErrorType.AUTHORISATION: "it does not accept this peer as a member",
-}
+NOT_FOUND: Final = ("rpc: can't find service ", "rpc: can't find method ")
+"""How gorpc's errors about a missing method begin. An unreadable request is a server error, too."""
+
+
+class RpcError(Exception):
+    """A call to another peer failed."""
+
+
+class CallNotSent(RpcError):
+    """The request was definitely not sent; the message says why."""
+
+
+class CallOutcomeUnknown(RpcError):
+    """The request may have arrived, but no readable answer came."""
+
+
+class RemoteError(RpcError):
+    """The peer answered with an error; ``error_type`` says which side caused it."""
+
+    def __new__(cls, text: str, error_type: ErrorType) -> RemoteError:  # noqa: PYI034
+        """Choose the subclass by the answer, as ``OSError`` does by its number."""
+        is_missing = error_type is ErrorType.SERVER and text.startswith(NOT_FOUND)
+        return RpcError.__new__(MethodMissing if is_missing else cls)
+
+    def __init__(self, text: str, error_type: ErrorType) -> None:
+        self.error_type = error_type
+        super().__init__(text)
+
+
+class MethodMissing(RemoteError):
+    """The peer lacks the method: it is a Go peer, runs an earlier release, or lacks the component."""
+
+
+CALL_FAILED: Final = (RpcError, IPFSError, RaftError, trio.TooSlowError)
+"""The errors of a question to any member. This peer answers its own questions without the RPC."""
 
 
 def reason_of(error: Exception) -> str:
     """Return why a member did not answer, for an operator."""
-    if isinstance(error, RemoteError) and error.error_type in _REFUSALS:
-        return _REFUSALS[error.error_type]
+    if isinstance(error, MethodMissing):
+        return "it runs an earlier version, which holds no content"
+    if isinstance(error, RemoteError) and error.error_type is ErrorType.AUTHORISATION:
+        return "it does not accept this peer as a member"
     if isinstance(error, trio.TooSlowError):
         return f"it did not answer within {limits.SURVEY_S:g} s"
     return str(error)

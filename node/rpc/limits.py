@@ -29,6 +29,10 @@ SERVED_S: Final = 10.0
 """For one served call. Go callers have no timeout; this is IPFS Cluster's network timeout."""
 DESCRIBE_S: Final = 5.0
 """For a peer to describe itself."""
+MISSING_METHOD_S: Final = 60.0
+"""How long a client remembers that a member lacks a method. Go logs each call of an unknown method."""
+MAX_MISSING_METHODS: Final = 4096
+"""Remembered pairs of a member and a method. The oldest pair is forgotten first."""
 MAX_IPFS_ADDRESSES: Final = 256
 """Of the IPFS daemon in one status. A real daemon has a few dozen; each takes 0.1 ms to decode."""
 MAX_CONCURRENT_STREAMS_SERVED: Final = 32

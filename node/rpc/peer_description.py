@@ -9,29 +9,19 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
-import trio
 from multiaddr import Multiaddr
 from multiaddr.exceptions import Error as MultiaddrError
 
 from keys.peer_id import PeerID
 from node.config.peer_multiaddr import with_one_peer_id
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
-from node.rpc.limits import DESCRIBE_S
-from node.rpc.methods import CLUSTER_ID, CLUSTER_PEERS
-from node.rpc.wire import (
-    EMPTY_STRUCT,
-    decode_object,
-    encode_object,
-    read_map,
-    read_text,
-    without_empty,
-)
+from node.rpc.codecs import Codec
+from node.rpc.wire import decode_object, encode_object, read_map, read_text, without_empty
 from node.swarm.addresses import is_loopback
 from node.swarm.limits import MAX_ADDRESS_BYTES
 from pinstate import go_msgpack
-from raft_over_libp2p.errors import MalformedMessage, RemoteProtocolError
+from raft_over_libp2p.errors import MalformedMessage
 
 _CACHED_TEXTS: Final = 1024
 """Each member regularly asks all others, and each answer names all members. Their IDs and addresses are
@@ -132,50 +122,28 @@ def decode_description(data: bytes) -> PeerDescription:
         raise MalformedMessage(f"malformed description of a peer: {error}") from error
 
 
-async def ask_description(
-    client: RpcClient,
-    peer: PeerID,
-    *,
-    timeout_s: float = DESCRIBE_S,
-    argument: bytes = EMPTY_STRUCT,
-) -> PeerDescription:
-    """Ask ``peer`` for its description. If it does not answer, the result has an ``error``."""
-    try:
-        reply = await client.call(peer, CLUSTER_ID, argument, timeout_s=timeout_s)
-        return decode_description(reply)
-    except (CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError) as error:
-        return PeerDescription(id=str(peer), error=str(error))
+class Standing(NamedTuple):
+    """The reply of ``Consensus.NonVoters``."""
+
+    ids: Sequence[str] | None
+    """The members that do not vote. None if the peer does not tell."""
+    cluster_id: str | None
+    is_in_sync: bool
 
 
-async def ask_members(client: RpcClient, peer: str) -> Sequence[str]:
-    """Return the IDs of the members that ``peer`` names, or none if it does not answer."""
-    return (await ask_description(client, PeerID.parse(peer))).cluster_peers
+def _parse_standing(data: bytes) -> Standing:
+    fields = read_map(decode_object(data))
+    ids = fields.get("ids")
+    return Standing(
+        list(map(read_text, ids)) if isinstance(ids, list) else None,
+        read_text(fields.get("cluster_id")),
+        bool(fields.get("is_in_sync")),
+    )
 
 
-async def ask_peers(
-    client: RpcClient, member: PeerID, *, timeout_s: float
-) -> list[PeerDescription]:
-    """Ask ``member`` to describe all members. The description of an unreachable member has an ``error``.
-
-    Raises:
-        CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError: ``member`` gave no list.
-
-    """
-    async with client.stream(member, CLUSTER_PEERS, timeout_s=timeout_s) as replies:
-        return [decode_description(reply) async for reply in replies]
-
-
-async def describe_all(peers: Sequence[PeerID], describe: Describe) -> list[PeerDescription]:
-    """Describe all ``peers`` at the same time, and return the descriptions in the same order."""
-    found: dict[PeerID, PeerDescription] = {}
-
-    async def add(peer: PeerID) -> None:
-        found[peer] = await describe(peer)
-
-    async with trio.open_nursery() as nursery:
-        for peer in peers:
-            nursery.start_soon(add, peer)
-    return [found[peer] for peer in peers]
+STANDING: Final = Codec[Standing](
+    "list of non-voters", lambda standing: encode_object(standing._asdict()), _parse_standing
+)
 
 
 def _multiaddr_bytes(addresses: Sequence[str]) -> list[bytes]:

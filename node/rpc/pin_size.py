@@ -7,13 +7,11 @@ from __future__ import annotations
 
 from typing import Annotated, Final, Literal
 
-import msgspec
 from msgspec import Meta, Struct
 
-from node.rpc.wire import ServiceID, decode_bytes, encode_bytes
-from raft_over_libp2p.errors import MalformedMessage
+from node.rpc.codecs import CID, message
+from node.rpc.remote_method import RemoteMethod
 
-PIN_SIZE: Final = ServiceID("PinTracker", "Size")
 SIZE_S: Final = 1.0
 """The holders of a pin have this long to tell its size. After this time, the size is unknown."""
 
@@ -26,14 +24,4 @@ class PinSize(Struct, frozen=True, kw_only=True):
     has_links: bool = False
 
 
-def encode_size(size: PinSize) -> bytes:
-    """Return ``size`` as a reply."""
-    return encode_bytes(msgspec.msgpack.encode(size))
-
-
-def decode_size(data: bytes) -> PinSize:
-    """Return the size in a reply, or raise ``MalformedMessage``."""
-    try:
-        return msgspec.msgpack.decode(decode_bytes(data), type=PinSize)
-    except (ValueError, msgspec.DecodeError, RecursionError) as error:
-        raise MalformedMessage(f"malformed size of a pin: {error}") from error
+PIN_SIZE: Final = RemoteMethod("PinTracker", "Size", CID, message("size of a pin", PinSize))

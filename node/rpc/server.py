@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TypeAlias
 
@@ -14,6 +14,7 @@ from node.rpc import limits
 from node.rpc.error_codes import ANSWERED_ERRORS, encode_error
 from node.rpc.methods import CLOSED
 from node.rpc.objects import read_object
+from node.rpc.remote_method import Method
 from node.rpc.streaming import StreamingMethod, serve_streaming_call
 from node.rpc.wire import (
     ErrorType,
@@ -29,10 +30,6 @@ from raft_over_libp2p.transport.streams import RaftStream, StreamBroken
 
 logger = logging.getLogger(__name__)
 
-Method: TypeAlias = Callable[[PeerID, bytes], Awaitable[bytes]]
-"""Serves one method: takes the calling peer and the encoded argument, returns the encoded reply.
-
-It may raise ``ANSWERED_ERRORS``."""
 
 Authorise: TypeAlias = Callable[[PeerID, ServiceID, bytes], bool]
 """Tells whether a peer may call a method with an encoded argument, which is empty for a streaming

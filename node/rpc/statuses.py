@@ -7,12 +7,9 @@ from __future__ import annotations
 
 from typing import Annotated, Final, TypeAlias
 
-import msgspec
 from msgspec import Meta, Struct
 
-from node.rpc.wire import decode_bytes, encode_bytes
-from pinstate.cid import check_cid_bytes
-from raft_over_libp2p.errors import MalformedMessage
+from node.rpc.codecs import message
 
 MAX_STATUS_PINS: Final = 128
 """The maximum number of CIDs in one call. Even the longest CIDs then fit into ``MAX_RPC_MESSAGE_BYTES``."""
@@ -52,29 +49,7 @@ class StatusesReply(Struct, frozen=True, kw_only=True):
     rows: Annotated[list[StatusRow], Meta(max_length=MAX_STATUS_PINS)] = []
 
 
-_REQUESTS: Final = msgspec.msgpack.Decoder(StatusesRequest)
-_REPLIES: Final = msgspec.msgpack.Decoder(StatusesReply)
-
-
-def encode_statuses(message: StatusesRequest | StatusesReply) -> bytes:
-    """Return ``message`` as an argument or a reply."""
-    return encode_bytes(msgspec.msgpack.encode(message))
-
-
-def decode_statuses_request(data: bytes) -> StatusesRequest:
-    """Return the request in an argument, or raise ``MalformedMessage``."""
-    try:
-        request = _REQUESTS.decode(decode_bytes(data))
-        for cid in request.cids:
-            check_cid_bytes(cid)
-    except (ValueError, msgspec.DecodeError, RecursionError) as error:
-        raise MalformedMessage(f"malformed request for statuses: {error}") from error
-    return request
-
-
-def decode_statuses_reply(data: bytes) -> StatusesReply:
-    """Return the rows in a reply, or raise ``MalformedMessage``."""
-    try:
-        return _REPLIES.decode(decode_bytes(data))
-    except (ValueError, msgspec.DecodeError, RecursionError) as error:
-        raise MalformedMessage(f"malformed statuses: {error}") from error
+STATUSES_REQUEST: Final = message(
+    "request for statuses", StatusesRequest, cids=lambda request: request.cids
+)
+STATUSES_REPLY: Final = message("statuses", StatusesReply)

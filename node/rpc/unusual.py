@@ -7,15 +7,12 @@ ignore unknown fields.
 
 from __future__ import annotations
 
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final, TypeAlias, cast
 
-import msgspec
 from msgspec import Meta, Struct
 
+from node.rpc.codecs import message
 from node.rpc.limits import MAX_IPFS_ADDRESSES
-from node.rpc.wire import decode_bytes, encode_bytes
-from pinstate.cid import check_cid_bytes
-from raft_over_libp2p.errors import MalformedMessage
 
 MAX_WAIT_S: Final = 10.0
 """For a member to apply the index in a question."""
@@ -75,30 +72,10 @@ class Closing(Struct, frozen=True, tag=3):
 
 Answer: TypeAlias = Opening | Batch | Closing
 
-_QUESTIONS: Final = msgspec.msgpack.Decoder(Question)
-_ANSWERS: Final[msgspec.msgpack.Decoder[Answer]] = msgspec.msgpack.Decoder(Answer)
 
-
-def encode_message(message: Question | Answer) -> bytes:
-    """Return ``message`` as an argument or a reply."""
-    return encode_bytes(msgspec.msgpack.encode(message))
-
-
-def decode_question(data: bytes) -> Question:
-    """Return the question in an argument, or raise ``MalformedMessage``."""
-    try:
-        return _QUESTIONS.decode(decode_bytes(data))
-    except (ValueError, msgspec.DecodeError, RecursionError) as error:
-        raise MalformedMessage(f"malformed question about statuses: {error}") from error
-
-
-def decode_answer(data: bytes) -> Answer:
-    """Return the message in a reply, or raise ``MalformedMessage``."""
-    try:
-        answer: Answer = _ANSWERS.decode(decode_bytes(data))
-        if isinstance(answer, Batch):
-            for report in answer.reports:
-                check_cid_bytes(report[0])
-    except (ValueError, msgspec.DecodeError, RecursionError) as error:
-        raise MalformedMessage(f"malformed list of statuses: {error}") from error
-    return answer
+QUESTION: Final = message("question about statuses", Question)
+ANSWER: Final = message(
+    "list of statuses",
+    cast("type[Answer]", Answer),
+    cids=lambda answer: [each[0] for each in answer.reports] if isinstance(answer, Batch) else (),
+)

@@ -8,12 +8,9 @@ from __future__ import annotations
 
 from typing import Annotated, Final, TypeAlias
 
-import msgspec
 from msgspec import Meta, Struct
 
-from node.rpc.wire import decode_bytes, encode_bytes
-from pinstate.cid import check_cid_bytes
-from raft_over_libp2p.errors import MalformedMessage
+from node.rpc.codecs import message
 
 MAX_VERIFY_PINS: Final = 256
 """In one call. With ``MAX_REASON_BYTES``, the reply fits into ``MAX_RPC_MESSAGE_BYTES``."""
@@ -41,29 +38,7 @@ class VerifyReply(Struct, frozen=True, kw_only=True):
     results: Annotated[list[tuple[_Text, _Text]], Meta(max_length=MAX_VERIFY_PINS)]
 
 
-_REQUESTS: Final = msgspec.msgpack.Decoder(VerifyRequest)
-_REPLIES: Final = msgspec.msgpack.Decoder(VerifyReply)
-
-
-def encode_verify(message: VerifyRequest | VerifyReply) -> bytes:
-    """Return ``message`` as an argument or a reply."""
-    return encode_bytes(msgspec.msgpack.encode(message))
-
-
-def decode_verify_request(data: bytes) -> VerifyRequest:
-    """Return the request in an argument, or raise ``MalformedMessage``."""
-    try:
-        request = _REQUESTS.decode(decode_bytes(data))
-        for cid, _ in request.pins:
-            check_cid_bytes(cid)
-    except (ValueError, msgspec.DecodeError, RecursionError) as error:
-        raise MalformedMessage(f"malformed request to verify pins: {error}") from error
-    return request
-
-
-def decode_verify_reply(data: bytes) -> VerifyReply:
-    """Return the results in a reply, or raise ``MalformedMessage``."""
-    try:
-        return _REPLIES.decode(decode_bytes(data))
-    except (ValueError, msgspec.DecodeError, RecursionError) as error:
-        raise MalformedMessage(f"malformed results of a verification: {error}") from error
+VERIFY_REQUEST: Final = message(
+    "request to verify pins", VerifyRequest, cids=lambda request: (cid for cid, _ in request.pins)
+)
+VERIFY_REPLY: Final = message("results of a verification", VerifyReply)

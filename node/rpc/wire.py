@@ -40,7 +40,7 @@ class ErrorType(IntEnum):
     AUTHORISATION = 3
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, eq=False)
 class ServiceID:
     """The name of a method, such as ``Consensus.LogPin``."""
 
@@ -49,6 +49,13 @@ class ServiceID:
 
     def __str__(self) -> str:
         return f"{self.service}.{self.method}"
+
+    def __eq__(self, other: object) -> bool:
+        """Compare only the names, so that a declared method equals the header of its calls."""
+        return isinstance(other, ServiceID) and str(self) == str(other)
+
+    def __hash__(self) -> int:
+        return hash(str(self))
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from node.content.upkeep import garbage_collection
-from node.ipfs.repo_info import decode_garbage
+from node.ipfs.repo_info import decode_garbage, encode_garbage
 from node.rpc.methods import REPO_GC_LOCAL
 from node.rpc.wire import EMPTY_STRUCT
 from pinstate.cid import cid_text, raw_sha256_cid
@@ -53,7 +53,7 @@ def serves_only_the_method_of_go(monkeypatch: pytest.MonkeyPatch, machine: Machi
 
         async def serve(_caller, arguments):
             await anext(arguments)
-            yield garbage_collection.encode_garbage(await self._collect_here_unless([]))
+            yield encode_garbage(await self._collect_here_unless([]))
 
         return {str(REPO_GC_LOCAL): serve}
 

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from keys import Identity
-from node.peers.founder_calls import Report, decode_report, encode
+from node.peers.founder_calls import REPORT_FOUNDING, Report
 from raft_over_libp2p.raft.founding import ListReport, Seat, several_clusters
 from raft_over_libp2p.transport.founders import Stage
 from tests.compatibility.releases import extract_release, python_of
@@ -269,9 +269,11 @@ def test_member_of_0_4_is_compared_without_the_suffix_of_a_recovery(tmp_path: Pa
     )
     python = python_of(extract_release("6ca4be5", tmp_path))
 
-    reply = subprocess.check_output([*python, "-c", echo], input=encode(Report(own)))
+    reply = subprocess.check_output(
+        [*python, "-c", echo], input=REPORT_FOUNDING.reply.encode(Report(own))
+    )
 
-    old = decode_report(reply).founding
+    old = REPORT_FOUNDING.reply.decode(reply).founding
     assert replace(own, current_id="") == old
     assert "" == several_clusters({"new": own, "old": old})
     assert several_clusters({"new": own, "old": replace(old, cluster_id="cd" * 16)})

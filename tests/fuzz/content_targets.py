@@ -17,7 +17,7 @@ from node.api.content_tar import TarEntry, TarReader
 from node.errors import IPFSError
 from node.ipfs.car import CarReader
 from node.ipfs.dag_pb import DAG_PB
-from node.rpc.pin_size import PinSize, decode_size, encode_size
+from node.rpc.pin_size import PIN_SIZE, PinSize
 from node.unixfs.content import Form
 from node.unixfs.errors import BadDag, NoSuchPath
 from raft_over_libp2p.errors import MalformedMessage
@@ -124,12 +124,15 @@ def _listing(data: bytes) -> None:
 
 
 def _size(data: bytes) -> None:
-    size = decode_size(data)
-    assert size == decode_size(encode_size(size))
+    size = PIN_SIZE.reply.decode(data)
+    assert size == PIN_SIZE.reply.decode(PIN_SIZE.reply.encode(size))
 
 
 def _size_seeds() -> list[bytes]:
-    return [encode_size(PinSize()), encode_size(PinSize(kind="file", size_bytes=2**40))]
+    return [
+        PIN_SIZE.reply.encode(PinSize()),
+        PIN_SIZE.reply.encode(PinSize(kind="file", size_bytes=2**40)),
+    ]
 
 
 TARGETS = (

@@ -6,9 +6,9 @@ from node.consensus.topology import relayed_pairs
 from node.monitoring.member_version import version_of
 from node.monitoring.pinset_overview import pinset_views
 from node.rpc.blocks import (
+    READ_BLOCKS,
     BlocksReply,
     BlocksRequest,
-    decode_blocks_reply,
     decode_blocks_request,
     encode_blocks,
 )
@@ -20,14 +20,8 @@ from node.rpc.peer_report import (
     decode_report,
     encode_report,
 )
-from node.rpc.pinset_digests import PinsetDigests, decode_digests, encode_digests
-from node.rpc.verify import (
-    VerifyReply,
-    VerifyRequest,
-    decode_verify_reply,
-    decode_verify_request,
-    encode_verify,
-)
+from node.rpc.pinset_digests import PINSET_DIGESTS, PinsetDigests
+from node.rpc.verify import VERIFY_REPLY, VERIFY_REQUEST, VerifyReply, VerifyRequest
 from node.rpc.wire import decode_bytes, encode_bytes
 from pinstate.cid import raw_sha256_cid
 from raft_over_libp2p.errors import MalformedMessage
@@ -35,8 +29,8 @@ from tests.fuzz.target import Target
 
 
 def pinset_digests(data: bytes) -> None:
-    digests = decode_digests(encode_bytes(data))
-    assert decode_digests(encode_digests(digests)) == digests
+    digests = PINSET_DIGESTS.reply.decode(encode_bytes(data))
+    assert PINSET_DIGESTS.reply.decode(PINSET_DIGESTS.reply.encode(digests)) == digests
 
 
 def member_report(data: bytes) -> None:
@@ -49,13 +43,13 @@ def member_report(data: bytes) -> None:
 
 
 def verify_request(data: bytes) -> None:
-    request = decode_verify_request(encode_bytes(data))
-    assert decode_verify_request(encode_verify(request)) == request
+    request = VERIFY_REQUEST.decode(encode_bytes(data))
+    assert VERIFY_REQUEST.decode(VERIFY_REQUEST.encode(request)) == request
 
 
 def verify_reply(data: bytes) -> None:
-    reply = decode_verify_reply(encode_bytes(data))
-    assert decode_verify_reply(encode_verify(reply)) == reply
+    reply = VERIFY_REPLY.decode(encode_bytes(data))
+    assert VERIFY_REPLY.decode(VERIFY_REPLY.encode(reply)) == reply
 
 
 def blocks_request(data: bytes) -> None:
@@ -64,8 +58,8 @@ def blocks_request(data: bytes) -> None:
 
 
 def blocks_reply(data: bytes) -> None:
-    reply = decode_blocks_reply(encode_bytes(data))
-    assert decode_blocks_reply(encode_blocks(reply)) == reply
+    reply = READ_BLOCKS.reply.decode(encode_bytes(data))
+    assert READ_BLOCKS.reply.decode(encode_blocks(reply)) == reply
 
 
 def _blocks_requests() -> list[bytes]:
@@ -78,17 +72,17 @@ def _blocks_replies() -> list[bytes]:
 
 def _verify_requests() -> list[bytes]:
     pins = [(raw_sha256_cid(b"a"), 0.0), (raw_sha256_cid(b"b"), 61.5)]
-    return [decode_bytes(encode_verify(VerifyRequest(pins=pins, wait_s=1.0, heals=False)))]
+    return [decode_bytes(VERIFY_REQUEST.encode(VerifyRequest(pins=pins, wait_s=1.0, heals=False)))]
 
 
 def _verify_replies() -> list[bytes]:
     results = [("whole", ""), ("damaged", "a block is missing")]
-    return [decode_bytes(encode_verify(VerifyReply(results=results)))]
+    return [decode_bytes(VERIFY_REPLY.encode(VerifyReply(results=results)))]
 
 
 def _digests() -> list[bytes]:
     digests = PinsetDigests(leader="a", term=3, by_index={128: bytes(16), 131: b"\xff" * 16})
-    return [decode_bytes(encode_digests(digests))]
+    return [decode_bytes(PINSET_DIGESTS.reply.encode(digests))]
 
 
 def _reports() -> list[bytes]:

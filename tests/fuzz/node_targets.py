@@ -26,7 +26,7 @@ from node.config import Folder, ServiceJSON, load_config
 from node.config.durations import parse_duration
 from node.config.peer_multiaddr import split_peer_address
 from node.consensus.services import cluster_methods, consensus_methods
-from node.content.members.new_pin_status import decode_settled
+from node.content.members.new_pin_status import SETTLED
 from node.content.placement.metric_store import TOPIC, decode_metric, encode_metric
 from node.errors import ConfigError
 from node.http.errors import APIError
@@ -50,12 +50,7 @@ from raft_over_libp2p.host import limits as swarm_limits
 from raft_over_libp2p.host.errors import DialFailed
 from tests.fuzz.target import Target, cuts
 from tests.node.fake_content import FakeContent
-from tests.node.fakes import (
-    CID_V0,
-    FakeConsensus,
-    api_config,
-    fake_backend,
-)
+from tests.node.fakes import CID_V0, FakeConsensus, api_config, fake_backend
 from tests.node.memory_streams import MemorySwarm
 from tests.pinstate.cluster_vectors import FIXTURES, VECTORS
 
@@ -195,8 +190,8 @@ def description(data: bytes) -> None:
 
 
 def pin_info(data: bytes) -> None:
-    found = decode_settled(data).info
-    assert decode_settled(with_flag(encode_pin_info(found), b"\xa1v")) == (found, True)
+    found = SETTLED.reply.decode(data).info
+    assert SETTLED.reply.decode(with_flag(encode_pin_info(found), b"\xa1v")) == (found, True)
     assert found == decode_pin_info(encode_pin_info(found))
 
 
@@ -254,7 +249,7 @@ def rpc_call(data: bytes) -> None:
     """No message of a peer makes a handler raise an exception, which would end the host."""
     content = FakeContent()
     services = content.services()
-    methods = cluster_methods(content.encoded_self, b"\x80") | consensus_methods(_Agreeing())  # type: ignore[arg-type]
+    methods = cluster_methods(content.describe_self) | consensus_methods(_Agreeing())  # type: ignore[arg-type]
     server = RpcServer(methods | services.methods(), streams=services.streams())
     trio.run(server.handle, _Scripted(list(cuts(data))), _PEERS[0])
 

@@ -11,7 +11,7 @@ from node.config.founders import MAX_ADDRESS_CHARS, is_dns_name
 from node.config.identity_variables import identity_of_environment
 from node.errors import ConfigError
 from node.monitoring.log_levels import LogLevels
-from node.peers.founder_calls import Claim, Report, decode, decode_report, encode
+from node.peers.founder_calls import CLAIM_PLACE, REPORT_FOUNDING, Report
 from node.peers.places import Holder
 from node.rpc.wire import decode_bytes, encode_bytes
 from raft_over_libp2p.errors import MalformedMessage
@@ -39,15 +39,15 @@ def identity_variables(data: bytes) -> None:
 
 def founder_report(data: bytes) -> None:
     """The seats of an accepted report can be the voters of a first configuration."""
-    report = decode_report(encode_bytes(data))
+    report = REPORT_FOUNDING.reply.decode(encode_bytes(data))
     ids = [PeerID.parse(seat.server_id) for seat in report.founding.seats]
     assert len(ids) == len(set(ids))
-    assert report == decode_report(encode(report))
+    assert report == REPORT_FOUNDING.reply.decode(REPORT_FOUNDING.reply.encode(report))
 
 
 def founder_claim(data: bytes) -> None:
     """An accepted claim is short, and its address can be tested for being a place."""
-    claim = decode(encode_bytes(data), Claim)
+    claim = CLAIM_PLACE.argument.decode(encode_bytes(data))
     assert len(claim.address) <= MAX_ADDRESS_CHARS
     assert claim.address.startswith("/dns") or not is_dns_name(claim.address)
 
@@ -55,7 +55,11 @@ def founder_claim(data: bytes) -> None:
 def _reports() -> list[bytes]:
     seat, entry = Seat(str(_STORED.peer_id), "ab"), "/dns4/a/tcp/1"
     founding = ListReport(seat, Stage.BOOTSTRAPPED, (entry,), (seat,))
-    return [decode_bytes(encode(Report(founding, {entry: Holder(seat.server_id)})))]
+    return [
+        decode_bytes(
+            REPORT_FOUNDING.reply.encode(Report(founding, {entry: Holder(seat.server_id)}))
+        )
+    ]
 
 
 def _identities() -> list[bytes]:

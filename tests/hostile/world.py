@@ -288,7 +288,7 @@ async def _victim(swarm: PeerSwarm, first: list[PeerID]) -> AsyncIterator[Victim
         streams = SwarmStreams(swarm.host, swarm.dial)
         consensus.set_client(RpcClient(streams))
         content = FakeContent()
-        methods = cluster_methods(content.encoded_self, b"\x80") | consensus_methods(consensus)
+        methods = cluster_methods(content.describe_self) | consensus_methods(consensus)
         server = RpcServer(methods, streams=content.services().streams())
         streams.serve(PROTOCOL_ID, server.handle)
         dht = DHT(swarm, streams, consensus.peers)

@@ -15,17 +15,18 @@ from node.consensus.interface import pinset_of
 from node.content.cluster_pins import ClusterPins
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.new_pin_status import Settled
-from node.content.members.status_service import encode_infos
+from node.content.members.status_service import reply_with
 from node.content.members.verify_service import verify
 from node.content.parts import ContentParts
 from node.content.placement.metric_store import Metric
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
-from node.rpc.client import CallNotSent, RemoteError
+from node.rpc.client import MissingMethods
+from node.rpc.errors import CallNotSent, RemoteError
 from node.rpc.methods import PIN_TRACKER_STATUSES, PIN_TRACKER_UNUSUAL, PIN_TRACKER_VERIFY
 from node.rpc.peer_description import IPFSDescription, PeerDescription
-from node.rpc.statuses import decode_statuses_request
-from node.rpc.verify import decode_verify_request, encode_verify
+from node.rpc.statuses import STATUSES_REPLY, STATUSES_REQUEST
+from node.rpc.verify import VERIFY_REPLY, VERIFY_REQUEST
 from node.rpc.wire import ErrorType, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
@@ -255,6 +256,7 @@ class Client:
 
     replies: dict[tuple[PeerID, str], Reply | Iterable[Reply]] = field(default_factory=dict)
     calls: list[tuple[PeerID, str, bytes]] = field(default_factory=list)
+    missing: MissingMethods = field(default_factory=MissingMethods)
 
     def answer(self, tracker: Tracker) -> None:
         """Answer streaming calls with the statuses of another member's tracker."""
@@ -262,19 +264,13 @@ class Client:
         self.replies[tracker.peer, "PinTracker.StatusAll"] = infos
 
     async def call(
-        self,
-        peer: PeerID,
-        service_id: ServiceID,
-        argument: bytes,
-        *,
-        timeout_s: float,
-        max_reply_bytes: int = 0,
+        self, peer: PeerID, service_id: ServiceID, argument: bytes, *, timeout_s: float, **_: object
     ) -> bytes:
         is_python_only = service_id in {PIN_TRACKER_VERIFY, PIN_TRACKER_STATUSES}
         if is_python_only and (peer, str(service_id)) not in self.replies:
             raise RemoteError(f"rpc: can't find method {service_id.method}", ErrorType.SERVER)
         self.calls.append((peer, str(service_id), argument))
-        with trio.move_on_after(timeout_s):
+        with trio.move_on_after(timeout_s), self.missing.recording(peer, service_id):
             return await self._given(self.replies.get((peer, str(service_id))))
         raise CallNotSent("no answer in time")
 
@@ -351,14 +347,16 @@ class Member:
             )
 
         async def call(
-            peer: PeerID, method: ServiceID, argument: bytes, *, timeout_s: float
+            peer: PeerID, method: ServiceID, argument: bytes, *, timeout_s: float, **_options
         ) -> bytes:
             if method == PIN_TRACKER_VERIFY:
                 tracker = SimpleNamespace(verify=partial(self._verify, peer), has_made=bool)
-                return encode_verify(await verify(tracker, decode_verify_request(argument)))
+                return VERIFY_REPLY.encode(await verify(tracker, VERIFY_REQUEST.decode(argument)))
             if method == PIN_TRACKER_STATUSES:
-                cids = decode_statuses_request(argument).cids
-                return encode_infos([Settled(await status(peer, cid)) for cid in cids])
+                cids = STATUSES_REQUEST.decode(argument).cids
+                return STATUSES_REPLY.encode(
+                    reply_with([Settled(await status(peer, cid)) for cid in cids])
+                )
             return encode_pin_info(await status(peer, decode_bytes(argument)))
 
         self.client.call, self.tracker.status = call, partial(status, self.consensus.peer_id)

@@ -10,7 +10,7 @@ from keys.peer_id import PeerID
 from node.content.members.go_services import ContentServices
 from node.ipfs.activity import Activity
 from node.ipfs.daemon import RemovedBlock, RepoStat
-from node.rpc.peer_description import PeerDescription, encode_description
+from node.rpc.peer_description import PeerDescription
 from node.tracker.interface import PinInfo, TrackerStatus
 
 OWN = Identity(bytes([2]) * 32).peer_id
@@ -78,6 +78,3 @@ class FakeContent:
 
     async def describe_peers(self) -> list[PeerDescription]:
         return self.descriptions
-
-    async def encoded_self(self) -> bytes:
-        return encode_description(await self.describe_self())

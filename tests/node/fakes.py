@@ -37,7 +37,7 @@ from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import Election
 from node.monitoring.write_history import WriteHistory
 from node.pinset.scanning import ScanningIndex
-from node.rpc.client import CallNotSent
+from node.rpc.errors import CallNotSent
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.pin_size import PinSize
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -513,7 +513,7 @@ class FakeTracker:
 class UnreachablePeers:
     """An RPC client without connections."""
 
-    async def call(self, peer: PeerID, *_arguments: object, timeout_s: float) -> bytes:
+    async def call(self, peer: PeerID, *_arguments: object, timeout_s: float, **_options) -> bytes:
         raise CallNotSent(f"no stream to {peer}")
 
     @asynccontextmanager

@@ -11,13 +11,14 @@ import trio
 
 from keys.peer_id import PeerID
 from node.content.members.new_pin_status import Settled
-from node.content.members.status_service import encode_infos
+from node.content.members.status_service import reply_with
 from node.content.members.verify_service import verify
 from node.content.parts import ContentParts
 from node.errors import IPFSError
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
+from node.rpc.client import MissingMethods
+from node.rpc.errors import CallNotSent, CallOutcomeUnknown, RemoteError
 from node.rpc.limits import MAX_STREAM_MESSAGE_BYTES
 from node.rpc.methods import (
     PIN_TRACKER_RECOVER,
@@ -28,8 +29,8 @@ from node.rpc.methods import (
 )
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.pin_status import with_flag
-from node.rpc.statuses import decode_statuses_request
-from node.rpc.verify import decode_verify_request, encode_verify
+from node.rpc.statuses import STATUSES_REPLY, STATUSES_REQUEST
+from node.rpc.verify import VERIFY_REPLY, VERIFY_REQUEST
 from node.rpc.wire import ErrorType, ObjectReader, ServiceID, decode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
@@ -112,6 +113,7 @@ class Cluster(FakeIPFS):
     altered: set[bytes] = field(default_factory=set)
     """The data of the blocks that have a wrong hash on this peer's IPFS daemon."""
     blocks_read: int = 0
+    missing: MissingMethods = field(default_factory=MissingMethods)
 
     def has_made(self, cid: bytes) -> bool:
         return self.own.has_made(cid)
@@ -189,15 +191,17 @@ class Cluster(FakeIPFS):
         return {OWN: "own", OTHER: "other", THIRD: "third"}[peer]
 
     async def call(
-        self, peer: PeerID, method: ServiceID, argument: bytes, *, timeout_s: float
+        self, peer: PeerID, method: ServiceID, argument: bytes, *, timeout_s: float, **_options
     ) -> bytes:
         holder, now = self.holders[peer], trio.current_time()
         await holder.reach(timeout_s)
         holder.calls.append(method)
-        if method in {PIN_TRACKER_SETTLED, PIN_TRACKER_VERIFY} and holder.is_go:
-            raise RemoteError(f"rpc: can't find method {method.method}", ErrorType.SERVER)
+        is_private = method in {PIN_TRACKER_SETTLED, PIN_TRACKER_STATUSES, PIN_TRACKER_VERIFY}
+        with self.missing.recording(peer, method):
+            if is_private and holder.is_go:
+                raise RemoteError(f"rpc: can't find method {method.method}", ErrorType.SERVER)
         if method == PIN_TRACKER_VERIFY:
-            return encode_verify(await verify(holder, decode_verify_request(argument)))
+            return VERIFY_REPLY.encode(await verify(holder, VERIFY_REQUEST.decode(argument)))
         if method == REPO_STAT:
             return encode_repo_stat(
                 RepoStat(size_bytes=int(1000 * now / holder.fetch_s), max_bytes=1)
@@ -226,8 +230,10 @@ class Cluster(FakeIPFS):
             return PinInfo(cid=cid, status=status, since=1, peer=peer, pin=pin)
 
         if method == PIN_TRACKER_STATUSES:
-            cids = decode_statuses_request(argument).cids
-            return encode_infos([Settled(info(cid), holder.had_pin) for cid in cids])
+            cids = STATUSES_REQUEST.decode(argument).cids
+            return STATUSES_REPLY.encode(
+                reply_with([Settled(info(cid), holder.had_pin) for cid in cids])
+            )
         reply = encode_pin_info(info(decode_bytes(argument)))
         is_flagged = holder.had_pin and method == PIN_TRACKER_SETTLED
         return with_flag(reply, b"\xa1v") if is_flagged else reply

@@ -16,7 +16,8 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.config import Folder, load_config
 from node.maintenance.folder_setup import NewPeer, create_folder
-from node.rpc.client import RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import RemoteError
 from node.rpc.wire import ServiceID
 from node.swarm.stream_host import SwarmStreams
 from pinstate.pin_msgpack import encode_pin

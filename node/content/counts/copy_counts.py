@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final, TypeAlias, cast
 
 import msgspec
 
-from node.rpc.wire import decode_bytes, encode_bytes
-from raft_over_libp2p.errors import MalformedMessage
+from node.rpc.codecs import message, option
+from node.rpc.remote_method import RemoteMethod
 
 NEVER_S: Final = 1e9
 _GRACE_S: Final = 20.0
@@ -60,20 +60,12 @@ class CopyCounts(msgspec.Struct, frozen=True, kw_only=True):
         return self.age_s > self.lifetime_s
 
 
-def encode_counts(counts: CopyCounts | None) -> bytes:
-    """Encode the reply of ``Cluster.CopyCounts``. None means that the first count is under way."""
-    return encode_bytes(msgspec.json.encode(counts))
-
-
-def decode_counts(data: bytes) -> CopyCounts | None:
-    """Decode the reply of ``Cluster.CopyCounts``. Unknown fields are ignored.
-
-    Raises:
-        MalformedMessage: ``data`` is something else.
-
-    """
-    try:
-        counts: CopyCounts | None = msgspec.json.decode(decode_bytes(data), type=CopyCounts | None)
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:
-        raise MalformedMessage(f"malformed counts of copies: {error}") from error
-    return counts
+COPY_COUNTS: Final = RemoteMethod(
+    "Cluster",
+    "CopyCounts",
+    option("refresh"),
+    message("counts of copies", cast("type[CopyCounts | None]", CopyCounts | None), is_json=True),
+    caches_missing=True,
+)
+"""A member that shows the counts now sets the option, which release 0.3 ignores. The reply is None during
+the first count."""

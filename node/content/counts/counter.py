@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from keys.peer_id import PeerID
 from node.consensus.interface import pinset_of
-from node.content.counts.copy_counts import NEVER_S, CopyCounts, decode_counts, encode_counts
+from node.content.counts.copy_counts import COPY_COUNTS, NEVER_S, CopyCounts
 from node.content.counts.missing_copies import MissingCopies
 from node.content.counts.pinset_versions import Versions
 from node.content.counts.placement_counts import PlacementCounts
@@ -35,10 +35,9 @@ from node.content.counts.tally import Tally
 from node.content.members.member_trackers import SILENCE_PER_PIN_S, MemberTrackers
 from node.content.status.status_table import StatusTable
 from node.content.status.surveyor import ALWAYS_FRESH_PINS
-from node.rpc.client import RemoteError, RpcClient
-from node.rpc.errors import CALL_FAILED
-from node.rpc.server import Method
-from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID, encode_object
+from node.rpc.client import RpcClient
+from node.rpc.errors import RpcError
+from node.rpc.remote_method import Method
 from raft_over_libp2p.errors import ProposalRefused, RaftError
 
 if TYPE_CHECKING:
@@ -46,8 +45,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-COPY_COUNTS: Final = ServiceID("Cluster", "CopyCounts")
-"""Returns the latest counts. Go peers and earlier releases do not serve it."""
 PAUSE_FACTOR: Final = 20
 """The pause after a count is this many times its cost."""
 IDLE_PAUSE_S: Final = 5.0
@@ -62,12 +59,8 @@ BURST_PAUSE_S: Final = 8.0
 """The least age of counts while more entries than that arrive each second. A count slows the writes.
 Counts of this age are not stale yet."""
 _POLL_S: Final = 1.0
-_FOR_A_STATUS: Final = encode_object({"refresh": True})
-"""The argument of ``COPY_COUNTS`` from a member that shows the counts now. Release 0.3 ignores it."""
 _CALL_S: Final = 3.0
 """For a member to send its counts, and for this peer to sync."""
-_UNSUPPORTED_S: Final = 60.0
-"""A member that does not serve the counts is not asked again for this time."""
 
 
 class CopyCounter:
@@ -98,7 +91,6 @@ class CopyCounter:
         """Why this peer could not count."""
         self._versions = Versions(consensus)
         self._placements = PlacementCounts()
-        self._skipped_until: dict[str, float] = {}
         self._is_counting = False
         """Whether this peer counts by itself, because no member responded to its last request for counts."""
         self._listed_at, self._list_pause_s = -math.inf, 0.0
@@ -117,14 +109,14 @@ class CopyCounter:
     def methods(self) -> dict[str, Method]:
         """Return the RPC method that other members call."""
 
-        async def counts(_caller: PeerID, argument: bytes) -> bytes:
-            if argument == _FOR_A_STATUS:
+        async def counts(_caller: PeerID, refreshes: bool) -> CopyCounts | None:  # noqa: FBT001
+            if refreshes:
                 await self._await_lists()
             if self._obstacle:
                 raise ProposalRefused(self._obstacle)
-            return encode_counts(self.counts)
+            return self.counts
 
-        return {str(COPY_COUNTS): counts}
+        return COPY_COUNTS.handler(counts)
 
     async def refresh(self) -> None:
         """Recount a small pinset with new pin listings, unless the latest listings are only seconds old.
@@ -136,7 +128,7 @@ class CopyCounter:
                 await self._await_lists()
             elif self._counts and self._is_small():
                 with trio.move_on_after(REFRESH_S):
-                    await self._copy(_FOR_A_STATUS)
+                    await self._copy(refreshes=True)
 
     async def _await_lists(self) -> None:
         if self._is_counting and self._is_small() and self._are_lists_due(IDLE_PAUSE_S):
@@ -256,27 +248,22 @@ class CopyCounter:
         counts, index = self._counts, self._consensus.raft.applied_index
         return counts is not None and not counts.new and counts.index == index
 
-    async def _copy(self, argument: bytes = EMPTY_STRUCT) -> bool:
+    async def _copy(self, *, refreshes: bool = False) -> bool:
         """Take the counts of a member that comes before this peer, and tell whether one answered."""
-        status, now = self._consensus.status(), trio.current_time()
+        status = self._consensus.status()
         core = status.core
-        self._skipped_until = {peer: end for peer, end in self._skipped_until.items() if end > now}
         for peer in sorted(core.configuration.ids, key=lambda peer: (peer == core.leader, peer)):
             if peer == core.server_id:
                 break
             link = status.links.get(peer)
-            if peer in self._skipped_until or (link and not link.is_connected):
+            if link and not link.is_connected:
                 continue
             asked_at = trio.current_time()
             try:
-                counts = decode_counts(
-                    await self._client.call(
-                        PeerID.parse(peer), COPY_COUNTS, argument, timeout_s=_CALL_S
-                    )
+                counts = await COPY_COUNTS.call(
+                    self._client, PeerID.parse(peer), refreshes, timeout_s=_CALL_S
                 )
-            except CALL_FAILED as error:
-                if isinstance(error, RemoteError) and error.error_type is ErrorType.SERVER:
-                    self._skipped_until[peer] = now + _UNSUPPORTED_S
+            except RpcError:
                 continue
             if counts and self._repairs_sooner_than(counts):
                 continue

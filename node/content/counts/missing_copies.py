@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Reversible, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import replace
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -35,11 +35,8 @@ from node.content.status.survey_result import Surveyed
 from node.content.status.survey_round import Plan, SurveyRound
 from node.pinset.holders import is_holder
 from node.pinset.search import PinSearch
-from node.rpc.client import RemoteError
-from node.rpc.errors import CALL_FAILED, reason_of
-from node.rpc.methods import PIN_TRACKER_UNUSUAL
-from node.rpc.unusual import Opening, Question, decode_answer, encode_message
-from node.rpc.wire import ErrorType
+from node.rpc.errors import CALL_FAILED, MethodMissing, reason_of
+from node.rpc.unusual import Opening, Question
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.verification import UNHEALABLE
 from pinstate.pin import PinType
@@ -250,14 +247,9 @@ class MissingCopies:
         question = Question(wanted=int(TrackerStatus.UNPINNED), index=index, wait_s=_SHORT_LAG_S)
         first = None
         if peer != consensus.peer_id:
-            try:
-                async with self._trackers.stream(
-                    peer, PIN_TRACKER_UNUSUAL, encode_message(question), decode_answer, PROBE_S
-                ) as answers:
+            with suppress(MethodMissing):
+                async with self._trackers.unusual(peer, question, timeout_s=PROBE_S) as answers:
                     first = await anext(answers, None)
-            except RemoteError as error:
-                if error.error_type is not ErrorType.SERVER:  # Else the member lacks the method.
-                    raise
         elif isinstance(tracker, ListsUnusual):
             async with aclosing(answer(question, consensus, tracker)) as own:
                 first = await anext(own)

@@ -10,7 +10,6 @@ import math
 import statistics
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -18,7 +17,7 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.content.members.member_trackers import MemberTrackers
-from node.rpc.errors import CALL_FAILED
+from node.rpc.asking import ask_all
 from node.tracker.interface import CLOCK_CID, TrackerStatus
 from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S
@@ -109,15 +108,11 @@ class Clocks:
         readings = {self._consensus.peer_id: self._clock() - _elapsed_ns()}
 
         async def ask(peer: PeerID) -> None:
-            with suppress(*CALL_FAILED):
-                info = await self._trackers.status(peer, CLOCK_CID, timeout_s=limits.CONFIRM_S)
-                if info.status == TrackerStatus.UNPINNED and info.since:
-                    readings[peer] = info.since - _elapsed_ns()  # A slow answer makes it earlier.
+            info = await self._trackers.status(peer, CLOCK_CID, timeout_s=limits.CONFIRM_S)
+            if info.status == TrackerStatus.UNPINNED and info.since:
+                readings[peer] = info.since - _elapsed_ns()  # A slow answer makes it earlier.
 
-        others = [peer for peer in peers if peer not in readings]
-        async with trio.open_nursery() as nursery:
-            for peer in others:
-                nursery.start_soon(ask, peer)
+        await ask_all([peer for peer in peers if peer not in readings], ask)
         return readings
 
 

@@ -30,6 +30,7 @@ from node.content.placement.copy_rules import (
     needed_copies,
 )
 from node.pinset.holders import is_holder
+from node.rpc.asking import ask_all
 from node.rpc.errors import CALL_FAILED
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.pin import Pin
@@ -101,14 +102,11 @@ class Holders:
 
         async def verify(peer: PeerID) -> None:
             asked = {cid: began[cid] for cid in ready if peer.multihash in reported[cid]}
-            with suppress(*CALL_FAILED):
-                for cid, verification in (await self._trackers.verify(peer, asked)).items():
-                    if is_verified(verification):
-                        whole[cid].add(peer.multihash)
+            for cid, verification in (await self._trackers.verify(peer, asked)).items():
+                if is_verified(verification):
+                    whole[cid].add(peer.multihash)
 
-        async with trio.open_nursery() as nursery:
-            for peer in self._consensus.peers():
-                nursery.start_soon(verify, peer)
+        await ask_all(self._consensus.peers(), verify)
         found = await self._reporting(pins, inquiry, whole)
         sharing = [PeerID(peer) for peer, ipfs in inquiry.ipfs_ids.items() if ipfs == apart_from]
         shared = [pin.cid for pin in pins if any(is_holder(peer, pin) for peer in sharing)]

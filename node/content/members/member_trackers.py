@@ -2,57 +2,39 @@
 
 from __future__ import annotations
 
-import math
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus import Consensus
-from node.content.members.new_pin_status import Settled, decode_settled, settled, settled_at_once
-from node.content.members.status_service import decode_infos
+from node.content.members.go_services import RECOVER, RECOVER_ALL, STATUS, STATUS_ALL
+from node.content.members.new_pin_status import SETTLED, Settled, settled, settled_at_once
+from node.content.members.status_service import statuses_in
 from node.content.members.verify_service import verify
-from node.rpc.client import RemoteError, RpcClient
-from node.rpc.errors import CALL_FAILED
+from node.rpc.asking import all_or_raise, ask_all
+from node.rpc.client import RpcClient
+from node.rpc.errors import MethodMissing
 from node.rpc.iteration import closing
-from node.rpc.methods import (
-    PIN_TRACKER_RECOVER,
-    PIN_TRACKER_SETTLED,
-    PIN_TRACKER_STATUS,
-    PIN_TRACKER_STATUS_ALL,
-    PIN_TRACKER_STATUSES,
-    PIN_TRACKER_VERIFY,
-    RECOVER_ALL_LOCAL,
-)
-from node.rpc.statuses import MAX_STATUS_PINS, StatusesRequest, encode_statuses
-from node.rpc.verify import (
-    MAX_AGE_S,
-    MAX_VERIFY_PINS,
-    VerifyRequest,
-    decode_verify_reply,
-    encode_verify,
-)
-from node.rpc.wire import ErrorType, ServiceID, encode_bytes
+from node.rpc.methods import PIN_TRACKER_STATUSES, PIN_TRACKER_UNUSUAL, PIN_TRACKER_VERIFY
+from node.rpc.remote_method import RemoteMethod
+from node.rpc.statuses import MAX_STATUS_PINS, StatusesRequest
+from node.rpc.unusual import Answer, Question
+from node.rpc.verify import MAX_AGE_S, MAX_VERIFY_PINS, VerifyRequest
 from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
-from node.tracker.pin_info import decode_pin_info
 from node.tracker.verification import Finding, Verification
-from pinstate import go_msgpack
 from pinstate.pin import PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import MalformedMessage
-
-_T = TypeVar("_T")
 
 VERIFY_WAIT_S: Final = 1.0
 """For a member to verify a batch. Longer verifications go on, and are asked about again."""
 SILENCE_PER_PIN_S: Final = 0.0005
 """A member sends nothing while it checks pins that a filter leaves out. It may take this long for each."""
-_WITHOUT_METHOD_S: Final = 60.0
-"""How long a member without ``PinTracker.Statuses`` gets only single calls. Go logs each unknown method."""
 _FINDINGS: Final = {finding.value: finding for finding in Finding}
 _CANNOT_VERIFY: Final = Verification(
     Finding.UNSUPPORTED, "a Go peer, or one of release 0.3 or earlier, cannot verify"
@@ -66,16 +48,7 @@ def silence_s(state: PinState) -> float:
 
 def has_no_tracker(error: Exception) -> bool:
     """Tell whether the ``error`` of a status call comes from release 0.1, which holds no content."""
-    return lacks_method(error)
-
-
-def lacks_method(error: Exception) -> bool:
-    """Tell whether ``error`` says that the member does not have the called method."""
-    return (
-        isinstance(error, RemoteError)
-        and error.error_type is ErrorType.SERVER
-        and "can't find" in str(error)
-    )
+    return isinstance(error, MethodMissing)
 
 
 def may_be_stored_directly(info: PinInfo, state: PinState) -> bool:
@@ -85,14 +58,13 @@ def may_be_stored_directly(info: PinInfo, state: PinState) -> bool:
 
 
 class MemberTrackers:
-    """The pin trackers of all members. The methods raise ``pin_survey.CALL_FAILED``."""
+    """The pin trackers of all members. The methods raise ``CALL_FAILED``."""
 
     def __init__(self, consensus: Consensus, tracker: PinTracker, client: RpcClient) -> None:
         self._consensus = consensus
         self._own = consensus.peer_id
         self.own_tracker = tracker
         self._client = client
-        self._single_until: dict[PeerID, float] = {}
 
     async def status(
         self, peer: PeerID, cid: bytes, *, timeout_s: float = limits.STATUS_S
@@ -100,7 +72,7 @@ class MemberTrackers:
         """Return the status of ``cid`` on ``peer``. ``timeout_s`` applies to other members."""
         if peer == self._own:
             return await self.own_tracker.status(cid)
-        return await self._call(peer, PIN_TRACKER_STATUS, cid, timeout_s)
+        return await self._call(peer, STATUS, cid, timeout_s)
 
     async def status_pages(
         self, peer: PeerID, cids: Sequence[bytes], *, timeout_s: float
@@ -128,54 +100,40 @@ class MemberTrackers:
         """Return the requested statuses, or an empty list if ``peer`` needs one request for each CID."""
         if peer == self._own:
             return await settled_at_once(self.own_tracker, request.cids, waits=request.settles)
-        if trio.current_time() < self._single_until.get(peer, -math.inf):
-            return []
-        argument = encode_statuses(request)
         try:
-            reply = await self._client.call(
-                peer, PIN_TRACKER_STATUSES, argument, timeout_s=timeout_s
+            reply = await PIN_TRACKER_STATUSES.call(
+                self._client, peer, request, timeout_s=timeout_s
             )
-        except RemoteError as error:
-            if not lacks_method(error):
-                raise
-            self._single_until[peer] = trio.current_time() + _WITHOUT_METHOD_S
+        except MethodMissing:
             return []
-        return decode_infos(reply, peer, request.cids)
+        return statuses_in(reply, peer, request.cids)
 
     async def _one_by_one(
         self, peer: PeerID, cids: Sequence[bytes], timeout_s: float
     ) -> list[PinInfo]:
-        found: dict[bytes, PinInfo] = {}
-        errors: list[Exception] = []
+        async def ask(cid: bytes) -> PinInfo:
+            with trio.fail_after(timeout_s):
+                return replace(await self.status(peer, cid), cid=cid)
 
-        async def ask(cid: bytes) -> None:
-            try:
-                with trio.fail_after(timeout_s):
-                    found[cid] = replace(await self.status(peer, cid), cid=cid)
-            except CALL_FAILED as error:
-                errors.append(error)
-
-        async with trio.open_nursery() as nursery:
-            for cid in cids:
-                nursery.start_soon(ask, cid)
-        if errors:
-            raise errors[0]
+        found = all_or_raise(await ask_all(cids, ask))
         return [found[cid] for cid in cids]
 
     async def recover(self, peer: PeerID, cid: bytes) -> PinInfo:
         """Have ``peer`` retry a failed operation on ``cid``, and return the new status."""
         if peer == self._own:
             return await self.own_tracker.recover(cid)
-        return await self._call(peer, PIN_TRACKER_RECOVER, cid, limits.STATUS_S)
+        return await self._call(peer, RECOVER, cid, limits.STATUS_S)
 
     async def settled(self, peer: PeerID, cid: bytes) -> Settled:
-        """Return the status of a new pin after a short wait for its end. A Go member refuses this."""
+        """Return the status of a new pin after a short wait for its end. A Go member does not wait."""
         if peer == self._own:
             return await settled(self.own_tracker, cid)
-        argument, timeout_s = encode_bytes(cid), limits.STATUS_S
-        return decode_settled(
-            await self._client.call(peer, PIN_TRACKER_SETTLED, argument, timeout_s=timeout_s)
-        )
+        info = await self.status(peer, cid) if self._client.missing.has(peer, SETTLED) else None
+        # A copy never counts because of the cache: an upgraded member must tell ``must_verify``.
+        if info is None or info.status == TrackerStatus.PINNED:
+            with suppress(MethodMissing):
+                return await SETTLED.call(self._client, peer, cid, timeout_s=limits.STATUS_S)
+        return Settled(info or await self.status(peer, cid))
 
     async def settled_together(
         self, peer: PeerID, cids: Sequence[bytes]
@@ -210,13 +168,10 @@ class MemberTrackers:
                 with trio.fail_after(timeout_s):
                     reply = await verify(self.own_tracker, request)
             else:
-                argument = encode_verify(request)
-                reply = decode_verify_reply(
-                    await self._client.call(peer, PIN_TRACKER_VERIFY, argument, timeout_s=timeout_s)
+                reply = await PIN_TRACKER_VERIFY.call(
+                    self._client, peer, request, timeout_s=timeout_s
                 )
-        except RemoteError as error:
-            if not lacks_method(error):
-                raise
+        except MethodMissing:
             return [_CANNOT_VERIFY] * len(request.pins)
         if len(reply.results) != len(request.pins):
             raise MalformedMessage(f"{len(reply.results)} results for {len(request.pins)} pins")
@@ -225,9 +180,10 @@ class MemberTrackers:
             for finding, reason in reply.results
         ]
 
-    async def _call(self, peer: PeerID, method: ServiceID, cid: bytes, timeout_s: float) -> PinInfo:
-        reply = await self._client.call(peer, method, encode_bytes(cid), timeout_s=timeout_s)
-        return replace(decode_pin_info(reply), peer=peer)
+    async def _call(
+        self, peer: PeerID, method: RemoteMethod[bytes, PinInfo], cid: bytes, timeout_s: float
+    ) -> PinInfo:
+        return replace(await method.call(self._client, peer, cid, timeout_s=timeout_s), peer=peer)
 
     @asynccontextmanager
     async def statuses(
@@ -239,10 +195,7 @@ class MemberTrackers:
             async with closing(infos):
                 yield infos
             return
-        argument = go_msgpack.pack_int(wanted)
-        async with self.stream(
-            peer, PIN_TRACKER_STATUS_ALL, argument, decode_pin_info, timeout_s
-        ) as infos:
+        async with STATUS_ALL.stream(self._client, peer, wanted, timeout_s=timeout_s) as infos:
             yield infos
 
     @asynccontextmanager
@@ -255,20 +208,11 @@ class MemberTrackers:
             async with closing(infos):
                 yield infos
             return
-        async with self.stream(peer, RECOVER_ALL_LOCAL, b"", decode_pin_info, timeout_s) as infos:
+        async with RECOVER_ALL.stream(self._client, peer, None, timeout_s=timeout_s) as infos:
             yield infos
 
-    @asynccontextmanager
-    async def stream(
-        self,
-        peer: PeerID,
-        method: ServiceID,
-        argument: bytes,
-        decode: Callable[[bytes], _T],
-        timeout_s: float,
-    ) -> AsyncIterator[AsyncIterator[_T]]:
-        """Call a streaming method of another member, and yield an iterator over its decoded replies."""
-        async with self._client.stream(peer, method, [argument], timeout_s=timeout_s) as replies:
-            decoded = (decode(reply) async for reply in replies)
-            async with closing(replies), closing(decoded):
-                yield decoded
+    def unusual(
+        self, peer: PeerID, question: Question, *, timeout_s: float
+    ) -> AbstractAsyncContextManager[AsyncIterator[Answer]]:
+        """Ask another member for its unusual statuses. Each answer may take ``timeout_s``."""
+        return PIN_TRACKER_UNUSUAL.stream(self._client, peer, question, timeout_s=timeout_s)

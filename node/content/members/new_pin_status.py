@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
-from node.content.members.go_services import cid_of, in_time
+from node.content.members.go_services import in_time
+from node.rpc.codecs import CID, Codec
 from node.rpc.methods import PIN_TRACKER_SETTLED
 from node.rpc.pin_status import with_flag
-from node.rpc.server import Method
+from node.rpc.remote_method import Method
 from node.tracker.interface import PinInfo, PinTracker, TellsStatuses, TrackerStatus
 from node.tracker.pin_info import decode_pin_info, encode_pin_info
 from node.tracker.verification import Verifies
@@ -75,23 +76,28 @@ def _is_old(info: PinInfo, tracker: Verifies | None) -> bool:
     return is_pinned and tracker is not None and not tracker.has_made(info.cid)
 
 
-def decode_settled(data: bytes) -> Settled:
-    """Decode a reply, or raise ``MalformedMessage``."""
+def _encode(reply: Settled) -> bytes:
+    status = encode_pin_info(reply.info)
+    return with_flag(status, b"\xa1v") if reply.must_verify else status
+
+
+def _parse(data: bytes) -> Settled:
     info = decode_pin_info(data)
     fields = go_msgpack.read_struct(go_msgpack.unpack_first(data), (b"v",), skip_unknown=True)
     return Settled(info, dict(fields).get(b"v") is True)
 
 
+SETTLED: Final = PIN_TRACKER_SETTLED.with_codecs(CID, Codec("status of a CID", _encode, _parse))
+
+
 def settled_method(consensus: Consensus, tracker: PinTracker) -> dict[str, Method]:
     """Return the method by its name."""
 
-    async def serve(argument: bytes) -> bytes:
-        cid = cid_of(argument)
+    async def serve(cid: bytes) -> Settled:
         if consensus.raft.leader() != str(consensus.peer_id):
             # Without a request, the leader sends the commit index only after ``commit_timeout``.
             with suppress(RaftError):
                 await consensus.raft.wait_for_sync(timeout_s=SETTLE_S)
-        info, must_verify = await settled(tracker, cid)
-        return with_flag(encode_pin_info(info), b"\xa1v") if must_verify else encode_pin_info(info)
+        return await settled(tracker, cid)
 
-    return {str(PIN_TRACKER_SETTLED): in_time(serve)}
+    return SETTLED.handler(in_time(serve))

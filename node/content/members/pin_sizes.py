@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from keys.peer_id import PeerID
-from node.content.members.go_services import cid_of, in_time
+from node.content.members.go_services import in_time
 from node.errors import IPFSError
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.car import MAX_BLOCK_BYTES
@@ -27,9 +27,8 @@ from node.ipfs.links import RAW
 from node.pinset.holders import is_holder
 from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED
-from node.rpc.pin_size import PIN_SIZE, SIZE_S, PinSize, decode_size, encode_size
-from node.rpc.server import Method
-from node.rpc.wire import encode_bytes
+from node.rpc.pin_size import PIN_SIZE, SIZE_S, PinSize
+from node.rpc.remote_method import Method
 from node.unixfs.dag import Dag, Item
 from pinstate.cid import parse_cid, raw_sha256_cid
 from pinstate.pin import Pin, PinMode, PinType
@@ -59,11 +58,7 @@ class PinSizes:
 
     def methods(self) -> dict[str, Method]:
         """Return the RPC method that other members call."""
-
-        async def serve(argument: bytes) -> bytes:
-            return encode_size(await self._read(cid_of(argument)))
-
-        return {str(PIN_SIZE): in_time(serve)}
+        return PIN_SIZE.handler(in_time(self._read))
 
     async def of(self, pin: Pin | None, *, is_local: bool = False) -> PinSize:
         """Return the size of ``pin``. With ``is_local``, ask no other member."""
@@ -100,8 +95,7 @@ class PinSizes:
         return found
 
     async def _call(self, peer: PeerID, cid: bytes) -> PinSize:
-        reply = await self._client.call(peer, PIN_SIZE, encode_bytes(cid), timeout_s=SIZE_S)
-        return decode_size(reply)
+        return await PIN_SIZE.call(self._client, peer, cid, timeout_s=SIZE_S)
 
     async def _read(self, cid: bytes) -> PinSize:
         if not self._ipfs.has_daemon:

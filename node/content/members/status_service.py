@@ -16,14 +16,8 @@ from node.content.members.go_services import in_time
 from node.content.members.new_pin_status import Settled, settled_at_once
 from node.rpc.limits import MAX_RPC_MESSAGE_BYTES
 from node.rpc.methods import PIN_TRACKER_STATUSES
-from node.rpc.server import Method
-from node.rpc.statuses import (
-    StatusesReply,
-    StatusRow,
-    decode_statuses_reply,
-    decode_statuses_request,
-    encode_statuses,
-)
+from node.rpc.remote_method import Method
+from node.rpc.statuses import STATUSES_REPLY, StatusesReply, StatusesRequest, StatusRow
 from node.tracker.interface import PinInfo, PinTracker, TrackerStatus
 from node.tracker.pin_info import KNOWN_STATUSES, decode_pin_info, encode_pin_info
 from pinstate.pin import Pin
@@ -37,25 +31,23 @@ _SYNC_S: Final = 0.25
 _MAX_REPLY_BYTES: Final = MAX_RPC_MESSAGE_BYTES - 1024
 """The maximum size of a reply. The rest of the RPC message is reserved for the header."""
 _TIMES: Final = range(2**63)
-_DECLINED: Final = encode_statuses(StatusesReply())
 
 
 def statuses_method(consensus: Consensus, tracker: PinTracker) -> dict[str, Method]:
     """Return the handler of ``PinTracker.Statuses``, keyed by the method's name."""
 
-    async def serve(argument: bytes) -> bytes:
-        request = decode_statuses_request(argument)
+    async def serve(request: StatusesRequest) -> StatusesReply:
         if consensus.raft.applied_index < request.index:
             # Without a request, the leader sends the commit index only after ``commit_timeout``.
             with suppress(RaftError):
                 await consensus.raft.wait_for_sync(timeout_s=_SYNC_S)
-        return encode_infos(await settled_at_once(tracker, request.cids, waits=request.settles))
+        return reply_with(await settled_at_once(tracker, request.cids, waits=request.settles))
 
-    return {str(PIN_TRACKER_STATUSES): in_time(serve)}
+    return PIN_TRACKER_STATUSES.handler(in_time(serve))
 
 
-def encode_infos(infos: Sequence[Settled]) -> bytes:
-    """Encode the ``infos`` of one member as a reply. If they do not fit, the reply declines the call."""
+def reply_with(infos: Sequence[Settled]) -> StatusesReply:
+    """Return the ``infos`` of one member as a reply. If they do not fit, the reply declines the call."""
     rows = [
         StatusRow(
             i.status,
@@ -72,15 +64,14 @@ def encode_infos(infos: Sequence[Settled]) -> bytes:
     if rows and all(row.since in _TIMES and (row.timestamp or 0) in _TIMES for row in rows):
         with suppress(UnicodeEncodeError):
             member = encode_pin_info(replace(infos[0].info, pin=Pin(), error=""))
-            reply = encode_statuses(StatusesReply(member=member, rows=rows))
-            if len(reply) <= _MAX_REPLY_BYTES:
+            reply = StatusesReply(member=member, rows=rows)
+            if len(STATUSES_REPLY.encode(reply)) <= _MAX_REPLY_BYTES:
                 return reply
-    return _DECLINED
+    return StatusesReply()
 
 
-def decode_infos(data: bytes, peer: PeerID, cids: Sequence[bytes]) -> list[Settled]:
+def statuses_in(reply: StatusesReply, peer: PeerID, cids: Sequence[bytes]) -> list[Settled]:
     """Return the statuses in the reply of ``peer``; none if it declined. Raises ``MalformedMessage``."""
-    reply = decode_statuses_reply(data)
     if not reply.rows:
         return []
     if len(reply.rows) != len(cids):

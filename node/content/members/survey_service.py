@@ -3,27 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
 from typing import TYPE_CHECKING, Final, Protocol, runtime_checkable
 
-from keys.peer_id import PeerID
 from node.consensus.lineage import catch_up, lineage_of
 from node.content.placement.copy_rules import FAILED, FETCHING, with_failure_shown
 from node.rpc.iteration import closing
 from node.rpc.limits import MAX_RPC_ERROR_BYTES
 from node.rpc.methods import PIN_TRACKER_UNUSUAL
 from node.rpc.streaming import StreamingMethod
-from node.rpc.unusual import (
-    Answer,
-    Batch,
-    Closing,
-    Opening,
-    Question,
-    Report,
-    decode_question,
-    encode_message,
-)
-from node.rpc.wire import NIL
+from node.rpc.unusual import Answer, Batch, Closing, Opening, Question, Report
 from node.tracker.interface import USUAL, PinInfo, PinTracker, TrackerStatus
 from pinstate.pin import Pin, PinType
 
@@ -52,14 +40,7 @@ def unusual_stream(consensus: Consensus, tracker: PinTracker) -> dict[str, Strea
     """Return the RPC method, or nothing if a program's own tracker cannot serve it."""
     if not isinstance(tracker, ListsUnusual):
         return {}
-
-    async def serve(_caller: PeerID, arguments: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-        question = decode_question(await anext(arguments, NIL))
-        async with aclosing(answer(question, consensus, tracker)) as replies:
-            async for reply in replies:
-                yield encode_message(reply)
-
-    return {str(PIN_TRACKER_UNUSUAL): serve}
+    return PIN_TRACKER_UNUSUAL.stream_handler(lambda question: answer(question, consensus, tracker))
 
 
 async def answer(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 import trio
@@ -9,14 +10,8 @@ import trio
 from node.content.members.go_services import in_time
 from node.rpc.error_codes import ANSWERED_ERRORS
 from node.rpc.methods import PIN_TRACKER_VERIFY
-from node.rpc.server import Method
-from node.rpc.verify import (
-    MAX_REASON_BYTES,
-    VerifyReply,
-    VerifyRequest,
-    decode_verify_request,
-    encode_verify,
-)
+from node.rpc.remote_method import Method
+from node.rpc.verify import MAX_REASON_BYTES, VerifyReply, VerifyRequest
 from node.tracker.interface import PinTracker
 from node.tracker.verification import Finding, Verification, Verifies
 
@@ -25,11 +20,7 @@ _UNSUPPORTED: Final = Verification(Finding.UNSUPPORTED, "its pin tracker cannot 
 
 def verify_method(tracker: PinTracker) -> dict[str, Method]:
     """Return the method by its name."""
-
-    async def serve(argument: bytes) -> bytes:
-        return encode_verify(await verify(tracker, decode_verify_request(argument)))
-
-    return {str(PIN_TRACKER_VERIFY): in_time(serve)}
+    return PIN_TRACKER_VERIFY.handler(in_time(partial(verify, tracker)))
 
 
 async def verify(tracker: PinTracker, request: VerifyRequest) -> VerifyReply:

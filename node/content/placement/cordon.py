@@ -11,12 +11,10 @@ from pathlib import Path
 
 from keys.peer_id import PeerID
 from node import limits
-from node.rpc.client import RemoteError, RpcClient
-from node.rpc.errors import CALL_FAILED
+from node.rpc.client import RpcClient
+from node.rpc.errors import MethodMissing, RpcError
 from node.rpc.methods import ALLOCATES, SET_DRAINING
-from node.rpc.server import Method
-from node.rpc.wire import EMPTY_STRUCT, ErrorType, decode_bytes, encode_bytes
-from pinstate import go_msgpack
+from node.rpc.remote_method import Method
 from raft_over_libp2p.errors import StorageError
 
 
@@ -50,39 +48,38 @@ class Cordon:
     def methods(self) -> dict[str, Method]:
         """Return the RPC methods that :meth:`set_draining` and :meth:`allocates` call."""
 
-        async def serve(_caller: PeerID, argument: bytes) -> bytes:
-            self._store(is_draining=bool(go_msgpack.read_int(go_msgpack.unpack_first(argument))))
-            return EMPTY_STRUCT
+        async def serve(_caller: PeerID, is_draining: int) -> None:
+            self._store(is_draining=bool(is_draining))
 
-        async def serve_allocates(_caller: PeerID, argument: bytes) -> bytes:
-            return go_msgpack.pack_int(int(decode_bytes(argument) in self._able()))
+        async def serve_allocates(_caller: PeerID, peer: bytes) -> int:
+            return int(peer in self._able())
 
-        return {str(SET_DRAINING): serve, str(ALLOCATES): serve_allocates}
+        return SET_DRAINING.handler(serve) | ALLOCATES.handler(serve_allocates)
 
     async def allocates(self, member: PeerID, peer: PeerID) -> bool | None:
         """Tell whether ``member`` would allocate new pins to ``peer``. Return None if the request fails."""
         if member == self._own:
             return peer.multihash in self._able()
-        argument = encode_bytes(peer.multihash)
-        with suppress(*CALL_FAILED, ValueError):
-            reply = await self._client.call(member, ALLOCATES, argument, timeout_s=limits.CONFIRM_S)
-            return bool(go_msgpack.read_int(go_msgpack.unpack_first(reply)))
+        with suppress(RpcError):
+            reply = await ALLOCATES.call(
+                self._client, member, peer.multihash, timeout_s=limits.CONFIRM_S
+            )
+            return bool(reply)
         return None
 
     async def set_draining(self, peer: PeerID, *, is_draining: bool) -> bool:
         """Stop or resume the allocation of pins to ``peer``. Return False if it has no such switch.
 
-        Raises one of ``pin_survey.CALL_FAILED`` if the member does not answer or cannot store it.
+        Raises one of ``CALL_FAILED`` if the member does not answer or cannot store it.
         """
         if peer == self._own:
             self._store(is_draining=is_draining)
             return True
-        argument = go_msgpack.pack_int(int(is_draining))
         try:
-            await self._client.call(peer, SET_DRAINING, argument, timeout_s=limits.CONFIRM_S)
-        except RemoteError as error:
-            if error.error_type is not ErrorType.SERVER:
-                raise
+            await SET_DRAINING.call(
+                self._client, peer, int(is_draining), timeout_s=limits.CONFIRM_S
+            )
+        except MethodMissing:
             return False
         return True
 

@@ -43,8 +43,8 @@ from node.content.status.cluster_status import ClusterStatus
 from node.content.status.surveyor import Surveyor
 from node.pinset.holders import is_holder
 from node.pinset.stored_state import reading
-from node.rpc.client import CallOutcomeUnknown
-from node.rpc.errors import CALL_FAILED, reason_of
+from node.rpc.asking import ask_all
+from node.rpc.errors import CALL_FAILED, CallOutcomeUnknown, reason_of
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NotAMember, OutcomeUnknown, ProposalRefused
@@ -218,10 +218,7 @@ class Drain:
             if allocates is not None:
                 closing.confirmed_at[member] = trio.current_time()
 
-        async with trio.open_nursery() as nursery:
-            for member in self._consensus.peers():
-                if member not in closing.confirmed_at:
-                    nursery.start_soon(ask, member)
+        await ask_all((m for m in self._consensus.peers() if m not in closing.confirmed_at), ask)
 
     async def _wait_until_closed(self, peer: PeerID, closing: _Closing) -> str:
         """Wait until no member allocates pins to ``peer``. Return a warning if that is not certain."""

@@ -23,7 +23,7 @@ from keys.peer_id import PeerID
 from node.content.members.holders import Holders
 from node.content.members.member_trackers import MemberTrackers
 from node.pinset.scratch_tables import ScratchFailed, ScratchTables
-from node.rpc.errors import CALL_FAILED
+from node.rpc.asking import ask_all, successes
 from node.tracker.verification import Finding
 from pinstate.pin import Pin
 
@@ -82,19 +82,13 @@ class DrainVerification:
             await trio.sleep(_PAUSE_S)
 
     async def _pending_among(self, asked: Mapping[bytes, list[bytes]]) -> dict[bytes, list[bytes]]:
-        pending = {}
-
-        async def ask(member: bytes) -> None:
+        async def ask(member: bytes) -> list[bytes]:
             began = dict.fromkeys(asked[member], self.began)
-            with suppress(*CALL_FAILED):
-                found = await self._trackers.verify(PeerID(member), began)
-                if cids := [cid for cid, each in found.items() if each.finding is Finding.PENDING]:
-                    pending[member] = cids
+            found = await self._trackers.verify(PeerID(member), began)
+            return [cid for cid, each in found.items() if each.finding is Finding.PENDING]
 
-        async with trio.open_nursery() as nursery:
-            for member in asked:
-                nursery.start_soon(ask, member)
-        return pending
+        pending = successes(await ask_all(asked, ask))
+        return {member: cids for member, cids in pending.items() if cids}
 
     async def collect(self, batch: Sequence[Stored]) -> list[Stored]:
         """Note the verified copies of ``batch``, and return the pins that have too few of them."""

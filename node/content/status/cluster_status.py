@@ -27,7 +27,8 @@ from node.content.status.survey_result import GlobalPinInfo, PinSurvey, status_w
 from node.content.status.surveyor import Surveyor
 from node.errors import IPFSError
 from node.pinset.search import PinIndex
-from node.rpc.errors import CALL_FAILED, reason_of
+from node.rpc.asking import ask_all
+from node.rpc.errors import reason_of
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
@@ -143,19 +144,16 @@ class ClusterStatus:
         def failure(peer: PeerID, reason: str) -> PinInfo:
             return self._info_of(peer, cid, TrackerStatus.CLUSTER_ERROR, reason)
 
-        async def ask(peer: PeerID) -> None:
+        async def ask(peer: PeerID) -> PinInfo:
             if failures and peer in failures:
-                infos[peer] = failure(peer, failures[peer])
-                return
-            try:
-                infos[peer] = with_failure_shown(await call(peer, cid))
-            except CALL_FAILED as error:
-                if pin or not has_no_tracker(error):
-                    infos[peer] = failure(peer, reason_of(error))
+                return failure(peer, failures[peer])
+            return with_failure_shown(await call(peer, cid))
 
-        async with trio.open_nursery() as nursery:
-            for peer in asked:
-                nursery.start_soon(ask, peer)
+        for peer, answer in (await ask_all(asked, ask)).items():
+            if not isinstance(answer, Exception):
+                infos[peer] = answer
+            elif pin or not has_no_tracker(answer):
+                infos[peer] = failure(peer, reason_of(answer))
         if pin and not is_local:
             without_ipfs = [peer for peer in asked if is_without_ipfs(infos[peer])]
             infos |= {peer: as_holder_of(pin, infos[peer]) for peer in asked}

@@ -7,7 +7,7 @@ into a scratch database.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,16 +19,17 @@ from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
+from node.content.members.go_services import STATUS_ALL
 from node.content.members.member_trackers import SILENCE_PER_PIN_S
 from node.pinset.scratch_tables import ScratchTables
 from node.pinset.stored_state import look_up, pages_of, reading
-from node.rpc.client import RemoteError, RpcClient
-from node.rpc.methods import PIN_TRACKER_STATUS_ALL, PINSET
-from node.rpc.wire import ErrorType, ServiceID
-from node.tracker.pin_info import decode_pin_info
-from pinstate import go_msgpack, pin_protobuf
+from node.rpc.client import RpcClient
+from node.rpc.errors import MethodMissing
+from node.rpc.methods import PINSET
+from node.rpc.remote_method import RemoteMethod
+from node.tracker.interface import PinInfo
+from pinstate import pin_protobuf
 from pinstate.pin import Pin
-from pinstate.pin_msgpack import decode_pin
 from pinstate.state import PinState
 
 if TYPE_CHECKING:
@@ -40,7 +41,6 @@ _FIELDS: Final = tuple(
 )
 """The state does not hold ``user_allocations``."""
 _FIELDS_OF_GO: Final = ("name", "metadata", "origins", "allocations", "timestamp")
-_EVERY_STATUS: Final = go_msgpack.pack_int(0)
 _TABLES: Final = """
     CREATE TABLE seen (cid BLOB PRIMARY KEY) WITHOUT ROWID;
     CREATE TABLE differences (cid BLOB, there BLOB);
@@ -126,53 +126,42 @@ class PinsetCheck:
         Pins that change meanwhile may differ. Compare again to find those that really do.
 
         Raises:
-            CallNotSent, CallOutcomeUnknown, RemoteError, MalformedMessage, ValueError: the pinset of
-                ``peer`` could not be read.
+            RpcError, ValueError: the pinset of ``peer`` could not be read.
             StorageError: the scratch database cannot be written.
             NotReady: this peer still loads its pinset.
 
         """
         await until_loaded(self._consensus)
         async with aclosing(ScratchTables(_TABLES, self._folder)) as scratch:
-            applied = go_msgpack.pack_int(self._consensus.raft.applied_index)
+            applied = self._consensus.raft.applied_index
             own = pinset_of(self._consensus)
             result = Comparison(own, _FIELDS, scratch)
             try:
-                await self._read(peer, PINSET, applied, decode_pin, result)
-            except RemoteError as error:
-                if error.error_type is not ErrorType.SERVER or result.count:
+                await self._read(peer, PINSET, applied, result)
+            except MethodMissing:
+                if result.count:
                     raise
                 result = Comparison(own, _FIELDS_OF_GO, scratch)
-                await self._read(
-                    peer, PIN_TRACKER_STATUS_ALL, _EVERY_STATUS, _pin_in_status, result
-                )
+                await self._read(peer, STATUS_ALL, 0, result)
             await result.add_absent()
             yield result
 
     async def _read(
         self,
         peer: PeerID,
-        service_id: ServiceID,
-        argument: bytes,
-        decode: Callable[[bytes], Pin],
+        method: RemoteMethod[int, Pin] | RemoteMethod[int, PinInfo],
+        argument: int,
         result: Comparison,
     ) -> None:
         timeout_s = limits.PINSET_REPLY_S + len(pinset_of(self._consensus)) * SILENCE_PER_PIN_S
         pins = []
-        async with self._client.stream(
-            peer, service_id, (argument,), timeout_s=timeout_s
-        ) as replies:
+        async with method.stream(self._client, peer, argument, timeout_s=timeout_s) as replies:
             async for reply in replies:
-                pins.append(decode(reply))
+                pins.append(reply if isinstance(reply, Pin) else reply.pin.replace(cid=reply.cid))
                 if len(pins) == limits.MAX_STREAM_CHUNK_PINS:
                     await result.add(pins)
                     pins = []
         await result.add(pins)
-
-
-def _pin_in_status(data: bytes) -> Pin:
-    info = decode_pin_info(data)
-    return info.pin.replace(cid=info.cid)
 
 
 def _value(pin: Pin, name: str) -> object:

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import aclosing, contextmanager
+from contextlib import aclosing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
@@ -41,20 +41,8 @@ from node.content.status.status_table import StatusTable
 from node.content.status.survey_result import Surveyed, status_without_asking
 from node.pinset.scratch_tables import ScratchFailed
 from node.pinset.stored_state import look_up
-from node.rpc.client import RemoteError
-from node.rpc.errors import CALL_FAILED, reason_of
-from node.rpc.methods import PIN_TRACKER_UNUSUAL
-from node.rpc.unusual import (
-    Answer,
-    Batch,
-    Closing,
-    Opening,
-    Question,
-    Report,
-    decode_answer,
-    encode_message,
-)
-from node.rpc.wire import ErrorType
+from node.rpc.errors import CALL_FAILED, MethodMissing, reason_of
+from node.rpc.unusual import Answer, Batch, Closing, Opening, Question, Report
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.state import PinState
@@ -206,16 +194,11 @@ class SurveyRound:
                 return False
             async with aclosing(answer(self._question, self._consensus, tracker)) as own:
                 return await self._read_unusual(number, own)
-        argument = encode_message(self._question)
-        try:
-            async with self._trackers.stream(
-                peer, PIN_TRACKER_UNUSUAL, argument, decode_answer, limits.SURVEY_PAUSE_S
-            ) as answers:
+        with suppress(MethodMissing):
+            asking = self._trackers.unusual(peer, self._question, timeout_s=limits.SURVEY_PAUSE_S)
+            async with asking as answers:
                 return await self._read_unusual(number, answers)
-        except RemoteError as error:
-            if error.error_type is ErrorType.SERVER:  # The member does not have the method.
-                return False
-            raise
+        return False
 
     async def _read_unusual(self, number: int, answers: AsyncIterator[Answer]) -> bool:
         member, plan = self._members[number], self._plan

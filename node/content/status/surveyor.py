@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack, aclosing, suppress
+from contextlib import AsyncExitStack, aclosing
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -19,7 +19,7 @@ from node.content.status.status_table import StatusTable
 from node.content.status.survey_result import Survey, Surveyed
 from node.content.status.survey_round import Plan, SurveyRound
 from node.pinset.search import PinIndex, PinSearch
-from node.rpc.errors import CALL_FAILED
+from node.rpc.asking import ask_all
 from node.tracker.interface import USUAL, TrackerStatus
 from pinstate.pin import Pin, PinType
 from raft_over_libp2p.raft.single_error import single_error
@@ -135,17 +135,15 @@ class Surveyor:
     async def _orphans(self, members: Sequence[Surveyed]) -> Orphans:
         """Find out which members have no IPFS daemon. They report no errors."""
 
-        async def ask(member: Surveyed) -> None:
-            with suppress(*CALL_FAILED):
+        async def ask(number: int) -> None:
+            member = members[number]
+            known = self._directory.latest(member.peer)
+            if member.has_ipfs and not member.failure and (known.error or known.ipfs.error):
                 cid = await self._pin_of(member.peer)
                 if cid and is_without_ipfs(await self._trackers.status(member.peer, cid)):
                     member.has_ipfs = False
 
-        async with trio.open_nursery() as nursery:
-            for member in members:
-                known = self._directory.latest(member.peer)
-                if member.has_ipfs and not member.failure and (known.error or known.ipfs.error):
-                    nursery.start_soon(ask, member)
+        await ask_all(range(len(members)), ask)
         without_ipfs = [member.peer for member in members if not member.has_ipfs]
         return Orphans(self._consensus.peer_id, self._consensus.peers(), without_ipfs)
 

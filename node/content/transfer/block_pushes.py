@@ -32,10 +32,8 @@ from node.content.members.member_trackers import MemberTrackers, silence_s
 from node.content.placement.allocation import nearest_peers
 from node.content.transfer.delivery import Delivery, TooFewCopies
 from node.errors import IPFSError
-from node.ipfs.repo_info import decode_repo_stat
+from node.ipfs.repo_info import REPO_SIZE
 from node.rpc.errors import CALL_FAILED
-from node.rpc.methods import REPO_STAT
-from node.rpc.wire import EMPTY_STRUCT
 from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.owned_pins import covers
@@ -225,11 +223,10 @@ class BlockPushes:
         return lacks
 
     async def _note_size(self, peer: PeerID, holder: _Holder) -> None:
-        reply = await self._client.call(peer, REPO_STAT, EMPTY_STRUCT, timeout_s=limits.STATUS_S)
-        size_bytes = decode_repo_stat(reply).size_bytes
-        if size_bytes > holder.size_bytes:
+        stat = await REPO_SIZE.call(self._client, peer, None, timeout_s=limits.STATUS_S)
+        if stat.size_bytes > holder.size_bytes:
             holder.grew_at = trio.current_time()
-        holder.size_bytes = size_bytes
+        holder.size_bytes = stat.size_bytes
 
     def _request(self, peer: PeerID, holder: _Holder) -> None:
         now = trio.current_time()

@@ -25,17 +25,16 @@ from keys.peer_id import PeerID
 from node import limits
 from node.blocks.fan_out import Batches, FanOut
 from node.blocks.sending import BLOCK_S, Parcel, send_parcels
-from node.blocks.upload_content import AlteredBlock, UploadContent
-from node.content.members.member_trackers import MemberTrackers, lacks_method
+from node.blocks.upload_content import AlteredBlock, Block, UploadContent
+from node.content.members.member_trackers import MemberTrackers
 from node.content.members.new_pin_status import Settled
 from node.content.placement.copy_rules import distinct, is_copy, is_verified, needed_everywhere
 from node.errors import IPFSError
-from node.ipfs.repo_info import decode_repo_stat
+from node.ipfs.repo_info import REPO_SIZE
 from node.ipfs.store import TAKES_NO_BLOCKS
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
-from node.rpc.errors import CALL_FAILED, reason_of
-from node.rpc.methods import BLOCK_STREAM, PIN_TRACKER_STATUSES, REPO_STAT
-from node.rpc.wire import EMPTY_STRUCT
+from node.rpc.client import RpcClient
+from node.rpc.errors import CALL_FAILED, RemoteError, RpcError, reason_of
+from node.rpc.methods import BLOCK_STREAM, PIN_TRACKER_STATUSES
 from node.tracker.interface import QUEUED, PinInfo, TrackerStatus
 from node.tracker.verification import DAMAGED, Finding, Verification
 from node.work.call_groups import CallGroups
@@ -103,8 +102,6 @@ class _Holder:
     """How long to wait for its progress if it is not needed."""
     has_blocks: bool = False
     may_fetch: bool = False
-    can_wait: bool = True
-    """False if it lacks ``PinTracker.Settled``, as a Go member does."""
     shares_polls_until: float = 0.0
     transfer_s: float = 0.0
     active_at: float | None = None
@@ -293,9 +290,9 @@ class Delivery:
         return self._holders.setdefault(peer, _Holder(peer, patience_s))
 
     def _shares(self, holder: _Holder) -> bool:
-        """Tell whether calls to ``holder`` may be shared. Go members and other releases get single ones."""
-        own, other = (self._directory.latest(peer).version for peer in (self._own, holder.peer))
-        return self.content.is_tiny and bool(own) and own == other
+        """Tell whether calls to ``holder`` may be shared. A member without batches gets single ones."""
+        lacks_batches = self._client.missing.has(holder.peer, PIN_TRACKER_STATUSES)
+        return self.content.is_tiny and not lacks_batches
 
     # -- the report of one holder
 
@@ -327,15 +324,12 @@ class Delivery:
     async def _report_of(self, holder: _Holder) -> Settled | None:
         trackers, peer = self._trackers, holder.peer
         try:
-            if not holder.can_wait:
-                return Settled(await trackers.status(peer, self._cid))
             found = None
             if self._shares(holder) and trio.current_time() < holder.shares_polls_until:
                 ask = partial(self._trackers.settled_together, peer)
                 found = await self._groups.join((PIN_TRACKER_STATUSES, peer), ask, self._cid)
             return found or await trackers.settled(peer, self._cid)
-        except CALL_FAILED as error:
-            holder.can_wait &= not lacks_method(error)
+        except CALL_FAILED:
             return None
 
     async def _verify(self, holder: _Holder) -> None:
@@ -398,15 +392,16 @@ class Delivery:
             for pause_s in _PROBE_PAUSES_S:
                 await trio.sleep(pause_s)
                 try:
-                    reply = await self._client.call(
-                        holder.peer, REPO_STAT, EMPTY_STRUCT, timeout_s=limits.STATUS_S
+                    stat = await REPO_SIZE.call(
+                        self._client, holder.peer, None, timeout_s=limits.STATUS_S
                     )
-                    holder.patience_s = max(holder.patience_s, SPARE_HOLDER_S)
-                    return decode_repo_stat(reply).size_bytes
-                except CALL_FAILED as error:
+                except RpcError as error:
                     reason = reason_of(error)
                     if isinstance(error, RemoteError):
                         break
+                else:
+                    holder.patience_s = max(holder.patience_s, SPARE_HOLDER_S)
+                    return stat.size_bytes
         raise _NoDaemon(reason)
 
     # -- the blocks for one holder
@@ -421,31 +416,32 @@ class Delivery:
                     holder.active_at = trio.current_time()
                     # A Go holder uses the hash function of a stream's first block for all of its blocks.
                     for _, alike in groupby(sorted(batch, key=_HASH), key=_HASH):
-                        await self._send_batch(holder, [block.encoded for block in alike])
+                        await self._send_batch(holder, list(alike))
                         holder.patience_s = BLOCK_S
         finally:
             holder.active_at = None
         holder.has_blocks = True
         holder.transfer_s = max(holder.transfer_s, trio.current_time() - began)
 
-    async def _send_batch(self, holder: _Holder, batch: list[bytes]) -> None:
+    async def _send_batch(self, holder: _Holder, batch: list[Block]) -> None:
         def note_progress() -> None:
             # A shared stream goes on after this upload has left it.
             if holder.active_at is not None:
                 holder.active_at = trio.current_time()
 
-        parcel = Parcel(batch, note_progress)
+        parcel = Parcel([block.encoded for block in batch], note_progress)
+        # The holder may be a Go peer, so only blocks with the same hash function share a stream.
+        kind, size_bytes = (BLOCK_STREAM, holder.peer, batch[0].hash), sum(map(len, parcel.blocks))
         send = partial(send_parcels, self._client, holder.peer)
         give_up_at = trio.current_time() + BLOCK_S
         pause_s = _FIRST_RETRY_S
         while True:
             try:
-                kind, size_bytes = (BLOCK_STREAM, holder.peer), sum(map(len, batch))
                 if not (
                     self._shares(holder) and await self._groups.join(kind, send, parcel, size_bytes)
                 ):
                     await send([parcel])
-            except (CallNotSent, CallOutcomeUnknown, RemoteError) as error:
+            except RpcError as error:
                 await self._probe(holder)
                 if TAKES_NO_BLOCKS in str(error):
                     raise _TakesNoBlocks(TAKES_NO_BLOCKS) from error

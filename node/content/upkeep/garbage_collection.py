@@ -23,6 +23,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -31,28 +32,26 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import pinset_of
-from node.content.members.member_trackers import MemberTrackers, lacks_method
+from node.content.members.member_trackers import MemberTrackers
 from node.content.placement.copy_rules import FETCHING
 from node.content.status.survey_result import Survey
 from node.content.status.surveyor import Surveyor
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
-from node.ipfs.repo_info import PeerGarbage, decode_garbage, encode_garbage
+from node.ipfs.repo_info import REPO_GC, REPO_GC_UNLESS, PeerGarbage
 from node.pinset.holders import is_holder
 from node.pinset.stored_state import pages_of, reading
-from node.rpc.client import RemoteError
-from node.rpc.errors import CALL_FAILED, reason_of
+from node.rpc.asking import ask_all
+from node.rpc.errors import CALL_FAILED, MethodMissing, reason_of
 from node.rpc.iteration import closing
-from node.rpc.limits import MAX_GARBAGE_REPLY_BYTES, MAX_LISTED_GARBAGE
-from node.rpc.methods import REPO_GC_LOCAL
-from node.rpc.wire import EMPTY_STRUCT, NIL, ServiceID, decode_object, encode_object
+from node.rpc.limits import MAX_LISTED_GARBAGE
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.ownership.temporary_pins import is_one_block
 from node.tracker.verification import DAMAGED, Finding
-from pinstate.cid import check_cid_bytes, cid_text
+from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from pinstate.pin_protobuf import decode_pin
-from raft_over_libp2p.errors import MalformedMessage, RaftError
+from raft_over_libp2p.errors import RaftError
 from raft_over_libp2p.raft.single_error import single_error
 
 if TYPE_CHECKING:
@@ -65,9 +64,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-REPO_GC_UNLESS: Final = ServiceID("Cluster", "RepoGCUnless")
-"""Takes a list of CIDs. The reply is a list of those blocks that the called peer may have. If there is
-none, the peer has collected its garbage, and the reply is that of ``RepoGCLocal``."""
 UNLISTED: Final = " more blocks are not listed"
 """The suffix of the last item in a truncated list of removed blocks. That item does not report a failure."""
 VERIFY_S: Final = 10.0
@@ -152,19 +148,19 @@ class GarbageCollection:
             if not force:
                 reason = f"the pins could not be checked ({error})"
                 return [self._refusal(peer, reason) for peer in sorted(members)]
-        found: dict[PeerID, PeerGarbage] = {}
 
-        async def collect(peer: PeerID) -> None:
-            try:
-                found[peer] = await self._collect(peer, _Risks() if force else risks)
-            except CALL_FAILED as error:
-                has_nothing = not is_local and (lacks_method(error) or _NO_DAEMON in str(error))
-                found[peer] = self._result(peer, error="" if has_nothing else reason_of(error))
+        def failure(peer: PeerID, error: Exception) -> PeerGarbage:
+            has_nothing = isinstance(error, MethodMissing) or _NO_DAEMON in str(error)
+            return self._result(
+                peer, error="" if has_nothing and not is_local else reason_of(error)
+            )
 
-        async with trio.open_nursery() as nursery:
-            for peer in members:
-                nursery.start_soon(collect, peer)
-        return [found[peer] for peer in sorted(found)]
+        found = await ask_all(
+            sorted(members), partial(self._collect, risks=_Risks() if force else risks)
+        )
+        return [
+            failure(p, each) if isinstance(each, Exception) else each for p, each in found.items()
+        ]
 
     # -- finding the risks
 
@@ -328,22 +324,11 @@ class GarbageCollection:
         """Return those of the blocks ``cids`` that ``peer`` may have. If there is none, it collects."""
         if peer == self._consensus.peer_id:
             return await self._collect_here_unless(cids)
+        timeout_s = max(limits.GARBAGE_COLLECTION_S, self._ipfs.repogc_timeout_s)
         try:
-            reply = await self._call(peer, REPO_GC_UNLESS, encode_object(cids))
-        except RemoteError as error:
-            if not lacks_method(error):
-                raise
-            return cids or decode_garbage(await self._call(peer, REPO_GC_LOCAL, EMPTY_STRUCT))
-        return _cids_in(reply) if isinstance(decode_object(reply), list) else decode_garbage(reply)
-
-    async def _call(self, peer: PeerID, method: ServiceID, argument: bytes) -> bytes:
-        return await self._client.call(
-            peer,
-            method,
-            argument,
-            timeout_s=max(limits.GARBAGE_COLLECTION_S, self._ipfs.repogc_timeout_s),
-            max_reply_bytes=MAX_GARBAGE_REPLY_BYTES,
-        )
+            return await REPO_GC_UNLESS.call(self._client, peer, cids, timeout_s=timeout_s)
+        except MethodMissing:
+            return cids or await REPO_GC.call(self._client, peer, None, timeout_s=timeout_s)
 
     async def _collect_here_unless(self, cids: list[bytes]) -> PeerGarbage | list[bytes]:
         absent = await self._ipfs.absent_among(cids)
@@ -369,35 +354,16 @@ class GarbageCollection:
 
     def streams(self) -> dict[str, StreamingMethod]:
         """Return the RPC methods. They have one argument and one reply, but may take minutes."""
-        return {str(REPO_GC_LOCAL): self._serve_local, str(REPO_GC_UNLESS): self._serve_unless}
+        local = REPO_GC.stream_handler(self._serve_local)
+        return local | REPO_GC_UNLESS.stream_handler(self._serve_unless)
 
-    async def _serve_local(
-        self, _caller: PeerID, arguments: AsyncIterator[bytes]
-    ) -> AsyncIterator[bytes]:
-        # Take the argument first: until then, the server does not notice that the caller disconnects.
-        await anext(arguments, None)
+    async def _serve_local(self, _: None) -> AsyncIterator[PeerGarbage]:
         own = await self._directory.describe_self()
         [garbage] = await self.collect(is_local=True)
-        yield encode_garbage(replace(garbage, peername=own.peername))
+        yield replace(garbage, peername=own.peername)
 
-    async def _serve_unless(
-        self, _caller: PeerID, arguments: AsyncIterator[bytes]
-    ) -> AsyncIterator[bytes]:
-        result = await self._collect_here_unless(_cids_in(await anext(arguments, NIL)))
-        yield encode_garbage(result) if isinstance(result, PeerGarbage) else encode_object(result)
-
-
-def _cids_in(message: bytes) -> list[bytes]:
-    """Return the list of CIDs in an argument or a reply, or raise ``MalformedMessage``."""
-    cids = decode_object(message)
-    if not (isinstance(cids, list) and all(isinstance(cid, bytes) for cid in cids)):
-        raise MalformedMessage("expected a list of CIDs")
-    try:
-        for cid in cids:
-            check_cid_bytes(cid)
-    except ValueError as error:
-        raise MalformedMessage(f"malformed list of CIDs: {error}") from error
-    return cids
+    async def _serve_unless(self, cids: list[bytes]) -> AsyncIterator[PeerGarbage | list[bytes]]:
+        yield await self._collect_here_unless(cids)
 
 
 async def removed_blocks(ipfs: IPFSDaemon) -> list[RemovedBlock]:

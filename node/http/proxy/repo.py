@@ -14,16 +14,13 @@ from node import limits
 from node.content.upkeep.garbage_collection import UNLISTED, Refusal
 from node.errors import IPFSError
 from node.http.backend import Backend
-from node.http.concurrent import call_each
 from node.http.errors import APIError
 from node.http.json_objects import JSONObject, Lines, in_batches, json_response
 from node.http.proxy.command import Command
 from node.http.proxy.replies import streamed
 from node.ipfs.daemon import RepoStat
-from node.ipfs.repo_info import decode_repo_stat
-from node.rpc.errors import CALL_FAILED
-from node.rpc.methods import REPO_STAT
-from node.rpc.wire import EMPTY_STRUCT
+from node.ipfs.repo_info import REPO_SIZE
+from node.rpc.asking import ask_all, successes
 from pinstate.cid import cid_text
 
 
@@ -40,13 +37,10 @@ class RepoCommands:
         """
         is_size_only = command.flag("size-only", "s")
         members = self._backend.consensus.peers()
-        stats = await call_each(self._stat_of, members)
-        daemons = {
-            self._daemon_of(peer): stat for peer, stat in zip(members, stats, strict=True) if stat
-        }
+        stats = successes(await ask_all(members, self._stat_of))
+        daemons = {self._daemon_of(peer): stat for peer, stat in stats.items()}
         if not daemons:
             raise APIError(502, "the IPFS daemon of no member answers")
-        answered = len(stats) - stats.count(None)
         blocks, version = 0, ""  # as in Kubo's answer to size-only
         if not is_size_only:
             with trio.move_on_after(limits.IPFS_ANSWER_S), suppress(IPFSError):
@@ -57,22 +51,17 @@ class RepoCommands:
                 "StorageMax": sum(stat.max_bytes for stat in daemons.values()),
                 "NumObjects": blocks,
                 # Kubo's command line shows this field, so its user sees that a sum is partial.
-                "RepoPath": f"the cluster: {answered} of {len(members)} members answered",
+                "RepoPath": f"the cluster: {len(stats)} of {len(members)} members answered",
                 "Version": version,
             }
         )
 
-    async def _stat_of(self, peer: PeerID) -> RepoStat | None:
+    async def _stat_of(self, peer: PeerID) -> RepoStat:
         backend = self._backend
-        with trio.move_on_after(limits.IPFS_ANSWER_S), suppress(*CALL_FAILED):
+        with trio.fail_after(limits.IPFS_ANSWER_S):
             if peer == backend.consensus.peer_id:
                 return await backend.ipfs.repo_stat()
-            return decode_repo_stat(
-                await backend.rpc.call(
-                    peer, REPO_STAT, EMPTY_STRUCT, timeout_s=limits.IPFS_ANSWER_S
-                )
-            )
-        return None
+            return await REPO_SIZE.call(backend.rpc, peer, None, timeout_s=limits.IPFS_ANSWER_S)
 
     def _daemon_of(self, peer: PeerID) -> str:
         ipfs = self._backend.directory.latest(peer).ipfs

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack
-from typing import Final
 
 from starlette.requests import Request
 from starlette.routing import Route
@@ -23,13 +22,9 @@ from node import limits
 from node.content.status.pinset_check import Difference, PinsetCheck
 from node.http.backend import Backend
 from node.http.json_objects import JSONObject, StreamResponse
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
+from node.rpc.errors import RpcError
 from pinstate.pin_json import pin_to_json
-from raft_over_libp2p.errors import NotReady, RaftError, RemoteProtocolError, StorageError
-
-_UNREADABLE: Final = (
-    CallNotSent, CallOutcomeUnknown, RemoteError, RemoteProtocolError, StorageError, ValueError, NotReady,
-)  # fmt: skip
+from raft_over_libp2p.errors import NotReady, RaftError, StorageError
 
 
 class CheckHandlers:
@@ -57,7 +52,7 @@ class CheckHandlers:
             async with AsyncExitStack() as stack:
                 try:
                     result = await stack.enter_async_context(self._check.compare(peer))
-                except _UNREADABLE as error:
+                except (RpcError, StorageError, ValueError, NotReady) as error:
                     yield [line | {"error": str(error)}]
                     continue
                 yield [line | {"compared": result.fields, "count": result.count}]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
 
 from keys.peer_id import PeerID
 from node import limits
@@ -11,21 +10,10 @@ from node.errors import IPFSError
 from node.http.backend import Backend
 from node.http.concurrent import call_each
 from node.http.json_objects import JSONObject
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
+from node.rpc.asking import ask_peers
+from node.rpc.errors import RpcError
 from node.rpc.methods import SWARM_PEERS
-from node.rpc.peer_description import PeerDescription, ask_peers
-from node.rpc.wire import EMPTY_STRUCT
-from pinstate import go_msgpack
-from raft_over_libp2p.errors import RemoteProtocolError
-
-_NO_ANSWER: Final = (
-    CallNotSent,
-    CallOutcomeUnknown,
-    RemoteError,
-    RemoteProtocolError,
-    ValueError,  # a malformed reply
-    IPFSError,
-)
+from node.rpc.peer_description import PeerDescription
 
 
 async def connection_graph(backend: Backend) -> JSONObject:
@@ -64,7 +52,7 @@ class _Graph:
                 if peer.id == name:
                     self.peernames[name] = peer.peername
                     await self._add_ipfs(member, peer.ipfs.id)
-        except _NO_ANSWER:
+        except (RpcError, IPFSError):
             return
 
     async def _add_ipfs(self, member: PeerID, ipfs_id: str) -> None:
@@ -81,8 +69,6 @@ class _Graph:
     async def _ipfs_peers_of(self, member: PeerID) -> Sequence[PeerID]:
         if member == self._backend.consensus.peer_id:
             return await self._backend.ipfs.swarm_peers()
-        reply = await self._backend.rpc.call(
-            member, SWARM_PEERS, EMPTY_STRUCT, timeout_s=limits.GRAPH_CALL_S
+        return await SWARM_PEERS.call(
+            self._backend.rpc, member, None, timeout_s=limits.GRAPH_CALL_S
         )
-        peers = go_msgpack.read_list(go_msgpack.unpack_first(reply)) or ()
-        return [PeerID.from_bytes(go_msgpack.read_bytes(peer)) for peer in peers]

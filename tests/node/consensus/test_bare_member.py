@@ -24,16 +24,13 @@ from node.consensus.services import consensus_methods
 from node.consensus_config import ConsensusConfig
 from node.content.placement.copy_rules import is_without_ipfs
 from node.rpc import methods
-from node.rpc.client import CallNotSent, RemoteError, RpcClient
-from node.rpc.peer_description import (
-    PeerDescription,
-    ask_description,
-    decode_description,
-    encode_description,
-)
+from node.rpc.asking import ask_description
+from node.rpc.client import RpcClient
+from node.rpc.errors import CallNotSent, RemoteError
+from node.rpc.peer_description import PeerDescription, decode_description, encode_description
 from node.rpc.peer_report import decode_report
 from node.rpc.server import RpcServer
-from node.rpc.unusual import Closing, Question, decode_answer, encode_message
+from node.rpc.unusual import ANSWER, QUESTION, Closing, Question
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ErrorType, ServiceID, encode_bytes
 from node.swarm.stream_host import SwarmStreams
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -113,9 +110,9 @@ async def test_bare_member_commits_pins_of_others_and_says_that_it_stores_none(p
         listed = [await pair.listed(wanted) for wanted in (0, TrackerStatus.SHARDED, 16 | 4096)]
         pinset = await pair.stream(methods.PINSET, go_msgpack.pack_int(1))
         recovered = await pair.stream(methods.RECOVER_ALL_LOCAL)
-        unusual = await pair.stream(methods.PIN_TRACKER_UNUSUAL, encode_message(Question()))
+        unusual = await pair.stream(methods.PIN_TRACKER_UNUSUAL, QUESTION.encode(Question()))
 
-    opening, closing = map(decode_answer, unusual)
+    opening, closing = map(ANSWER.decode, unusual)
     assert (False, Closing(opening.applied_index)) == (opening.has_ipfs, closing)
     assert TrackerStatus.UNPINNED is absent.status
     assert before_ns <= absent.since <= time.time_ns()

@@ -13,7 +13,8 @@ from msgpack import packb
 
 from node.consensus import Consensus
 from node.consensus.services import consensus_methods
-from node.rpc.client import RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import RemoteError
 from node.rpc.methods import LOG_IF_UNCHANGED, LOG_PIN
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID

@@ -13,11 +13,11 @@ import trio
 from keys.peer_id import PeerID
 from node.consensus import Consensus
 from node.consensus.majority_rule import CheckedChange, change_voters
-from node.consensus.membership import CHECK_REMOVAL
 from node.consensus.services import consensus_methods
 from node.monitoring.unconnected import link_report
-from node.rpc.client import RemoteError, RpcClient
-from node.rpc.methods import CLUSTER_PEER_REMOVE, CLUSTER_PEERS, LOG_RM_PEER, RM_PEER
+from node.rpc.client import RpcClient
+from node.rpc.errors import RemoteError
+from node.rpc.methods import CHECK_REMOVAL, CLUSTER_PEER_REMOVE, CLUSTER_PEERS, LOG_RM_PEER, RM_PEER
 from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.peer_report import PeerReport, RelayReport, encode_report
 from node.rpc.server import RpcServer

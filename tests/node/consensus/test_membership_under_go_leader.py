@@ -15,7 +15,8 @@ from node.consensus import Consensus
 from node.consensus.joining import joining_methods
 from node.consensus.policy import policy_of
 from node.rpc.peer_description import PeerDescription, encode_description
-from node.rpc.server import Method, RpcServer
+from node.rpc.remote_method import Method
+from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, decode_bytes
 from raft_over_libp2p.errors import NotAMember, OutcomeUnknown, ProposalRefused
 from raft_over_libp2p.host.errors import DialFailed

@@ -13,13 +13,10 @@ from keys.peer_id import PeerID
 from node.consensus.joining import peer_add_method
 from node.consensus.policy import policy_of
 from node.peers.directory import Directory
-from node.rpc.client import RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import RemoteError
 from node.rpc.methods import CLUSTER_PEER_ADD
-from node.rpc.peer_description import (
-    PeerDescription,
-    decode_description,
-    encode_description,
-)
+from node.rpc.peer_description import PeerDescription, decode_description, encode_description
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, encode_bytes
 from tests.node.fakes import FakeIPFS

@@ -13,7 +13,8 @@ from multiaddr import Multiaddr
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.consensus.policy import policy_of
-from node.rpc.client import RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import RemoteError
 from node.rpc.methods import CLUSTER_PEER_ADD
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, ErrorType, ServiceID, encode_bytes, encode_service_id

@@ -7,7 +7,8 @@ import pytest
 from node.content.cluster_pins import NotPinned, PinConflict
 from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
 from node.errors import IPFSUnavailable
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import CallNotSent, CallOutcomeUnknown, RemoteError
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, ErrorType
 from node.tracker.interface import TrackerStatus

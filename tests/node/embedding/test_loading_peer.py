@@ -19,7 +19,7 @@ from node.api.errors import ClusterError, Unavailable
 from node.consensus.voter_survey import check_removal_as_follower
 from node.http import starting
 from node.pinset.machine import DatabaseFSM
-from node.rpc.client import RemoteError
+from node.rpc.errors import RemoteError
 from node.rpc.methods import PIN_TRACKER_STATUS_ALL, PINSET
 from node.rpc.peer_report import RelayReport
 from pinstate import go_msgpack

@@ -13,7 +13,8 @@ import trio
 from keys.identity import Identity
 from node import ClusterPeer, Unavailable
 from node.consensus import Consensus
-from node.rpc.client import CallNotSent, RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import CallNotSent, RemoteError
 from node.rpc.methods import CLUSTER_VERSION, CONNECT_TO, LOG_PEER_ADDRESS, LOG_PIN
 from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.wire import EMPTY_STRUCT, encode_bytes

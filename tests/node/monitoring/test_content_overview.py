@@ -14,7 +14,7 @@ from node.http.rest.app import build_app
 from node.ipfs.daemon import RepoStat
 from node.ipfs.repo_info import encode_repo_stat
 from node.monitoring.ipfs_space import DISK_FULL, LIMIT_REACHED, IPFSSpace
-from node.rpc.client import RemoteError
+from node.rpc.errors import RemoteError
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.peer_report import ContentReport, PeerReport, encode_report
 from node.rpc.wire import ErrorType, encode_bytes

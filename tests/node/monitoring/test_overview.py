@@ -16,7 +16,8 @@ from node.consensus.policy import policy_of
 from node.consensus.services import consensus_methods
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
-from node.rpc.client import RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import RemoteError
 from node.rpc.methods import PEER_REPORT
 from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.peer_report import DiskReport, PeerReport, decode_report, encode_report
@@ -190,7 +191,7 @@ async def test_member_without_a_quorum_names_the_voters_that_do_not_respond(auto
 class RefusingPeers:
     """An RPC client of a peer that is no member for the others."""
 
-    async def call(self, peer: PeerID, *_arguments: object, timeout_s: float) -> bytes:
+    async def call(self, peer: PeerID, *_arguments: object, timeout_s: float, **_options) -> bytes:
         raise RemoteError("client does not have permissions", ErrorType.AUTHORISATION)
 
 
@@ -299,7 +300,7 @@ def _has_reason(body: dict) -> bool:
 
 async def test_voter_with_a_full_disk_counts_as_failed(autojump_clock) -> None:
     class Client:
-        async def call(self, peer: PeerID, *_: object, timeout_s: float) -> bytes:
+        async def call(self, peer: PeerID, *_: object, timeout_s: float, **_options) -> bytes:
             return encode_report(PeerReport(has_ipfs=True, is_disk_full=True, leader=None))
 
     overview = fake_overview(FakeConsensus(), FakeDirectory(), FakeTracker(), Client())

@@ -10,15 +10,15 @@ import trio
 
 from keys.peer_id import PeerID
 from node.errors import IPFSUnavailable
-from node.peers.directory import _BRIEFLY, Directory
-from node.rpc.client import CallNotSent
+from node.peers.directory import Directory
+from node.rpc.errors import CallNotSent
 from node.rpc.peer_description import (
     IPFSDescription,
     PeerDescription,
     decode_description,
     encode_description,
 )
-from node.rpc.wire import EMPTY_STRUCT, ServiceID
+from node.rpc.wire import EMPTY_STRUCT, ServiceID, encode_object
 from tests.node.fakes import A, B, C, FakeIPFS
 
 ID = "12D3KooWMbbPVGsZYh3ChQjue712NHHGNybRRXwnuSpezYjGbCDS"
@@ -31,7 +31,7 @@ class _Answers:
         self._answers = answers
 
     async def call(
-        self, peer: PeerID, service_id: ServiceID, argument: bytes, *, timeout_s: float
+        self, peer: PeerID, service_id: ServiceID, argument: bytes, *, timeout_s: float, **_options
     ) -> bytes:
         assert str(service_id) == "Cluster.ID"
         return self._answers[str(peer)]()
@@ -162,7 +162,9 @@ async def test_description_has_the_addresses_of_members_only() -> None:
     own = await directory.describe_self()
 
     assert own.cluster_peers_addresses == (f"/ip4/127.0.0.1/tcp/2/p2p/{B}",)
-    assert own == decode_description(await directory.encoded_self())
+    assert own == decode_description(
+        await directory.methods()["Cluster.ID"](PeerID.parse(B), EMPTY_STRUCT)
+    )
 
 
 async def test_description_tells_why_the_ipfs_daemon_does_not_answer() -> None:
@@ -180,6 +182,6 @@ async def test_regular_question_of_a_member_is_answered_without_the_list_of_memb
         reply = await describe(PeerID.parse(caller), argument)
         return len(decode_description(reply).cluster_peers)
 
-    assert await members(B, _BRIEFLY) == 0
+    assert await members(B, encode_object({"brief": True})) == 0
     assert await members(B, EMPTY_STRUCT) == 3
-    assert await members(ID, _BRIEFLY) == 3
+    assert await members(ID, encode_object({"brief": True})) == 3

@@ -22,9 +22,11 @@ from node.monitoring.events import Events
 from node.monitoring.raft_monitor import RaftMonitor
 from node.peers.address_sync import AddressSync
 from node.peers.join import AttemptFailed, Joiner
-from node.rpc.client import CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import CallOutcomeUnknown, RemoteError
 from node.rpc.peer_description import PeerDescription, encode_description
-from node.rpc.server import Method, RpcServer
+from node.rpc.remote_method import Method
+from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, ServiceID, encode_bytes
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.raft.single_error import single_error
@@ -160,7 +162,7 @@ async def test_joining_peer_does_not_give_up_before_its_caller(autojump_clock) -
 async def test_joining_peer_waits_for_a_member_as_long_as_the_network_timeout(
     autojump_clock,
 ) -> None:
-    async def call(*_, timeout_s):
+    async def call(*_, timeout_s, **_options):
         await trio.sleep(timeout_s)
         raise CallOutcomeUnknown
 

@@ -10,9 +10,10 @@ import trio
 from keys.identity import Identity
 from node.monitoring.reachability import silent_members
 from node.peers.leader_placement import LeaderPlacement
+from node.rpc.asking import ask_description
 from node.rpc.client import RpcClient
 from node.rpc.methods import CLUSTER_ID, CLUSTER_PEERS, NON_VOTERS, PEER_REPORT
-from node.rpc.peer_description import PeerDescription, ask_description, encode_description
+from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.peer_report import PeerReport, RelayReport, encode_report
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID

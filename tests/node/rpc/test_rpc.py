@@ -3,14 +3,22 @@
 from __future__ import annotations
 
 import contextlib
+from functools import partial
 
 import pytest
 import trio
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
-from node.rpc.limits import MAX_RPC_MESSAGE_BYTES
+from node.content.members.new_pin_status import SETTLED
+from node.ipfs.repo_info import REPO_GC_UNLESS
+from node.rpc.asking import ask_all
+from node.rpc.client import RpcClient
+from node.rpc.codecs import BYTES, CID
+from node.rpc.errors import CallNotSent, CallOutcomeUnknown, MethodMissing, RemoteError
+from node.rpc.limits import MAX_RPC_MESSAGE_BYTES, MISSING_METHOD_S
+from node.rpc.methods import LOG_IF_UNCHANGED, PIN_TRACKER_VERIFY, SET_DRAINING
+from node.rpc.remote_method import RemoteMethod
 from node.rpc.server import RpcServer
 from node.rpc.wire import EMPTY_STRUCT, PROTOCOL_ID, ErrorType, ServiceID, encode_service_id
 from raft_over_libp2p.errors import ProposalRefused
@@ -215,3 +223,56 @@ async def test_a_request_byte_by_byte_is_served() -> None:
         answer = await read_to_the_end(near)
 
     assert answer.endswith(EMPTY_STRUCT)
+
+
+async def test_malformed_reply_leaves_the_outcome_unknown(client: RpcClient) -> None:
+    with pytest.raises(CallOutcomeUnknown, match="malformed CID"):
+        await RemoteMethod("Test", "Echo", BYTES, CID).call(client, SERVER, b"a", timeout_s=1)
+
+
+@pytest.mark.parametrize("is_cached", [False, True])
+async def test_upgraded_member_is_called_at_once_unless_the_method_opts_into_the_cache(
+    swarm: MemorySwarm, client: RpcClient, autojump_clock, is_cached: bool
+) -> None:
+    method = RemoteMethod("Test", "New", BYTES, BYTES, caches_missing=is_cached)
+    call = partial(method.call, client, SERVER, b"a", timeout_s=1)
+    with pytest.raises(MethodMissing):
+        await call()
+    swarm.host(SERVER).serve(PROTOCOL_ID, RpcServer(method.handler(echo)).handle)
+
+    if is_cached:
+        with pytest.raises(MethodMissing):
+            await call()
+        await trio.sleep(MISSING_METHOD_S)
+
+    assert b"a" == await call()
+    assert not client.missing.has(SERVER, method)
+
+
+def test_no_method_with_a_safety_check_is_cached_as_missing() -> None:
+    checking = PIN_TRACKER_VERIFY, REPO_GC_UNLESS, SETTLED, SET_DRAINING, LOG_IF_UNCHANGED
+
+    assert not any(method.caches_missing for method in checking)
+
+
+async def test_cache_of_missing_methods_is_bounded(client: RpcClient, monkeypatch) -> None:
+    monkeypatch.setattr("node.rpc.client.MAX_MISSING_METHODS", 2)
+    methods = [ServiceID("Test", name) for name in "abc"]
+    for method in methods:
+        with pytest.raises(MethodMissing):
+            await client.call(SERVER, method, EMPTY_STRUCT, timeout_s=1)
+
+    assert [False, True, True] == [client.missing.has(SERVER, method) for method in methods]
+
+
+async def test_members_are_asked_at_once_and_one_failure_stops_no_other(autojump_clock) -> None:
+    error = CallNotSent("it is down")
+
+    async def ask(delay_s: int) -> int:
+        await trio.sleep(delay_s)
+        if delay_s == 1:
+            raise error
+        return delay_s
+
+    assert [3, error, 2] == list((await ask_all([3, 1, 2], ask)).values())
+    assert 3 == trio.current_time()

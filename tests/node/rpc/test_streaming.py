@@ -12,7 +12,8 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.errors import IPFSError
 from node.rpc import limits
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import CallNotSent, CallOutcomeUnknown, RemoteError
 from node.rpc.server import RpcServer
 from node.rpc.wire import (
     PROTOCOL_ID,

@@ -10,7 +10,8 @@ import pytest
 import trio
 
 from keys.peer_id import PeerID
-from node.rpc.client import CallNotSent, RpcClient
+from node.rpc.client import RpcClient
+from node.rpc.errors import CallNotSent
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, ServiceID, encode_bytes
 from node.swarm.stream_host import SwarmStreams

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from node.consensus import Consensus
-from node.content.counts.copy_counts import CopyCounts, decode_counts
+from node.content.counts.copy_counts import COPY_COUNTS, CopyCounts
 from node.content.counts.counter import PAUSE_FACTOR, CopyCounter
 from node.content.members.go_services import ContentServices
 from node.content.members.member_trackers import MemberTrackers
@@ -288,7 +288,7 @@ async def test_another_member_counts_when_the_counting_one_is_cut_off(autojump_c
 )
 def test_malformed_counts_are_refused(text: bytes) -> None:
     with pytest.raises(MalformedMessage):
-        decode_counts(encode_bytes(text))
+        COPY_COUNTS.reply.decode(encode_bytes(text))
 
 
 async def test_pin_that_a_go_member_finishes_during_its_listing_is_complete(autojump_clock) -> None:

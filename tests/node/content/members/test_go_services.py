@@ -14,16 +14,12 @@ import trio
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.content.upkeep.garbage_collection import (
-    REPO_GC_UNLESS,
-    GarbageCollection,
-    _Risks,
-    removed_blocks,
-)
+from node.content.upkeep.garbage_collection import GarbageCollection, _Risks, removed_blocks
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
-from node.ipfs.repo_info import decode_garbage, decode_repo_stat
-from node.rpc.client import CallOutcomeUnknown, RemoteError, RpcClient
+from node.ipfs.repo_info import REPO_GC_UNLESS, decode_garbage, decode_repo_stat
+from node.rpc.client import RpcClient
+from node.rpc.errors import CallOutcomeUnknown, RemoteError
 from node.rpc.methods import PIN_TRACKER_STATUS, PIN_TRACKER_STATUS_ALL, REPO_GC_LOCAL
 from node.rpc.peer_description import PeerDescription, decode_description
 from node.rpc.server import RpcServer

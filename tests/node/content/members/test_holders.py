@@ -12,24 +12,18 @@ from keys.peer_id import PeerID
 from node.content.members.holders import Inquiry
 from node.content.members.member_trackers import VERIFY_WAIT_S
 from node.content.members.new_pin_status import Settled
-from node.content.members.status_service import decode_infos, encode_infos
+from node.content.members.status_service import reply_with, statuses_in
 from node.content.members.verify_service import verify_method
 from node.errors import IPFSError
-from node.rpc.client import CallNotSent, CallOutcomeUnknown, RemoteError
+from node.rpc.errors import CallNotSent, CallOutcomeUnknown, RemoteError
 from node.rpc.limits import MAX_RPC_MESSAGE_BYTES
-from node.rpc.statuses import (
-    MAX_STATUS_PINS,
-    StatusesRequest,
-    decode_statuses_request,
-    encode_statuses,
-)
+from node.rpc.statuses import MAX_STATUS_PINS, STATUSES_REPLY, STATUSES_REQUEST, StatusesRequest
 from node.rpc.verify import (
     MAX_VERIFY_PINS,
+    VERIFY_REPLY,
+    VERIFY_REQUEST,
     VerifyReply,
     VerifyRequest,
-    decode_verify_reply,
-    decode_verify_request,
-    encode_verify,
 )
 from node.rpc.wire import ErrorType, encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -61,7 +55,7 @@ async def verified(member: Member, began: float = 0, **options: object) -> dict[
 
 
 def results(*findings: str) -> bytes:
-    return encode_verify(VerifyReply(results=[(finding, "") for finding in findings]))
+    return VERIFY_REPLY.encode(VerifyReply(results=[(finding, "") for finding in findings]))
 
 
 @pytest.mark.parametrize("holder", [OWN, OTHER], ids=["own", "other"])
@@ -79,6 +73,8 @@ async def test_holder_counts_only_if_whole_or_unable_to_verify(
     ("reply", "counts"),
     [
         (RemoteError("rpc: can't find method Verify", ErrorType.SERVER), True),
+        (RemoteError("error reading service ID: EOF", ErrorType.SERVER), False),
+        (RemoteError("rpc: can't find method Verify", ErrorType.APPLICATION), False),
         (RemoteError("can't find the block", ErrorType(0)), False),
         (RemoteError("client does not have permissions", ErrorType.AUTHORISATION), False),
         (CallNotSent("connection refused"), False),
@@ -89,7 +85,7 @@ async def test_holder_counts_only_if_whole_or_unable_to_verify(
         (results("whole", "whole"), False),
         (results("a finding of a later release"), False),
     ],
-    ids=range(10),
+    ids=range(12),
 )
 async def test_only_a_missing_method_replaces_a_verification(
     autojump_clock, reply: Reply, counts: bool
@@ -190,7 +186,7 @@ async def test_many_pins_are_verified_in_bounded_calls(autojump_clock) -> None:
 )
 def test_request_to_verify_beyond_its_limits_is_refused(request_: VerifyRequest) -> None:
     with pytest.raises(MalformedMessage):
-        decode_verify_request(encode_verify(request_))
+        VERIFY_REQUEST.decode(VERIFY_REQUEST.encode(request_))
 
 
 async def test_failing_tracker_answers_not_checked_within_the_size_of_a_reply() -> None:
@@ -202,9 +198,9 @@ async def test_failing_tracker_answers_not_checked_within_the_size_of_a_reply() 
 
     pins = [(raw_sha256_cid(b"%d" % age), float(age)) for age in range(MAX_VERIFY_PINS)]
     (serve,) = verify_method(Failing()).values()
-    reply = await serve(OTHER, encode_verify(VerifyRequest(pins=pins)))
+    reply = await serve(OTHER, VERIFY_REQUEST.encode(VerifyRequest(pins=pins)))
     assert len(reply) < MAX_RPC_MESSAGE_BYTES
-    assert {finding for finding, _ in decode_verify_reply(reply).results} == {"not_checked"}
+    assert {finding for finding, _ in VERIFY_REPLY.decode(reply).results} == {"not_checked"}
 
 
 def many_cids(count: int) -> tuple[bytes, ...]:
@@ -220,7 +216,9 @@ async def test_python_holder_is_asked_about_many_pins_in_one_call(autojump_clock
     member = member_with(OTHER, cids=many_cids(MAX_STATUS_PINS))
     stored = PinInfo(cid=CID, status=TrackerStatus.PINNED, since=1, peer=OTHER)
     infos = [replace(stored, status=TrackerStatus.PINNING)] + [stored] * (MAX_STATUS_PINS - 1)
-    member.client.replies[OTHER, "PinTracker.Statuses"] = encode_infos(list(map(Settled, infos)))
+    member.client.replies[OTHER, "PinTracker.Statuses"] = STATUSES_REPLY.encode(
+        reply_with(list(map(Settled, infos)))
+    )
 
     assert [0] + [1] * (MAX_STATUS_PINS - 1) == await reporting(member)
     assert 1 == len(member.client.calls)
@@ -230,10 +228,12 @@ async def test_python_holder_is_asked_about_many_pins_in_one_call(autojump_clock
     ("reply", "copies", "calls"),
     [
         (RemoteError("rpc: can't find method Statuses", ErrorType.SERVER), 1, 1 + 200),
-        (encode_infos([]), 1, 2 + 200),
+        (STATUSES_REPLY.encode(reply_with([])), 1, 2 + 200),
         (
-            encode_infos(
-                [Settled(PinInfo(cid=CID, status=TrackerStatus.PINNED, since=1, peer=OTHER))]
+            STATUSES_REPLY.encode(
+                reply_with(
+                    [Settled(PinInfo(cid=CID, status=TrackerStatus.PINNED, since=1, peer=OTHER))]
+                )
             ),
             0,
             1,
@@ -259,13 +259,21 @@ def test_statuses_reach_the_caller_unless_they_do_not_fit() -> None:
     info = PinInfo(cid=CID, status=TrackerStatus.PIN_ERROR, since=1, peer=OTHER, pin=version)
     info = replace(info, peername="b", ipfs_id=str(THIRD), error="é", attempts=2, is_priority=True)
     sent = [Settled(info), Settled(info, must_verify=True)]
-    assert sent == decode_infos(encode_infos(sent), OTHER, [CID, CID])
+    assert sent == statuses_in(
+        STATUSES_REPLY.decode(STATUSES_REPLY.encode(reply_with(sent))), OTHER, [CID, CID]
+    )
 
     for odd in ({"error": "x" * MAX_RPC_MESSAGE_BYTES}, {"error": "\udc80"}, {"since": 2**70}):
-        assert [] == decode_infos(encode_infos([Settled(replace(info, **odd))]), OTHER, [CID])
+        assert [] == statuses_in(
+            STATUSES_REPLY.decode(
+                STATUSES_REPLY.encode(reply_with([Settled(replace(info, **odd))]))
+            ),
+            OTHER,
+            [CID],
+        )
 
 
 @pytest.mark.parametrize("cids", [[], [b"no CID"], [CID] * (MAX_STATUS_PINS + 1)], ids=len)
 def test_request_for_statuses_beyond_its_limits_is_refused(cids: list[bytes]) -> None:
     with pytest.raises(MalformedMessage):
-        decode_statuses_request(encode_statuses(StatusesRequest(cids=cids)))
+        STATUSES_REQUEST.decode(STATUSES_REQUEST.encode(StatusesRequest(cids=cids)))

@@ -8,12 +8,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from node.content.members.new_pin_status import (
-    SETTLE_S,
-    decode_settled,
-    settled_at_once,
-    settled_method,
-)
+from node.content.members.new_pin_status import SETTLE_S, SETTLED, settled_at_once, settled_method
 from node.rpc.wire import encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
@@ -67,7 +62,7 @@ async def test_member_asks_for_a_verification_of_a_pin_that_it_had_before(
     consensus = SimpleNamespace(peer_id=OWN, raft=SimpleNamespace(leader=lambda: str(OWN)))
     (method,) = settled_method(consensus, tracker).values()
 
-    reply = decode_settled(await method(OTHER, encode_bytes(CID)))
+    reply = SETTLED.reply.decode(await method(OTHER, encode_bytes(CID)))
 
     assert (TrackerStatus.PINNED, has_made is False) == (reply.info.status, reply.must_verify)
 

@@ -28,7 +28,7 @@ from node.content.replication.progress import (
     Progress,
 )
 from node.http.rest.app import build_app
-from node.rpc.client import CallNotSent
+from node.rpc.errors import CallNotSent
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
 from node.tracker.verification import DAMAGED, UNHEALABLE, Finding

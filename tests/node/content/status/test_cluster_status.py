@@ -6,7 +6,7 @@ import pytest
 
 from node.content.placement.copy_rules import FAILED, FETCHING
 from node.errors import IPFSError
-from node.rpc.client import CallNotSent, RemoteError
+from node.rpc.errors import CallNotSent, RemoteError
 from node.rpc.peer_description import IPFSDescription
 from node.rpc.wire import ErrorType
 from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
@@ -142,7 +142,10 @@ async def test_sharded_file_has_the_status_of_a_part_without_a_copy(
     [
         (_reply(TrackerStatus.UNPINNING), TrackerStatus.UNPINNING),
         (CallNotSent("connection refused"), TrackerStatus.CLUSTER_ERROR),
-        (RemoteError("can't find service PinTracker", ErrorType.SERVER), TrackerStatus.UNPINNED),
+        (
+            RemoteError("rpc: can't find service PinTracker", ErrorType.SERVER),
+            TrackerStatus.UNPINNED,
+        ),
     ],
 )
 async def test_members_are_asked_about_a_cid_that_is_not_in_the_pinset(

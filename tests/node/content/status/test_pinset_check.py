@@ -13,14 +13,14 @@ import pytest
 from keys.peer_id import PeerID
 from node.consensus.services import member_streams
 from node.content.status.pinset_check import PinsetCheck
-from node.rpc.client import RemoteError
+from node.rpc.errors import CallOutcomeUnknown, RemoteError
 from node.rpc.wire import ErrorType, ServiceID
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import encode_pin_info
 from pinstate.cid import parse_cid, raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.state import PinState
-from raft_over_libp2p.errors import MalformedMessage, ProposalRefused, StorageError
+from raft_over_libp2p.errors import ProposalRefused, StorageError
 from tests.node.fakes import CID_ABSENT, CID_V0, CID_V1, B, FakeConsensus
 from tests.node.watched_pins import WatchedPins, numbered_pins, traced_peak
 
@@ -48,12 +48,13 @@ class FakeClient:
                 yield argument
 
         async def missing() -> AsyncIterator[bytes]:
-            raise RemoteError("rpc: can't find method", ErrorType.SERVER)
+            raise RemoteError("rpc: can't find method Pinset", ErrorType.SERVER)
             yield b""
 
         method = self.methods.get(str(service_id))
-        replies = missing() if method is None else method(peer, given())
-        async with aclosing(replies):
+        sent = given()
+        replies = missing() if method is None else method(peer, sent)
+        async with aclosing(sent), aclosing(replies):
             yield replies
 
 
@@ -180,5 +181,5 @@ async def test_malformed_status_of_a_go_peer_is_an_error() -> None:
         yield b"\xc1"
 
     client = FakeClient({"PinTracker.StatusAll": status_all})
-    with pytest.raises(MalformedMessage):
+    with pytest.raises(CallOutcomeUnknown, match="malformed status"):
         await compare_with(client, FakeConsensus())

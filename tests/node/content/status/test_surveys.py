@@ -21,7 +21,7 @@ from node.http.rest.status_json import pin_info_to_json, status_lines
 from node.pinset.scratch_tables import ScratchFailed, ScratchTables
 from node.rpc.methods import PIN_TRACKER_UNUSUAL
 from node.rpc.server import RpcServer
-from node.rpc.unusual import Batch, Closing, Lineage, Opening, encode_message
+from node.rpc.unusual import ANSWER, Batch, Closing, Lineage, Opening
 from node.rpc.wire import PROTOCOL_ID, encode_bytes
 from node.tracker.interface import TrackerStatus
 from pinstate.multiaddr_check import parse_multiaddr
@@ -217,7 +217,7 @@ def _answer_with(cluster: Cluster, *replies: bytes) -> None:
     cluster.world.swarm.host(cluster.peers[2]).serve(PROTOCOL_ID, server.handle)
 
 
-_OPENING = encode_message(
+_OPENING = ANSWER.encode(
     Opening(applied_index=99, lineage=Lineage("another", 1, ""), has_ipfs=True)
 )
 
@@ -243,7 +243,7 @@ def test_history_is_known_by_its_id_or_else_by_its_leader(
 async def test_index_of_another_history_proves_nothing(tmp_path: Path, autojump_clock) -> None:
     async with surveying(tmp_path) as cluster:
         await cluster.add(pin_of(1))
-        _answer_with(cluster, _OPENING, encode_message(Closing(1)))
+        _answer_with(cluster, _OPENING, ANSWER.encode(Closing(1)))
 
         survey = await cluster.parts[0].surveyor.unusual(is_fresh=False)
 
@@ -257,7 +257,7 @@ async def test_index_of_another_history_proves_nothing(tmp_path: Path, autojump_
         ([_OPENING], "incomplete"),
         ([_OPENING, _OPENING], "incomplete"),
         ([_OPENING, encode_bytes(b"\x01")], "malformed"),
-        ([_OPENING, encode_message(Batch([(b"no CID", 4, 0, "", 0, False)]))], "malformed"),
+        ([_OPENING, ANSWER.encode(Batch([(b"no CID", 4, 0, "", 0, False)]))], "malformed"),
     ],
 )
 async def test_malformed_list_is_a_failure_of_its_member(

@@ -23,7 +23,7 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.hashes import is_intact
 from node.rpc.blocks import BlocksReply, decode_blocks_request, encode_blocks
-from node.rpc.client import CallNotSent, RemoteError
+from node.rpc.errors import CallNotSent, RemoteError
 from node.rpc.wire import ErrorType
 from node.tracker.interface import TrackerStatus
 from node.tracker.verification import Finding, Verification

@@ -9,6 +9,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.blocks import sending, upload_content
+from node.content.members.member_trackers import MemberTrackers
 from node.content.transfer.delivery import TooFewCopies
 from node.errors import IPFSError
 from node.rpc.methods import (
@@ -120,7 +121,55 @@ async def test_go_holder_is_asked_for_an_ordinary_status(
 
     await store(cluster, 1, OTHER)
 
-    assert [PIN_TRACKER_SETTLED, PIN_TRACKER_STATUS] == cluster.holders[OTHER].calls
+    calls = [PIN_TRACKER_STATUSES, PIN_TRACKER_SETTLED, PIN_TRACKER_STATUS]
+    assert calls == cluster.holders[OTHER].calls
+
+
+async def test_go_holder_gets_no_unknown_method_with_each_poll(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    holder = cluster.holders[OTHER] = Holder(is_go=True, is_queued=True)
+
+    with trio.move_on_after(1):
+        await store(cluster, 1, OTHER)
+
+    assert {PIN_TRACKER_STATUS} == set(holder.calls[2:])
+
+
+async def test_holder_that_was_just_upgraded_must_verify_its_old_copy(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    cluster.holders[OTHER].is_go = True
+    trackers = MemberTrackers(cluster.consensus, cluster, cluster)
+    await trackers.settled_together(OTHER, [ROOT])
+    await trackers.settled(OTHER, ROOT)
+    await trackers.verify(OTHER, {ROOT: 0})
+    holder = cluster.holders[OTHER] = Holder(had_pin=True)
+
+    await store(cluster, 1, OTHER)
+
+    assert PIN_TRACKER_VERIFY in holder.calls
+
+
+async def test_blocks_with_different_hash_functions_share_no_stream(
+    cluster: Cluster, autojump_clock: object, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kinds = set()
+
+    async def blocks(*_: object):
+        for cid in (ROOT, raw_sha256_cid(b"leaf"), b"\x01\x55\x13\x40" + bytes(64)):
+            yield cid, b"data"
+
+    async def join(_groups, kind, call, item, _size_bytes=0):
+        kinds.add(kind)
+        return (await call([item]))[0]
+
+    cluster.blocks = blocks
+    monkeypatch.setattr("node.work.call_groups.CallGroups.join", join)
+
+    await store(cluster, 1, OTHER, is_pinned=False)
+
+    assert 2 == len(kinds)
 
 
 @pytest.mark.parametrize(("keep_s", "block_s"), [(3, 0.5), (2, 1)])

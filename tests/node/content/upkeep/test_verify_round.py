@@ -15,7 +15,7 @@ from node.content.upkeep import verify_round
 from node.content.upkeep.verify_round import Condition, PinResult, VerifyRound
 from node.errors import IPFSError
 from node.http.rest.app import build_app
-from node.rpc.client import CallOutcomeUnknown
+from node.rpc.errors import CallOutcomeUnknown
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.verification import Finding, Verification
 from pinstate.cid import cid_text, raw_sha256_cid
@@ -91,7 +91,7 @@ async def test_member_that_is_down_is_not_asked_about_each_batch(
     member = member_with(*(pin_on(OWN, OTHER, cid=raw_sha256_cid(bytes([n]))) for n in range(9)))
     calls = Counter[PeerID]()
 
-    async def call(peer: PeerID, *_: object, timeout_s: float) -> bytes:
+    async def call(peer: PeerID, *_: object, timeout_s: float, **_options) -> bytes:
         calls[peer] += 1
         raise CallOutcomeUnknown("stream reset")
 

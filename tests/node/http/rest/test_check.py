@@ -10,7 +10,7 @@ from pathlib import Path
 from keys.peer_id import PeerID
 from node.consensus.services import member_streams
 from node.http.rest.app import build_app
-from node.rpc.client import CallNotSent
+from node.rpc.errors import CallNotSent
 from node.rpc.methods import PINSET
 from node.rpc.wire import ServiceID
 from pinstate.cid import parse_cid

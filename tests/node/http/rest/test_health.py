@@ -13,7 +13,7 @@ import pytest
 from keys.peer_id import PeerID
 from node.content.placement.metric_store import Metric
 from node.http.rest.app import build_app
-from node.rpc.client import CallNotSent
+from node.rpc.errors import CallNotSent
 from node.rpc.peer_description import IPFSDescription, PeerDescription, encode_description
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import ProposalRefused
@@ -94,7 +94,7 @@ async def test_garbage_collection_tells_what_was_removed(tmp_path: Path) -> None
 class _Members:
     """An RPC client that reaches B. B reaches A and its IPFS daemon, which is connected to that of C."""
 
-    async def call(self, peer: PeerID, *_arguments: object, timeout_s: float) -> bytes:
+    async def call(self, peer: PeerID, *_arguments: object, timeout_s: float, **_options) -> bytes:
         return msgpack.packb([PeerID.parse(C).multihash], use_bin_type=False)
 
     @asynccontextmanager
