@@ -14,6 +14,7 @@ from node import limits
 from node.api.errors import ClusterError
 from node.api.results import PeerStatus, PinStatus
 from node.escaping import escape_controls
+from node.work.backoff import Backoff
 
 FAILED: Final = frozenset({"cluster_error", "pin_error", "unpin_error", "unexpectedly_unpinned"})
 FIRST_POLL_S: Final = 0.05
@@ -89,7 +90,7 @@ class Waiter:
     async def pause(self, pause_s: float, deadline: float) -> float:
         """Sleep between two polls, at most until ``deadline``, and return the next pause."""
         await self.sleep(max(FIRST_POLL_S, min(pause_s, deadline - self.now())))
-        return min(2 * pause_s, limits.CLIENT_POLL_S)
+        return Backoff(FIRST_POLL_S, limits.CLIENT_POLL_S).after(pause_s)
 
     async def sharded_parts(self, items: Iterable[str]) -> set[str]:
         """Return the CIDs of all shards and cluster DAGs in the pinset, before ``items`` are removed.

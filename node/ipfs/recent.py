@@ -21,13 +21,13 @@ from node import limits
 from node.errors import IPFSError
 from node.ipfs.blocks import RepoStat
 from node.rpc.peer_description import IPFSDescription
+from node.work.backoff import Backoff
 
 SIGN_OF_LIFE_S: Final = 5.0
 MAX_IDENTITY_AGE_S: Final = 15.0
-_FIRST_WARM_S: Final = 60.0
+_WARM_PERIODS: Final = Backoff(60.0, 86_400.0)
 """How long the cache is bypassed after a connection closed without an outage.
 The period doubles each time."""
-_LONGEST_WARM_S: Final = 86_400.0
 TOO_SLOW: Final = f"the IPFS daemon did not answer within {limits.IPFS_PROBE_S:g} s"
 
 
@@ -53,7 +53,7 @@ class RecentAnswers:
         """``IPFSDaemon.restarts`` when the daemon last described itself."""
         self._unanswered_since = math.inf
         self._error = ""
-        self._warm_s, self._warm_until = _FIRST_WARM_S, -math.inf
+        self._warm_periods, self._warm_until = iter(_WARM_PERIODS), -math.inf
 
     @property
     def error(self) -> str:
@@ -85,8 +85,7 @@ class RecentAnswers:
             self._error = str(error)
             raise
         if ipfs.restarts != self._restarts and not self._error and now >= self._warm_until:
-            self._warm_until = now + self._warm_s
-            self._warm_s = min(2 * self._warm_s, _LONGEST_WARM_S)
+            self._warm_until = now + next(self._warm_periods)
         self._identified_at = self._answered_at = trio.current_time()
         self._restarts, self._unanswered_since, self._error = ipfs.restarts, math.inf, ""
         return self._identity

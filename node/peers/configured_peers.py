@@ -16,6 +16,7 @@ from multiaddr import Multiaddr
 from keys.peer_id import PeerID
 from node.config.peer_multiaddr import split_peer_addresses
 from node.swarm.cluster_names import with_peer_ids
+from node.work.backoff import Backoff
 from raft_over_libp2p.host.errors import DialFailed
 
 if TYPE_CHECKING:
@@ -23,8 +24,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-_FIRST_PAUSE_S: Final = 1.0
-_LONGEST_PAUSE_S: Final = 15.0
+_PAUSES: Final = Backoff(1.0, 15.0)
 _MAX_CONNECTED_PEERS: Final = 32
 """The most peers that :func:`connected_peers` returns. The caller asks one after another."""
 
@@ -42,7 +42,7 @@ async def keep_dialling(swarm: PeerSwarm, multiaddrs: Sequence[str], timeout_s: 
         except DialFailed as error:
             logger.debug("cannot connect to the configured peer %s: %s", peer, error)
 
-    pause_s = _FIRST_PAUSE_S
+    pauses = iter(_PAUSES)
     while multiaddrs:
         peers: dict[PeerID, list[Multiaddr]] = {}
         lines = await with_peer_ids(swarm, multiaddrs, logger.debug)
@@ -51,8 +51,7 @@ async def keep_dialling(swarm: PeerSwarm, multiaddrs: Sequence[str], timeout_s: 
         async with trio.open_nursery() as nursery:
             for peer in peers.keys() - {swarm.peer_id}:
                 nursery.start_soon(dial, peer, peers[peer])
-        await trio.sleep(pause_s)
-        pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
+        await trio.sleep(next(pauses))
 
 
 def connected_peers(swarm: PeerSwarm) -> list[str]:

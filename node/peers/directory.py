@@ -25,16 +25,16 @@ from node.rpc.client import RpcClient
 from node.rpc.methods import CLUSTER_ID
 from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.remote_method import Method
+from node.work.backoff import Backoff
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
     from node.swarm.addresses import SwarmAddresses
 
 
-_FIRST_PAUSE_S: Final = 1.0
-"""Members that start at the same time cannot answer at once."""
-_REFRESH_EVERY_S: Final = 15.0
-"""The interval at which IPFS Cluster's peers publish their metrics."""
+_PAUSES: Final = Backoff(1.0, 15.0)
+"""Members that start at the same time cannot answer at once. The longest pause is the interval at which
+IPFS Cluster's peers publish their metrics."""
 _ASK_NAME_AGAIN_S: Final = 0.25
 _WORD: Final = re.compile(r"`[^`]*`|[\w/]+")
 MAX_FORMER_NAMES: Final = 256
@@ -46,7 +46,7 @@ class _Turn:
     """When a member is asked next, and the pause after that."""
 
     due_at: float = -math.inf
-    pause_s: float = _FIRST_PAUSE_S
+    pause_s: float = _PAUSES.first_s
 
 
 class Directory:
@@ -98,8 +98,8 @@ class Directory:
             for peer in due:
                 turn = turns[peer]
                 turn.due_at = trio.current_time() + turn.pause_s
-                turn.pause_s = min(2 * turn.pause_s, _REFRESH_EVERY_S)
-            await trio.sleep(_FIRST_PAUSE_S)
+                turn.pause_s = _PAUSES.after(turn.pause_s)
+            await trio.sleep(_PAUSES.first_s)
 
     def ipfs_peers(self) -> list[PeerID] | None:
         """Return the members with an IPFS daemon, which can hold content.

@@ -19,6 +19,7 @@ from multiaddr import Multiaddr
 from keys.peer_id import PeerID
 from node import limits
 from node.config.peer_multiaddr import split_peer_address
+from node.work.backoff import Backoff
 from raft_over_libp2p.host.errors import DialFailed
 
 if TYPE_CHECKING:
@@ -79,16 +80,16 @@ class MemberFinder:
 
     async def _look_after(self, peer: PeerID) -> None:
         """Search for ``peer`` whenever it is not connected directly, as long as it is a member."""
-        pause_s = limits.MEMBER_CHECK_EVERY_S
+        backoff = Backoff(limits.MEMBER_CHECK_EVERY_S, limits.LONGEST_SEARCH_PAUSE_S)
+        pauses = iter(backoff)
         announced = self._announced[peer]
         while peer in self._consensus.peers():
             announced.has_changed = trio.Event()
             if await self._find(peer, announced.addresses):
-                pause_s = limits.MEMBER_CHECK_EVERY_S
+                pauses = iter(backoff)
             await trio.sleep(limits.SHORTEST_SEARCH_PAUSE_S)
-            with trio.move_on_after(pause_s):
+            with trio.move_on_after(next(pauses)):
                 await announced.has_changed.wait()
-            pause_s = min(2 * pause_s, limits.LONGEST_SEARCH_PAUSE_S)
         del self._announced[peer]
 
     async def _find(self, peer: PeerID, announced: Sequence[str]) -> bool:

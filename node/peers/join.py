@@ -39,6 +39,7 @@ from node.rpc.peer_description import PeerDescription
 from node.rpc.remote_method import RemoteMethod
 from node.swarm.addresses import best_address
 from node.swarm.cluster_names import with_peer_ids
+from node.work.backoff import Backoff
 from raft_over_libp2p.errors import PeerNotAdded
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.raft.status import RaftStatus
@@ -52,8 +53,7 @@ logger = logging.getLogger(__name__)
 
 _ANSWER_S: Final = 5.0
 """A call waits this much longer than the member's own timeout, so that the answer can arrive."""
-FIRST_PAUSE_S: Final = 1.0
-LONGEST_PAUSE_S: Final = 15.0
+JOIN_PAUSES: Final = Backoff(1.0, 15.0)
 _REPORT_EVERY_S: Final = 2.0
 _BOTH_BEHIND_NAT: Final = (
     "If the leader is behind NAT too, and no member relays between the two, run "
@@ -150,14 +150,14 @@ class Joiner:
                 if (subject := failure.partition(": ")[0]) not in reported:
                     reported.add(subject)
                     self.report(f"cannot ask whether this peer was removed: {failure}")
-            await trio.sleep(FIRST_PAUSE_S)
+            await trio.sleep(JOIN_PAUSES.first_s)
 
     async def _ask_until_member(self, started: float) -> None:
-        pause_s = FIRST_PAUSE_S
+        pause_s = JOIN_PAUSES.first_s
         while True:
             if self._status().has_lost_state:  # The operator may need any time to remove it.
                 await self.wait_for_removal()
-                started, pause_s = trio.current_time(), FIRST_PAUSE_S
+                started, pause_s = trio.current_time(), JOIN_PAUSES.first_s
             failures: list[str] = []
             for member in await self.members(failures.append):
                 try:
@@ -169,7 +169,7 @@ class Joiner:
             if self._status().core.leader is not None:  # It may take a snapshot for this peer.
                 started = trio.current_time()
             while self._status().incoming_snapshot is not None:
-                await trio.sleep(FIRST_PAUSE_S)
+                await trio.sleep(JOIN_PAUSES.first_s)
                 started = trio.current_time()
             reason = "; ".join(failures) or "the leader has not contacted this peer yet"
             if trio.current_time() - started > self._give_up_s:
@@ -180,7 +180,7 @@ class Joiner:
                 )
             self.report(f"not added yet: {reason}; next attempt in {pause_s:g} s")
             await trio.sleep(pause_s)
-            pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+            pause_s = JOIN_PAUSES.after(pause_s)
 
     async def visit(self, member: str) -> PeerDescription:
         """Connect to ``member``, and return its description of the cluster."""

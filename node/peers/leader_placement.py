@@ -34,20 +34,20 @@ from node.rpc.client import RpcClient
 from node.rpc.errors import MethodMissing, RpcError
 from node.rpc.methods import NON_VOTERS, PEER_REPORT
 from node.rpc.peer_report import PeerReport, RelayReport
+from node.work.backoff import Backoff
 from raft_over_libp2p.errors import OutcomeUnknown, RaftError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
 
-_FIRST_PAUSE_S: Final = 4.0
-_LONGEST_SEARCH_PAUSE_S: Final = 32.0
-"""Longest pause between two searches for a better leader.
+_SEARCH_PAUSES: Final = Backoff(4.0, 32.0)
+"""Between two searches for a better leader.
 
 The pause grows while no voter reaches a silent member, because that member is probably down.
 """
-_LONGEST_CONFIRMATION_S: Final = 600.0
+_CONFIRMATION_PAUSES: Final = Backoff(4.0, 600.0)
 _CALM_S: Final = 3600.0
-"""After this long without a transfer, the pause before confirming an offer resets to ``_FIRST_PAUSE_S``."""
+"""After this long without a transfer, the pause before confirming an offer is the first one again."""
 _LASTING_S: Final = 12.0
 """A member must be relayed for this long before the leader looks for a better voter.
 
@@ -92,26 +92,26 @@ class LeaderPlacement:
 
     async def run(self) -> None:
         """Look for a better leader while a member is silent or relayed, until cancelled."""
-        confirmation_s, transferred_at = _FIRST_PAUSE_S, trio.current_time()
+        confirmation_s, transferred_at = _CONFIRMATION_PAUSES.first_s, trio.current_time()
         while True:
             first = await self._wait_for_offer()
             if trio.current_time() - transferred_at > _CALM_S:
-                confirmation_s = _FIRST_PAUSE_S
+                confirmation_s = _CONFIRMATION_PAUSES.first_s
             await trio.sleep(confirmation_s)
             second = await self._best_offer()
             if second is not None and second.voter == first.voter:
                 await self._transfer(second)
                 transferred_at = trio.current_time()
-                confirmation_s = min(2 * confirmation_s, _LONGEST_CONFIRMATION_S)
+                confirmation_s = _CONFIRMATION_PAUSES.after(confirmation_s)
 
     async def _wait_for_offer(self) -> _Offer:
-        pause_s = _FIRST_PAUSE_S
+        pause_s = _SEARCH_PAUSES.first_s
         while True:
             await trio.sleep(pause_s)
             if offer := await self._best_offer():
                 return offer
             has_searched = self._silent() or self._relayed()
-            pause_s = min(2 * pause_s, _LONGEST_SEARCH_PAUSE_S) if has_searched else _FIRST_PAUSE_S
+            pause_s = _SEARCH_PAUSES.after(pause_s if has_searched else 0)
 
     def _relayed(self) -> set[PeerID]:
         """Return the members that have been relayed for ``_LASTING_S``; none unless this peer leads."""

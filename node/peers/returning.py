@@ -36,7 +36,7 @@ from node.config import NodeConfig
 from node.errors import FolderError, NodeError
 from node.maintenance import raft_folder
 from node.peers.absence_note import Absence, AbsenceNote
-from node.peers.join import FIRST_PAUSE_S, LONGEST_PAUSE_S, AttemptFailed, Joiner
+from node.peers.join import JOIN_PAUSES, AttemptFailed, Joiner
 from node.peers.leaving import until_member
 from node.rpc.asking import ask_description
 from node.rpc.client import RpcClient
@@ -118,13 +118,11 @@ class Return:
         self._joiner.report("this peer is a member of its cluster")
 
     async def _keep_asking(self) -> None:
-        pause_s = FIRST_PAUSE_S
-        while True:
+        for pause_s in JOIN_PAUSES:
             failures = await self._ask_each_member()
             await trio.sleep(pause_s)
             reason = "; ".join(dict.fromkeys(failures)) or "no leader has confirmed its membership"
             self._joiner.report(f"this peer has not joined again yet: {reason}")
-            pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
 
     async def _ask_each_member(self) -> list[str]:
         """Ask the known members to add this peer, and return why that failed.
