@@ -1,6 +1,6 @@
 """Moments at which a server has safety-relevant state in memory that is not on disk.
 
-The section "What a restart forgets" of docs/architecture.md says why losing this state is safe. The
+"What a restart forgets" in raft_over_libp2p/README.md says why losing this state is safe. The
 simulator crashes servers at each of these moments, and replaces their cores after a full disk.
 ``marks.py`` counts both.
 """
