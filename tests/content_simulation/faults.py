@@ -14,7 +14,7 @@ _LOST = ("the last copy stays", "make before break", "an upload has its copies")
 _UNREADABLE = ("the last readable copy stays", "an upload has its copies")
 _NO_VERIFICATION = (
     "content.members.holders:Holders.verified",
-    "nursery.start_soon(verify, peer)",
+    "await ask_all(self._consensus.peers(), verify)",
     "whole = reported",
 )
 _UNDONE = ("no write is undone", "nothing expires early")
