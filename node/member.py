@@ -18,8 +18,7 @@ from node.consensus.policy import policy_of
 from node.consensus.services import VERSION, member_methods, member_streams
 from node.content.members.go_services import ContentServices
 from node.content.members.member_trackers import MemberTrackers
-from node.content.members.new_pin_status import settled_method
-from node.content.members.status_service import statuses_method
+from node.content.members.status_service import status_methods
 from node.content.members.survey_service import unusual_stream
 from node.content.members.verify_service import verify_method
 from node.content.parts import ContentParts
@@ -138,11 +137,11 @@ class Member:
         self._tracker = tracker or IPFSTracker(
             consensus, ipfs, config.tracker, peername=peername, record=record
         )
-        trackers = MemberTrackers(consensus, self._tracker, self.client)
+        trackers = MemberTrackers(consensus, self._tracker, self.client, ipfs)
         owned_pins = self._tracker.owned_pins if isinstance(self._tracker, IPFSTracker) else None
         sources = BlockSources(consensus.peer_id, consensus.peers, self.client)
         self._temporary_pins = TemporaryPins(consensus, owned_pins, ipfs) if owned_pins else None
-        self._space = IPFSSpace(consensus.peer_id, trackers, ipfs, self.client)
+        self._space = IPFSSpace(consensus.peer_id, trackers, ipfs)
         self._informer = Informer(
             self._monitor,
             self._floodsub,
@@ -292,8 +291,7 @@ class Member:
             | self._directory.methods()
             | content.methods()
             | block_methods(backend.ipfs)
-            | settled_method(backend.consensus, backend.tracker)
-            | statuses_method(backend.consensus, backend.tracker)
+            | status_methods(backend.consensus, backend.tracker)
             | verify_method(backend.tracker)
             | self._cordon.methods()
             | self._overview.methods()

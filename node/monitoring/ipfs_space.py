@@ -18,8 +18,6 @@ import trio
 from keys.peer_id import PeerID
 from node.content.members.member_trackers import MemberTrackers
 from node.ipfs.blocks import RepoStat
-from node.ipfs.repo_info import REPO_SIZE
-from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED
 from node.rpc.peer_report import MAX_BYTES, SpaceReport
 from node.tracker.interface import TrackerStatus
@@ -43,12 +41,9 @@ _NO_SPACE: Final = ("no space left on device", "quota exceeded", "not enough spa
 class IPFSSpace:
     """Checks this peer's IPFS daemon regularly, and those of other members on request."""
 
-    def __init__(
-        self, own: PeerID, trackers: MemberTrackers, ipfs: IPFSDaemon, client: RpcClient
-    ) -> None:
+    def __init__(self, own: PeerID, trackers: MemberTrackers, ipfs: IPFSDaemon) -> None:
         self._own = own
         self._ipfs = ipfs
-        self._client = client
         self._trackers = trackers
         self._full_disks: set[PeerID] = set()
         self._checked: set[PeerID] = set()
@@ -105,7 +100,7 @@ class IPFSSpace:
             else:
                 self._full_disks.discard(peer)
             if peer != self._own or self._own_age_s() > CURRENT_S:
-                stat = await self._repo_stat(peer)
+                stat = await self._trackers.repo_stat(peer, timeout_s=CHECK_S)
                 self._measured[peer] = trio.current_time(), stat
 
     async def _is_disk_full(self, peer: PeerID) -> bool:
@@ -121,11 +116,6 @@ class IPFSSpace:
                 if info is None or _lacks_space(info.error):
                     return info is not None
         return False
-
-    async def _repo_stat(self, peer: PeerID) -> RepoStat:
-        if peer == self._own:
-            return await self._ipfs.repo_stat()
-        return await REPO_SIZE.call(self._client, peer, None, timeout_s=CHECK_S)
 
 
 def _in_range(size_bytes: int) -> int:

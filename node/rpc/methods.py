@@ -94,7 +94,7 @@ PIN_TRACKER_STATUSES: Final = RemoteMethod(
 )
 """Return the status of many CIDs (``node.rpc.statuses``)."""
 PIN_TRACKER_SETTLED: Final = RemoteMethod("PinTracker", "Settled", CID, ENCODED)
-"""Return the status of a new pin after a short wait for its end (``node.content.members.new_pin_status``)."""
+"""Return the status of a new pin after a short wait for its end (``node.content.members.status_service``)."""
 PIN_TRACKER_VERIFY: Final = RemoteMethod("PinTracker", "Verify", VERIFY_REQUEST, VERIFY_REPLY)
 """Verify and heal a batch of copies (``node.rpc.verify``)."""
 FOUNDER_REPORT: Final = RemoteMethod("Cluster", "FounderReport", EMPTY, ENCODED)

@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 import pytest
 import trio
 
-from node.content.members.new_pin_status import SETTLE_S
+from node.content.members.status_service import SETTLE_S
 from node.errors import IPFSError
 from pinstate.cid import cid_text
 from tests.content_simulation.asgi import Reply, send_request

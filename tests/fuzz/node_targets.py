@@ -26,7 +26,7 @@ from node.config import Folder, ServiceJSON, load_config
 from node.config.durations import parse_duration
 from node.config.peer_multiaddr import split_peer_address
 from node.consensus.services import cluster_methods, consensus_methods
-from node.content.members.new_pin_status import SETTLED
+from node.content.members.status_service import SETTLED
 from node.content.placement.metric_store import TOPIC, decode_metric, encode_metric
 from node.errors import ConfigError
 from node.http.errors import APIError

@@ -14,8 +14,7 @@ from keys.peer_id import PeerID
 from node.consensus.interface import pinset_of
 from node.content.cluster_pins import ClusterPins
 from node.content.members.member_trackers import MemberTrackers
-from node.content.members.new_pin_status import Settled
-from node.content.members.status_service import reply_with
+from node.content.members.status_service import Settled, reply_with
 from node.content.members.verify_service import verify
 from node.content.parts import ContentParts
 from node.content.placement.metric_store import Metric
@@ -409,7 +408,7 @@ class Member:
         return clock() + self.clock_offsets_s.get(peer, 0) * NANOSECONDS_PER_S
 
     def trackers(self) -> MemberTrackers:
-        return MemberTrackers(self.consensus, self.tracker, self.client)
+        return MemberTrackers(self.consensus, self.tracker, self.client, self.ipfs)
 
     def content(self, *, cordon=None, settings=(), **options) -> ContentParts:
         """Return new parts. ``settings`` are fields of ``ClusterConfig``."""

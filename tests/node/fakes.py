@@ -17,6 +17,7 @@ from keys.peer_id import PeerID
 from node.config import Folder, ServiceJSON, load_config
 from node.config.settings import APIConfig
 from node.content.cluster_pins import NotPinned
+from node.content.members.member_trackers import MemberTrackers
 from node.content.members.survey_service import report_of
 from node.content.placement.allocation import NotEnoughPeers
 from node.content.placement.metric_store import Alert, Metric
@@ -598,7 +599,7 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
         "garbage": pins,
         "outcomes": Outcomes(pins, getattr(pins, "surveyor", None)),
         "repinning": FakeRepinning(),
-        **dict.fromkeys(("moves", "uploads", "drain", "repair", "restore", "trackers")),
+        **dict.fromkeys(("moves", "uploads", "drain", "repair", "restore")),
         "tracker": tracker,
         "owned_pins": None,
         "cordon": None,
@@ -610,7 +611,9 @@ def fake_backend(consensus: FakeConsensus, config: APIConfig, **parts: object) -
     }
     if content := parts.pop("content", None):
         defaults |= {name: part for name, part in vars(content).items() if name in defaults}
-    return Backend(consensus=consensus, config=config, **defaults | parts)  # type: ignore[arg-type]
+    parts = defaults | parts
+    parts.setdefault("trackers", MemberTrackers(consensus, tracker, parts["rpc"], parts["ipfs"]))
+    return Backend(consensus=consensus, config=config, **parts)  # type: ignore[arg-type]
 
 
 @asynccontextmanager

@@ -10,8 +10,7 @@ from dataclasses import dataclass, field
 import trio
 
 from keys.peer_id import PeerID
-from node.content.members.new_pin_status import Settled
-from node.content.members.status_service import reply_with
+from node.content.members.status_service import Settled, reply_with
 from node.content.members.verify_service import verify
 from node.content.parts import ContentParts
 from node.errors import IPFSError
@@ -22,13 +21,11 @@ from node.rpc.errors import CallNotSent, CallOutcomeUnknown, RemoteError
 from node.rpc.limits import MAX_STREAM_MESSAGE_BYTES
 from node.rpc.methods import (
     PIN_TRACKER_RECOVER,
-    PIN_TRACKER_SETTLED,
     PIN_TRACKER_STATUSES,
     PIN_TRACKER_VERIFY,
     REPO_STAT,
 )
 from node.rpc.peer_description import IPFSDescription, PeerDescription
-from node.rpc.pin_status import with_flag
 from node.rpc.statuses import STATUSES_REPLY, STATUSES_REQUEST
 from node.rpc.verify import VERIFY_REPLY, VERIFY_REQUEST
 from node.rpc.wire import ErrorType, ObjectReader, ServiceID, decode_bytes
@@ -196,7 +193,7 @@ class Cluster(FakeIPFS):
         holder, now = self.holders[peer], trio.current_time()
         await holder.reach(timeout_s)
         holder.calls.append(method)
-        is_private = method in {PIN_TRACKER_SETTLED, PIN_TRACKER_STATUSES, PIN_TRACKER_VERIFY}
+        is_private = method in {PIN_TRACKER_STATUSES, PIN_TRACKER_VERIFY}
         with self.missing.recording(peer, method):
             if is_private and holder.is_go:
                 raise RemoteError(f"rpc: can't find method {method.method}", ErrorType.SERVER)
@@ -234,9 +231,7 @@ class Cluster(FakeIPFS):
             return STATUSES_REPLY.encode(
                 reply_with([Settled(info(cid), holder.had_pin) for cid in cids])
             )
-        reply = encode_pin_info(info(decode_bytes(argument)))
-        is_flagged = holder.had_pin and method == PIN_TRACKER_SETTLED
-        return with_flag(reply, b"\xa1v") if is_flagged else reply
+        return encode_pin_info(info(decode_bytes(argument)))
 
     @asynccontextmanager
     async def stream(self, peer: PeerID, _method: ServiceID, blocks, *, timeout_s: float):

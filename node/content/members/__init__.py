@@ -1,0 +1,12 @@
+"""Asks members about their copies, and answers their questions.
+
+``member_trackers`` asks one member, which may be this peer. ``holders`` asks all holders of some pins.
+``clocks`` and ``pin_sizes`` ask for the time and for sizes. ``go_services`` serves the methods that Go has,
+too. ``status_service``, ``survey_service`` and ``verify_service`` serve those of Python members. Invariants:
+
+1. Only ``MemberTrackers`` chooses between batched and single calls. A member that lacks or declines a batch
+   is asked about each CID.
+2. An error or a timeout is never evidence of a copy.
+3. No call waits for a long verification. A holder answers PENDING after about a second, and the caller asks
+   again with the age of its move. So one verification serves all callers, and no clocks are compared.
+"""

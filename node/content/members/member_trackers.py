@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import replace
 from typing import Final
 
@@ -13,12 +13,13 @@ from keys.peer_id import PeerID
 from node import limits
 from node.consensus import Consensus
 from node.content.members.go_services import RECOVER, RECOVER_ALL, STATUS, STATUS_ALL
-from node.content.members.new_pin_status import SETTLED, Settled, settled, settled_at_once
-from node.content.members.status_service import statuses_in
+from node.content.members.status_service import Settled, own_statuses, statuses_in
 from node.content.members.verify_service import verify
+from node.ipfs.daemon import IPFSDaemon, RepoStat
+from node.ipfs.repo_info import REPO_SIZE
 from node.rpc.asking import all_or_raise, ask_all
 from node.rpc.client import RpcClient
-from node.rpc.errors import MethodMissing
+from node.rpc.errors import MethodMissing, reason_of
 from node.rpc.iteration import closing
 from node.rpc.methods import PIN_TRACKER_STATUSES, PIN_TRACKER_UNUSUAL, PIN_TRACKER_VERIFY
 from node.rpc.remote_method import RemoteMethod
@@ -35,6 +36,7 @@ VERIFY_WAIT_S: Final = 1.0
 """For a member to verify a batch. Longer verifications go on, and are asked about again."""
 SILENCE_PER_PIN_S: Final = 0.0005
 """A member sends nothing while it checks pins that a filter leaves out. It may take this long for each."""
+_VERIFY_PAUSE_S: Final = 0.1
 _FINDINGS: Final = {finding.value: finding for finding in Finding}
 _CANNOT_VERIFY: Final = Verification(
     Finding.UNSUPPORTED, "a Go peer, or one of release 0.3 or earlier, cannot verify"
@@ -60,7 +62,10 @@ def may_be_stored_directly(info: PinInfo, state: PinState) -> bool:
 class MemberTrackers:
     """The pin trackers of all members. The methods raise ``CALL_FAILED``."""
 
-    def __init__(self, consensus: Consensus, tracker: PinTracker, client: RpcClient) -> None:
+    def __init__(
+        self, consensus: Consensus, tracker: PinTracker, client: RpcClient, ipfs: IPFSDaemon
+    ) -> None:
+        self._ipfs = ipfs
         self._consensus = consensus
         self._own = consensus.peer_id
         self.own_tracker = tracker
@@ -83,11 +88,7 @@ class MemberTrackers:
         """
         for start in range(0, len(cids), MAX_STATUS_PINS):
             page = cids[start : start + MAX_STATUS_PINS]
-            if found := await self._at_once(
-                peer,
-                StatusesRequest(cids=list(page), index=self._consensus.raft.applied_index),
-                timeout_s,
-            ):
+            if found := await self._at_once(peer, page, timeout_s):
                 yield [each.info for each in found]
                 continue
             for first in range(0, len(page), limits.MAX_CONCURRENT_STATUSES):
@@ -95,18 +96,20 @@ class MemberTrackers:
                 yield await self._one_by_one(peer, few, timeout_s)
 
     async def _at_once(
-        self, peer: PeerID, request: StatusesRequest, timeout_s: float
+        self, peer: PeerID, cids: Sequence[bytes], timeout_s: float, *, settles: bool = False
     ) -> list[Settled]:
         """Return the requested statuses, or an empty list if ``peer`` needs one request for each CID."""
         if peer == self._own:
-            return await settled_at_once(self.own_tracker, request.cids, waits=request.settles)
+            return await own_statuses(self.own_tracker, cids, waits=settles)
+        index = self._consensus.raft.applied_index
+        request = StatusesRequest(cids=list(cids), index=index, settles=settles)
         try:
             reply = await PIN_TRACKER_STATUSES.call(
                 self._client, peer, request, timeout_s=timeout_s
             )
         except MethodMissing:
             return []
-        return statuses_in(reply, peer, request.cids)
+        return statuses_in(reply, peer, cids)
 
     async def _one_by_one(
         self, peer: PeerID, cids: Sequence[bytes], timeout_s: float
@@ -124,26 +127,47 @@ class MemberTrackers:
             return await self.own_tracker.recover(cid)
         return await self._call(peer, RECOVER, cid, limits.STATUS_S)
 
-    async def settled(self, peer: PeerID, cid: bytes) -> Settled:
-        """Return the status of a new pin after a short wait for its end. A Go member does not wait."""
-        if peer == self._own:
-            return await settled(self.own_tracker, cid)
-        info = await self.status(peer, cid) if self._client.missing.has(peer, SETTLED) else None
-        # A copy never counts because of the cache: an upgraded member must tell ``must_verify``.
-        if info is None or info.status == TrackerStatus.PINNED:
-            with suppress(MethodMissing):
-                return await SETTLED.call(self._client, peer, cid, timeout_s=limits.STATUS_S)
-        return Settled(info or await self.status(peer, cid))
+    async def new_pins(self, peer: PeerID, cids: Sequence[bytes]) -> Sequence[Settled | None]:
+        """Return the status of new pins after a short wait for their end. A Go member does not wait.
 
-    async def settled_together(
-        self, peer: PeerID, cids: Sequence[bytes]
-    ) -> Sequence[Settled | None]:
-        """Return :meth:`settled` for each CID, or None for a CID that needs a request of its own."""
-        request = StatusesRequest(
-            cids=list(cids), index=self._consensus.raft.applied_index, settles=True
-        )
-        found = await self._at_once(peer, request, limits.STATUS_S)
-        return found or [None] * len(cids)
+        None means that the CID must be asked about alone.
+        """
+        if found := await self._at_once(peer, cids, limits.STATUS_S, settles=True):
+            return found
+        if len(cids) > 1:
+            return [None] * len(cids)
+        # A plain status does not say whether the copy is new. A Go member then finds UNSUPPORTED.
+        return [Settled(await self.status(peer, cids[0]), must_verify=True)]
+
+    async def repo_stat(self, peer: PeerID, *, timeout_s: float = limits.STATUS_S) -> RepoStat:
+        """Return the size of the repository of ``peer``. ``timeout_s`` applies to other members."""
+        if peer == self._own:
+            return await self._ipfs.repo_stat()
+        return await REPO_SIZE.call(self._client, peer, None, timeout_s=timeout_s)
+
+    async def verifications(
+        self, asked: Mapping[PeerID, Sequence[bytes]], began: float
+    ) -> AsyncGenerator[dict[tuple[PeerID, bytes], Verification]]:
+        """Have members verify CIDs, and yield their results about once a second, until none is PENDING.
+
+        A final result is yielded once. The copies of a member that does not answer are NOT_CHECKED.
+        """
+        pending = dict(asked)
+        while pending:
+            answers = await ask_all(
+                pending, lambda p: self.verify(p, dict.fromkeys(pending[p], began))
+            )
+            found = {}
+            for peer, answer in answers.items():
+                for cid in (cids := pending.pop(peer)):
+                    if isinstance(answer, Exception):
+                        found[peer, cid] = Verification(Finding.NOT_CHECKED, reason_of(answer))
+                    else:
+                        found[peer, cid] = answer[cid]
+                if left := [cid for cid in cids if found[peer, cid].finding is Finding.PENDING]:
+                    pending[peer] = left
+            yield found
+            await trio.sleep(_VERIFY_PAUSE_S if pending else 0)
 
     async def verify(
         self, peer: PeerID, began: Mapping[bytes, float], *, heals: bool = True

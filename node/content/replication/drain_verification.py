@@ -12,8 +12,8 @@ these invariants let a drain end, however large the pinset is:
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncGenerator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -23,13 +23,11 @@ from keys.peer_id import PeerID
 from node.content.members.holders import Holders
 from node.content.members.member_trackers import MemberTrackers
 from node.pinset.scratch_tables import ScratchFailed, ScratchTables
-from node.rpc.asking import ask_all, successes
 from node.tracker.verification import Finding
 from pinstate.pin import Pin
 
 PATIENCE_S: Final = 30.0
 """A round goes on when no verification of its batch has ended for this time."""
-_PAUSE_S: Final = 0.1
 _SCHEMA: Final = """CREATE TABLE verified (
     cid BLOB, member BLOB, timestamp INT, PRIMARY KEY (cid, member)) WITHOUT ROWID"""
 
@@ -68,27 +66,19 @@ class DrainVerification:
 
     async def wait(self, batch: Sequence[Stored]) -> AsyncGenerator[None]:
         """Have the holders verify ``batch``, and yield about once a second while that advances."""
-        pending: dict[bytes, list[bytes]] = {}
+        asked: dict[PeerID, list[bytes]] = {}
         for each in batch:
             for member in each.copies:
-                pending.setdefault(member, []).append(each.pin.cid)
+                asked.setdefault(PeerID(member), []).append(each.pin.cid)
         fewest, until = math.inf, math.inf
-        while pending := await self._pending_among(pending):
-            if (count := sum(map(len, pending.values()))) < fewest:
-                fewest, until = count, trio.current_time() + PATIENCE_S
-            if trio.current_time() >= until:
-                return
-            yield
-            await trio.sleep(_PAUSE_S)
-
-    async def _pending_among(self, asked: Mapping[bytes, list[bytes]]) -> dict[bytes, list[bytes]]:
-        async def ask(member: bytes) -> list[bytes]:
-            began = dict.fromkeys(asked[member], self.began)
-            found = await self._trackers.verify(PeerID(member), began)
-            return [cid for cid, each in found.items() if each.finding is Finding.PENDING]
-
-        pending = successes(await ask_all(asked, ask))
-        return {member: cids for member, cids in pending.items() if cids}
+        async with aclosing(self._trackers.verifications(asked, self.began)) as rounds:
+            async for found in rounds:
+                pending = sum(each.finding is Finding.PENDING for each in found.values())
+                if pending < fewest:
+                    fewest, until = pending, trio.current_time() + PATIENCE_S
+                if not pending or trio.current_time() >= until:
+                    return
+                yield
 
     async def collect(self, batch: Sequence[Stored]) -> list[Stored]:
         """Note the verified copies of ``batch``, and return the pins that have too few of them."""

@@ -32,7 +32,6 @@ from node.content.members.member_trackers import MemberTrackers, silence_s
 from node.content.placement.allocation import nearest_peers
 from node.content.transfer.delivery import Delivery, TooFewCopies
 from node.errors import IPFSError
-from node.ipfs.repo_info import REPO_SIZE
 from node.rpc.errors import CALL_FAILED
 from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
@@ -223,7 +222,7 @@ class BlockPushes:
         return lacks
 
     async def _note_size(self, peer: PeerID, holder: _Holder) -> None:
-        stat = await REPO_SIZE.call(self._client, peer, None, timeout_s=limits.STATUS_S)
+        stat = await self._trackers.repo_stat(peer)
         if stat.size_bytes > holder.size_bytes:
             holder.grew_at = trio.current_time()
         holder.size_bytes = stat.size_bytes

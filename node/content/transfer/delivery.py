@@ -27,10 +27,9 @@ from node.blocks.fan_out import Batches, FanOut
 from node.blocks.sending import BLOCK_S, Parcel, send_parcels
 from node.blocks.upload_content import AlteredBlock, Block, UploadContent
 from node.content.members.member_trackers import MemberTrackers
-from node.content.members.new_pin_status import Settled
+from node.content.members.status_service import Settled
 from node.content.placement.copy_rules import distinct, is_copy, is_verified, needed_everywhere
 from node.errors import IPFSError
-from node.ipfs.repo_info import REPO_SIZE
 from node.ipfs.store import TAKES_NO_BLOCKS
 from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED, RemoteError, RpcError, reason_of
@@ -219,18 +218,11 @@ class Delivery:
     async def verify(self, peers: Iterable[PeerID]) -> bool:
         """Have ``peers`` verify and heal their copies, and tell whether all found them whole."""
         holders = [self._holder(peer) for peer in peers]
-
-        async def wait(holder: _Holder) -> None:
-            with trio.move_on_at(self._began + MAX_VERIFY_S):
-                await self._verify(holder)
-                while holder.is_verifying:
-                    await trio.sleep(_FIRST_RETRY_S)
-                    await self._verify(holder)
-
-        async with trio.open_nursery() as nursery:
-            for holder in holders:
-                if not holder.is_verified:
-                    nursery.start_soon(wait, holder)
+        asked = {holder.peer: [self._cid] for holder in holders if not holder.is_verified}
+        with trio.move_on_at(self._began + MAX_VERIFY_S):
+            async for found in self._trackers.verifications(asked, self._began):
+                for (peer, _), verification in found.items():
+                    self._holders[peer].verification = verification
         return all(h.verification and h.verification.finding.is_whole for h in holders)
 
     # -- all holders
@@ -317,18 +309,20 @@ class Delivery:
         is_read = holder.peer == self._own and self.content.is_verified
         if is_listed and (holder.is_verified or is_read or not report.must_verify):
             return True
+        is_first = holder.verification is None
         if is_listed or holder.is_verifying or report.info.error.startswith(DAMAGED):
-            await self._verify(holder)  # The next report then follows the verification.
-        return False
+            await self._verify(holder)
+        # A new report must follow a verification. That is needless if the holder refuses it at once.
+        found = holder.verification if is_first else None
+        return is_listed and found is not None and found.finding is Finding.UNSUPPORTED
 
     async def _report_of(self, holder: _Holder) -> Settled | None:
-        trackers, peer = self._trackers, holder.peer
+        ask = partial(self._trackers.new_pins, holder.peer)
         try:
             found = None
             if self._shares(holder) and trio.current_time() < holder.shares_polls_until:
-                ask = partial(self._trackers.settled_together, peer)
-                found = await self._groups.join((PIN_TRACKER_STATUSES, peer), ask, self._cid)
-            return found or await trackers.settled(peer, self._cid)
+                found = await self._groups.join((PIN_TRACKER_STATUSES, holder.peer), ask, self._cid)
+            return found or (await ask([self._cid]))[0]
         except CALL_FAILED:
             return None
 
@@ -392,10 +386,8 @@ class Delivery:
             for pause_s in _PROBE_PAUSES_S:
                 await trio.sleep(pause_s)
                 try:
-                    stat = await REPO_SIZE.call(
-                        self._client, holder.peer, None, timeout_s=limits.STATUS_S
-                    )
-                except RpcError as error:
+                    stat = await self._trackers.repo_stat(holder.peer)
+                except CALL_FAILED as error:
                     reason = reason_of(error)
                     if isinstance(error, RemoteError):
                         break

@@ -19,7 +19,6 @@ from node.http.json_objects import JSONObject, Lines, in_batches, json_response
 from node.http.proxy.command import Command
 from node.http.proxy.replies import streamed
 from node.ipfs.daemon import RepoStat
-from node.ipfs.repo_info import REPO_SIZE
 from node.rpc.asking import ask_all, successes
 from pinstate.cid import cid_text
 
@@ -57,11 +56,8 @@ class RepoCommands:
         )
 
     async def _stat_of(self, peer: PeerID) -> RepoStat:
-        backend = self._backend
         with trio.fail_after(limits.IPFS_ANSWER_S):
-            if peer == backend.consensus.peer_id:
-                return await backend.ipfs.repo_stat()
-            return await REPO_SIZE.call(backend.rpc, peer, None, timeout_s=limits.IPFS_ANSWER_S)
+            return await self._backend.trackers.repo_stat(peer, timeout_s=limits.IPFS_ANSWER_S)
 
     def _daemon_of(self, peer: PeerID) -> str:
         ipfs = self._backend.directory.latest(peer).ipfs

@@ -133,12 +133,8 @@ async def test_own_full_ipfs_daemon_is_shown(
     tmp_path: Path, size_bytes: int, error: str, problem: str
 ) -> None:
     tracker = ListingTracker(failures=(2, "a later error"), infos=[_failed(error)])
-    space = IPFSSpace(
-        OWN,
-        MemberTrackers(FakeConsensus(peer_id=OWN), tracker, None),
-        FakeContent(stat=RepoStat(size_bytes=size_bytes, max_bytes=10)),
-        None,
-    )
+    ipfs = FakeContent(stat=RepoStat(size_bytes=size_bytes, max_bytes=10))
+    space = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), tracker, None, ipfs), ipfs)
     await space.check(OWN)
 
     own = (await _gather(space=space))["members"][0]
@@ -172,7 +168,7 @@ async def test_member_that_reports_no_space_is_asked_for_it(
         await _gather(
             client,
             space=IPFSSpace(
-                OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client), None, client
+                OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None), None
             ),
         )
     )["members"][1]
@@ -193,7 +189,7 @@ async def test_member_of_release_0_3_shows_its_space_until_the_measurement_is_ol
     )
     stat = RepoStat(size_bytes=4, max_bytes=10)
     client.replies[OTHER, "IPFSConnector.RepoStat"] = encode_repo_stat(stat)
-    space = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client), None, client)
+    space = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None), None)
 
     fresh = (await _gather(client, space=space))["members"][1]
     await trio.sleep(60)

@@ -9,7 +9,7 @@ import pytest
 from keys.identity import Identity
 from node.consensus.conditional import _LOG_CHANGES
 from node.content.counts.copy_counts import COPY_COUNTS, CopyCounts
-from node.content.members.new_pin_status import SETTLED, Settled
+from node.content.members.status_service import SETTLED, Settled
 from node.ipfs.repo_info import REPO_GC_UNLESS, PeerGarbage
 from node.peers.founder_calls import CLAIM_PLACE, REPORT_FOUNDING, Claim, Report
 from node.peers.places import Holder

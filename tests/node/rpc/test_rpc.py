@@ -10,7 +10,7 @@ import trio
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.content.members.new_pin_status import SETTLED
+from node.content.members.status_service import SETTLED
 from node.ipfs.repo_info import REPO_GC_UNLESS
 from node.rpc.asking import ask_all
 from node.rpc.client import RpcClient

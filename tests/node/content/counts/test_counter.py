@@ -96,7 +96,7 @@ async def counting(*, go_members: int = 0) -> AsyncIterator[Cluster]:
             if peer not in [each.peer_id for each in world.followers[:go_members]]:
                 counter = CopyCounter(
                     consensus,
-                    MemberTrackers(consensus, tracker, client := RpcClient(host)),
+                    MemberTrackers(consensus, tracker, client := RpcClient(host), None),
                     client,
                     clock=lambda: NOW_NS,
                 )

@@ -11,8 +11,7 @@ import trio
 from keys.peer_id import PeerID
 from node.content.members.holders import Inquiry
 from node.content.members.member_trackers import VERIFY_WAIT_S
-from node.content.members.new_pin_status import Settled
-from node.content.members.status_service import reply_with, statuses_in
+from node.content.members.status_service import Settled, reply_with, statuses_in
 from node.content.members.verify_service import verify_method
 from node.errors import IPFSError
 from node.rpc.errors import CallNotSent, CallOutcomeUnknown, RemoteError

@@ -13,7 +13,6 @@ from node.content.members.member_trackers import MemberTrackers
 from node.content.transfer.delivery import TooFewCopies
 from node.errors import IPFSError
 from node.rpc.methods import (
-    PIN_TRACKER_SETTLED,
     PIN_TRACKER_STATUS,
     PIN_TRACKER_STATUSES,
     PIN_TRACKER_VERIFY,
@@ -121,7 +120,7 @@ async def test_go_holder_is_asked_for_an_ordinary_status(
 
     await store(cluster, 1, OTHER)
 
-    calls = [PIN_TRACKER_STATUSES, PIN_TRACKER_SETTLED, PIN_TRACKER_STATUS]
+    calls = [PIN_TRACKER_STATUSES, PIN_TRACKER_STATUS, PIN_TRACKER_VERIFY]
     assert calls == cluster.holders[OTHER].calls
 
 
@@ -140,9 +139,8 @@ async def test_holder_that_was_just_upgraded_must_verify_its_old_copy(
     cluster: Cluster, autojump_clock: object
 ) -> None:
     cluster.holders[OTHER].is_go = True
-    trackers = MemberTrackers(cluster.consensus, cluster, cluster)
-    await trackers.settled_together(OTHER, [ROOT])
-    await trackers.settled(OTHER, ROOT)
+    trackers = MemberTrackers(cluster.consensus, cluster, cluster, cluster)
+    await trackers.new_pins(OTHER, [ROOT])
     await trackers.verify(OTHER, {ROOT: 0})
     holder = cluster.holders[OTHER] = Holder(had_pin=True)
 
@@ -368,7 +366,7 @@ async def test_upload_waits_for_a_long_verification_of_a_holder_that_had_the_pin
     await store(cluster, 1, OTHER)
 
     assert trio.current_time() >= 200
-    assert [PIN_TRACKER_VERIFY, PIN_TRACKER_SETTLED] == holder.calls[-2:]
+    assert [PIN_TRACKER_VERIFY, PIN_TRACKER_STATUSES] == holder.calls[-2:]
 
 
 @pytest.mark.parametrize("finding", [Finding.DAMAGED, Finding.NOT_CHECKED])

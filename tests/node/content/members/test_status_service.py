@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from node.content.members.new_pin_status import SETTLE_S, SETTLED, settled_at_once, settled_method
+from node.content.members.status_service import SETTLE_S, SETTLED, own_statuses, status_methods
 from node.rpc.wire import encode_bytes
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.pin_info import decode_pin_info
@@ -25,7 +25,7 @@ CID = raw_sha256_cid(b"root")
         (OWN, 0.05, TrackerStatus.PINNING, 0.02, TrackerStatus.PINNED, 0.02),
         (OTHER, 0.05, TrackerStatus.PINNING, 0.02, TrackerStatus.PINNED, 0.05),
         (OWN, 0, TrackerStatus.PINNING, math.inf, TrackerStatus.PINNING, SETTLE_S),
-        (OWN, 0, TrackerStatus.PIN_QUEUED, 0.02, TrackerStatus.PIN_QUEUED, 0.002),
+        (OWN, 0, TrackerStatus.PIN_QUEUED, 0.02, TrackerStatus.PINNED, 0.02),
         (OTHER, math.inf, TrackerStatus.UNPINNED, math.inf, TrackerStatus.UNPINNED, SETTLE_S),
     ],
 )
@@ -43,9 +43,16 @@ async def test_member_waits_briefly_for_the_commit_and_for_a_running_pin(
         now = TrackerStatus.PINNED if trio.current_time() - began >= pinned_s else before
         return PinInfo(cid=cid, status=now, since=1, peer=OWN)
 
+    def hurry(_cids) -> bool:
+        return before is not TrackerStatus.UNPINNED and trio.current_time() - began < pinned_s
+
+    async def decline(_cids) -> list[PinInfo]:
+        return []
+
     raft = SimpleNamespace(leader=lambda: str(leader), wait_for_sync=wait_for_sync)
-    consensus, tracker = SimpleNamespace(peer_id=OWN, raft=raft), SimpleNamespace(status=status)
-    (method,) = settled_method(consensus, tracker).values()
+    consensus = SimpleNamespace(peer_id=OWN, raft=raft)
+    tracker = SimpleNamespace(status=status, hurry=hurry, statuses_at_once=decline)
+    method = status_methods(consensus, tracker)[str(SETTLED)]
 
     assert reported == decode_pin_info(await method(OTHER, encode_bytes(CID))).status
     assert took_s <= trio.current_time() - began + 1e-9 <= 1.3 * took_s
@@ -60,7 +67,7 @@ async def test_member_asks_for_a_verification_of_a_pin_that_it_had_before(
     if has_made is not None:  # A program's own tracker need not verify.
         tracker.verify, tracker.has_made = pytest.fail, lambda _cid: has_made
     consensus = SimpleNamespace(peer_id=OWN, raft=SimpleNamespace(leader=lambda: str(OWN)))
-    (method,) = settled_method(consensus, tracker).values()
+    method = status_methods(consensus, tracker)[str(SETTLED)]
 
     reply = SETTLED.reply.decode(await method(OTHER, encode_bytes(CID)))
 
@@ -85,7 +92,7 @@ async def test_member_waits_briefly_for_many_pins_and_names_those_that_it_had_be
         hurry=hurry, statuses_at_once=statuses_at_once, verify=pytest.fail, has_made=CID.__eq__
     )
 
-    found = await settled_at_once(tracker, [CID, old], waits=waits)
+    found = await own_statuses(tracker, [CID, old], waits=waits)
 
     assert [False, True] == [each.must_verify for each in found]
     assert (waits and pinned_s < SETTLE_S) == (found[0].info.status is TrackerStatus.PINNED)
