@@ -15,7 +15,6 @@ from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.peers.directory import Directory
 from node.rpc.peer_description import IPFSDescription
-from node.work.transfers import Transfers
 from raft_over_libp2p.errors import InconsistentState
 from tests.content_simulation.cluster import Cluster
 from tests.content_simulation.machine import Machine
@@ -95,12 +94,16 @@ async def test_connected_kubos_need_no_transfer(cluster: Cluster) -> None:
     cluster.connect_kubos(cluster.machines)
     [file] = await stored_on(old, 1)
 
-    with patch.object(Transfers, "request") as request:
+    with (
+        patch.object(dag_repair.DagRepair, "run") as pull,
+        patch.object(Delivery, "send") as push,
+    ):
         await pin(old, file.cid, *new)
         await trio.sleep(100)
 
     assert all(has(machine, file) for machine in new)
-    request.assert_not_called()
+    pull.assert_not_called()
+    push.assert_not_called()
 
 
 @scenario(has_transfers=True, size=3, has_go_holder=True)
