@@ -270,3 +270,14 @@ def connect(kubos: Sequence[Kubo]) -> None:
     for number, kubo in enumerate(kubos):
         for other in kubos[:number]:
             kubo.connect(other)
+
+
+@contextmanager
+def apart(kubos: Sequence[Kubo]) -> Iterator[None]:
+    """Disconnect the IPFS daemons, and check that they are still apart after the block."""
+    for kubo in kubos:
+        kubo.post("swarm/filters/add", arg="/ip4/0.0.0.0/ipcidr/0")
+        for other in kubos:
+            kubo.post("swarm/disconnect", arg=f"/p2p/{other.peer_id}")
+    yield
+    assert not any(kubo.post("swarm/peers")["Peers"] for kubo in kubos)

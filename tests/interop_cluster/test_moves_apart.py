@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop_cluster.cluster import Cluster, Member, open_cluster
+from tests.interop_cluster.cluster import Cluster, Member, apart, open_cluster
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -18,14 +18,11 @@ def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator
     # Go's waiting pin of a CID of version 0 notices no sent block, and is retried only after this time.
     environment = {"CLUSTER_IPFSHTTP_PINTIMEOUT": "5s"}
     folder = tmp_path_factory.mktemp("apart")
-    with open_cluster(folder, "python python go", environment=environment) as cluster:
-        kubos = [member.kubo for member in cluster.members]
-        for kubo in kubos:
-            kubo.post("swarm/filters/add", arg="/ip4/0.0.0.0/ipcidr/0")
-            for other in kubos:
-                kubo.post("swarm/disconnect", arg=f"/p2p/{other.peer_id}")
+    with (
+        open_cluster(folder, "python python go", environment=environment) as cluster,
+        apart([member.kubo for member in cluster.members]),
+    ):
         yield cluster
-        assert not any(kubo.post("swarm/peers")["Peers"] for kubo in kubos)
 
 
 def allocate(asked: Member, cid: str, *holders: Member, mode: str = "recursive") -> None:

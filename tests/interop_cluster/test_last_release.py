@@ -1,0 +1,86 @@
+"""A member of the last release and one of this release work on each other's content.
+
+Their IPFS daemons cannot reach each other, so each block travels through the members' own methods.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from pinstate.cid import parse_cid
+from tests.compatibility.releases import RELEASES, program_of
+from tests.content_chaos.disks import block_file
+from tests.interop_cluster.cluster import Cluster, Member, apart, open_cluster
+
+pytestmark = pytest.mark.ipfs_cluster
+
+
+@pytest.fixture(scope="module")
+def cluster(network: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    folder = tmp_path_factory.mktemp("releases")
+    with open_cluster(folder, "python python") as cluster:
+        old = cluster.members[0].daemon
+        old.stop()
+        old.program = program_of(RELEASES[-1], folder / "release")
+        old.start()
+        cluster.wait_until_ready()
+        [overview] = cluster.members[1].get("/raft/overview")
+        assert 2 == len({member["version"] for member in overview["members"]})
+        with apart([member.kubo for member in cluster.members]):
+            yield cluster
+
+
+@pytest.fixture(params=[1, -1], ids=["old asks new", "new asks old"])
+def members(cluster: Cluster, request: pytest.FixtureRequest) -> list[Member]:
+    cluster.remove_all_pins()
+    cluster.wait_until_ready()
+    return cluster.members[:: request.param]
+
+
+def run(member: Member, *arguments: object) -> str:
+    done = member.daemon.command(*map(str, arguments))
+    assert 0 == done.returncode, done.stdout + done.stderr
+    return done.stdout
+
+
+def upload(asked: Member, text: str, *holders: Member) -> str:
+    query = f"replication={len(holders)}&user-allocations={','.join(h.peer_id for h in holders)}"
+    with asked.daemon.http() as http:
+        response = http.post(f"/add?{query}&stream-channels=false", files={"file": text.encode()})
+    return response.raise_for_status().json()[-1]["cid"]
+
+
+def test_uploads_are_read_from_the_holder_and_return_by_a_drain(
+    cluster: Cluster, members: list[Member], tmp_path: Path
+) -> None:
+    asked, holder = members
+    texts = [os.urandom(size).hex() for size in (10, 1_500_000)]
+    files = {upload(asked, text, holder): text for text in texts}
+    assert texts == list(map(holder.kubo.read, files))
+    cluster.wait_until(lambda: not any(map(asked.holds, files)), "the uploader has unpinned")
+    asked.kubo.collect_garbage()
+
+    for cid, text in files.items():
+        run(asked, "get", cid, "-o", tmp_path / cid)
+        assert (None, text) == (asked.kubo.read(cid), (tmp_path / cid).read_text())
+
+    run(asked, "peers", "drain", holder.peer_id)
+    run(asked, "peers", "drain", "--cancel", holder.peer_id)
+    assert texts == list(map(asked.kubo.read, files))
+    cluster.wait_until(lambda: not any(map(holder.holds, files)), "the drained member has unpinned")
+
+
+def test_verification_heals_the_other_member(members: list[Member]) -> None:
+    asked, damaged = members
+    cid = upload(asked, text := os.urandom(400_000).hex(), asked, damaged)
+    missing, altered, *_ = map(parse_cid, damaged.kubo.run("refs", cid).split())
+    block_file(damaged.kubo.folder, missing).unlink()
+    block_file(damaged.kubo.folder, altered).write_bytes(b"altered")
+
+    assert "healed       1 copy" in run(asked, "pin", "verify", cid)
+
+    assert text == damaged.kubo.read(cid)
