@@ -3,7 +3,7 @@
 Invariants:
 
 1. A key waits at most once, and never runs twice at once. If it is added during its job, it runs again.
-2. A key does not run during its pause. Only ``end_pause`` and ``discard`` end a pause early.
+2. A key does not run during its pause. Only ``skip_pauses``, ``end_pause`` and ``discard`` end a pause early.
 3. Of the due keys, the newest and the oldest take turns. So a long list buries no single request.
 4. With ``LongJobs``, a long job holds up a short one for at most ``after_s``.
 """
@@ -14,7 +14,7 @@ import heapq
 import logging
 import math
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Hashable
+from collections.abc import Awaitable, Callable, Hashable, Iterable
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Final, Generic, NamedTuple, TypeVar
@@ -50,14 +50,26 @@ _NO_PAUSE: Final = _Pause(-math.inf, 0.0)
 class _Job(Generic[K]):
     keys: dict[K, bool]
     """The keys that were not discarded, and whether each has got a pause."""
-    place: trio.Semaphore | None
-    began_at: float = 0.0
+    began_at: float
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
-    def leave_place(self) -> None:
-        if self.place is not None:
-            self.place.release()
-        self.place = None
+
+@dataclass(slots=True)
+class _Lane(Generic[K]):
+    """The places of short or of long jobs, and the keys that wait only for a place."""
+
+    places: int
+    jobs: list[_Job[K]] = field(default_factory=list)
+    due: OrderedDict[K, None] = field(default_factory=OrderedDict)
+    takes_newest: bool = True
+
+    @property
+    def has_room(self) -> bool:
+        return len(self.jobs) < self.places
+
+    def take(self, most: int) -> list[K]:
+        self.takes_newest = not self.takes_newest
+        return [self.due.popitem(self.takes_newest)[0] for _ in range(min(most, len(self.due)))]
 
 
 class WorkQueue(BackgroundTask, Generic[K]):
@@ -97,20 +109,18 @@ class WorkQueue(BackgroundTask, Generic[K]):
         self._max_keys = max_keys
         self._retry = retry
         self._rest_factor = rest_factor
-        self._batch_keys = batch_keys
-        self._long_jobs = long_jobs
-        self._places = trio.Semaphore(at_once)
-        self._long_places = trio.Semaphore(long_jobs.at_once if long_jobs else 0)
-        self._keys: dict[K, float] = {}
-        """When each key wants to run. It is infinity for a running key that was not added again."""
+        self.batch_keys = batch_keys
+        self._long_after_s, long_places = long_jobs or (math.inf, 0)
+        self._short: _Lane[K] = _Lane(at_once)
+        self._long: _Lane[K] = _Lane(long_places)
+        self._keys: dict[K, float | None] = {}
+        """When each key wants to run. It is None for a running key that was not added again."""
         self._running: dict[K, _Job[K]] = {}
-        self._due: OrderedDict[K, None] = OrderedDict()
         self._timers: list[tuple[float, int, K]] = []
         """A heap of the times at which keys may become due. Some are outdated."""
         self._numbers = count()
         self._pauses: OrderedDict[K, _Pause] = OrderedDict()
         self._ends: WeakValueDictionary[K, trio.Event] = WeakValueDictionary()
-        self._takes_newest = True
         self._idle = trio.CancelScope()
 
     def __contains__(self, key: K) -> bool:
@@ -121,10 +131,14 @@ class WorkQueue(BackgroundTask, Generic[K]):
         return len(self._keys)
 
     def add(self, key: K, *, after_s: float = 0.0) -> bool:
-        """Run ``key`` after ``after_s``, unless it is due earlier. Return False if the queue is full."""
+        """Run ``key`` after ``after_s``, unless it is due earlier. Return False if the queue is full.
+
+        With an infinite ``after_s``, the key keeps its place until it is added again.
+        """
         if key not in self._keys and len(self._keys) >= self._max_keys:
             return False
-        if (wanted_at := trio.current_time() + after_s) < self._keys.get(key, math.inf):
+        wanted_at, before = trio.current_time() + after_s, self._keys.get(key)
+        if before is None or wanted_at < before:
             self._keys[key] = wanted_at
             self._schedule(key)
         return True
@@ -148,6 +162,13 @@ class WorkQueue(BackgroundTask, Generic[K]):
             self.pause(key)
             self.add(key)
 
+    def skip_pauses(self, keys: Iterable[K] | None = None) -> None:
+        """End the present pauses of ``keys``, by default of all. Their next pauses still grow."""
+        for key in list(self._pauses) if keys is None else keys:
+            if (pause := self._pauses.get(key, _NO_PAUSE)).ends_at > trio.current_time():
+                self._pauses[key] = pause._replace(ends_at=-math.inf)
+                self._schedule(key)
+
     def end_pause(self, key: K) -> None:
         """Forget the earlier attempts of ``key``, because their obstacle may be gone."""
         if self._pauses.pop(key, None):
@@ -157,13 +178,14 @@ class WorkQueue(BackgroundTask, Generic[K]):
         """Forget ``key`` and its pause. If the queue has no batches, this cancels its job."""
         self._pauses.pop(key, None)
         if job := self._running.get(key):
-            self._keys[key] = math.inf
+            self._keys[key] = None
             job.keys.pop(key, None)
-            if self._batch_keys == 1:
+            if self.batch_keys == 1:
                 job.scope.cancel()
         elif key in self._keys:
-            self._keys[key] = math.inf
-            self._due.pop(key, None)
+            self._keys[key] = None
+            self._short.due.pop(key, None)
+            self._long.due.pop(key, None)
             self._end(key)
 
     async def wait(self, key: K) -> None:
@@ -176,23 +198,27 @@ class WorkQueue(BackgroundTask, Generic[K]):
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
             while True:
-                await self._places.acquire()
-                job: _Job[K] = _Job({}, self._places)
-                try:
-                    job.keys = dict.fromkeys(await self._take(), False)
-                except trio.Cancelled:
-                    job.leave_place()
-                    raise
-                for key in job.keys:
-                    self._keys[key], self._running[key] = math.inf, job
-                nursery.start_soon(self._run, job, list(job.keys), nursery)
+                self._find_due()
+                for lane in (self._long, self._short):
+                    while lane.due and lane.has_room:
+                        keys = lane.take(self.batch_keys)
+                        job = _Job(dict.fromkeys(keys, False), trio.current_time())
+                        lane.jobs.append(job)
+                        self._running.update(dict.fromkeys(keys, job))
+                        nursery.start_soon(self._run, job, keys, name=self.name)
+                wake_at = min(
+                    self._move_long_job(), self._timers[0][0] if self._timers else math.inf
+                )
+                with trio.move_on_at(wake_at) as self._idle:
+                    await trio.sleep_forever()
 
     # -- waiting keys
 
     def _due_at(self, key: K) -> float:
-        if key in self._running:
+        wanted_at = self._keys.get(key)
+        if wanted_at is None or key in self._running or key in self._long.due:
             return math.inf
-        return max(self._keys.get(key, math.inf), self._pauses.get(key, _NO_PAUSE).ends_at)
+        return max(wanted_at, self._pauses.get(key, _NO_PAUSE).ends_at)
 
     def _schedule(self, key: K) -> None:
         if (due_at := self._due_at(key)) < math.inf:
@@ -202,20 +228,14 @@ class WorkQueue(BackgroundTask, Generic[K]):
             current = {each[2]: each for each in self._timers if each[0] == self._due_at(each[2])}
             self._timers = sorted(current.values())
 
-    async def _take(self) -> list[K]:
-        while True:
-            now = trio.current_time()
-            while self._timers and self._timers[0][0] <= now:
-                if self._due_at(key := heapq.heappop(self._timers)[2]) <= now:
-                    self._due[key] = None
-            if size := min(self._batch_keys, len(self._due)):
-                self._takes_newest = not self._takes_newest
-                return [self._due.popitem(last=self._takes_newest)[0] for _ in range(size)]
-            with trio.move_on_at(self._timers[0][0] if self._timers else math.inf) as self._idle:
-                await trio.sleep_forever()
+    def _find_due(self) -> None:
+        now = trio.current_time()
+        while self._timers and self._timers[0][0] <= now:
+            if self._due_at(key := heapq.heappop(self._timers)[2]) <= now:
+                self._short.due[key] = None
 
     def _end(self, key: K) -> None:
-        if self._keys[key] < math.inf:
+        if self._keys[key] is not None:
             self._schedule(key)
         else:
             del self._keys[key]
@@ -226,50 +246,42 @@ class WorkQueue(BackgroundTask, Generic[K]):
 
     # -- jobs
 
-    async def _run(self, job: _Job[K], keys: list[K], nursery: trio.Nursery) -> None:
-        timer = trio.CancelScope()
+    def _move_long_job(self) -> float:
+        """Take the oldest job out of the short lane, if its time is over. Return when to call this again."""
+        job = next((job for job in self._short.jobs if not job.scope.cancel_called), None)
+        if job is None:
+            return math.inf
+        if (long_at := job.began_at + self._long_after_s) <= trio.current_time():
+            if self._long.has_room:
+                self._short.jobs.remove(job)
+                self._long.jobs.append(job)
+            else:
+                job.scope.cancel()
+        return long_at
+
+    async def _run(self, job: _Job[K], keys: list[K]) -> None:
+        self._keys.update(dict.fromkeys(job.keys))  # The job serves all requests so far.
         try:
             with job.scope:
-                with trio.CancelScope() as short:
-                    if self._long_jobs:
-                        nursery.start_soon(self._move, job, self._long_jobs.after_s, timer, short)
-                    await self._attempt(job)
-                if short.cancelled_caught:
-                    job.leave_place()
-                    await self._long_places.acquire()
-                    job.place = self._long_places
-                    await self._attempt(job)
-        finally:
-            timer.cancel()
-            job.leave_place()
-            for key in keys:
-                del self._running[key]
-                if not job.keys.get(key):
-                    self._pauses.pop(key, None)
-                self._end(key)
-
-    async def _move(
-        self, job: _Job[K], after_s: float, timer: trio.CancelScope, short: trio.CancelScope
-    ) -> None:
-        """Give ``job`` a place of the long jobs after ``after_s``, or else cancel its ``short`` attempt."""
-        with timer:
-            await trio.sleep(after_s)
-        if job.place is not None and self._long_places.value:
-            self._long_places.acquire_nowait()
-            job.leave_place()
-            job.place = self._long_places
-        else:
-            short.cancel()
-
-    async def _attempt(self, job: _Job[K]) -> None:
-        if not job.keys:
-            return
-        job.began_at = trio.current_time()
-        try:
-            await self._job(list(job.keys))
-        except self._errors as error:
-            self._note_failure(error)
+                if job.keys:
+                    await self._job(list(job.keys))
+                    self._note_success()
+        except* self._errors as errors:
+            self._note_failure(errors)
             for key in job.keys:
                 self.retry(key)
-        else:
-            self._note_success()
+        finally:
+            self._finish(job, keys)
+
+    def _finish(self, job: _Job[K], keys: list[K]) -> None:
+        (self._short if job in self._short.jobs else self._long).jobs.remove(job)
+        self._idle.cancel()
+        for key in keys:
+            del self._running[key]
+            has_pause = job.keys.get(key)
+            if job.scope.cancelled_caught and key in job.keys and not has_pause:
+                self._keys[key], self._long.due[key] = job.began_at, None
+                continue
+            if not has_pause:
+                self._pauses.pop(key, None)
+            self._end(key)

@@ -26,7 +26,7 @@ class BackgroundTask(ABC):
     """The name and the latest results of a task. Times are on trio's clock."""
 
     def __init__(self, name: str, logger: logging.Logger, errors: Errors) -> None:
-        """Operators see ``name``. The task survives ``errors``, and logs to its owner's ``logger``."""
+        """Operators see ``name``. The task survives ``errors``, also in a group, and logs to ``logger``."""
         self.name = name
         self.succeeded_at: float | None = None
         self.failed_at: float | None = None
@@ -58,6 +58,8 @@ class BackgroundTask(ABC):
         self.consecutive_failures, self.is_failing = 0, False
 
     def _note_failure(self, error: Exception) -> None:
+        while isinstance(error, ExceptionGroup):
+            error = error.exceptions[0]
         self.failed_at = now = trio.current_time()
         text = (str(error) or type(error).__name__)[:MAX_ERROR_CHARS]
         self.last_error = text.encode(errors="replace").decode()  # A path need not be UTF-8.

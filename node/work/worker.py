@@ -19,7 +19,7 @@ class Worker(BackgroundTask):
     """Runs a step after each interval, and when it is woken.
 
     A step that returns is a success. So the step after a failure must try the failed work again, unless
-    that work is no longer needed.
+    that work is no longer needed. A step that waits for its own work has an interval of 0.
     """
 
     def __init__(
@@ -34,6 +34,7 @@ class Worker(BackgroundTask):
         rest_factor: float = 0.0,
         retry: Backoff = _RETRY,
         queue_length: Callable[[], int | None] = lambda: None,
+        at_once: int = 1,
     ) -> None:
         """Create the worker.
 
@@ -47,6 +48,7 @@ class Worker(BackgroundTask):
             rest_factor: each pause is at least this many times as long as the step before it.
             retry: the pauses after failures.
             queue_length: counts the items that wait for the step.
+            at_once: the number of steps that run side by side, each with pauses of its own.
 
         """
         super().__init__(name, logger, errors)
@@ -56,6 +58,7 @@ class Worker(BackgroundTask):
         self._rest_factor = rest_factor
         self._retry = retry
         self._queue_length = queue_length
+        self._at_once = at_once
         self._woken = trio.Event()
 
     @property
@@ -67,7 +70,19 @@ class Worker(BackgroundTask):
         self._woken.set()
 
     async def run(self) -> None:
-        """Repeat the step until cancelled. Several calls run several steps at once."""
+        """Repeat the step until cancelled."""
+        async with trio.open_nursery() as nursery:
+            for _ in range(self._at_once):
+                nursery.start_soon(self._repeat, name=self.name)
+
+    async def run_until_success(self) -> None:
+        """Repeat the step until it returns."""
+        for pause_s in self._retry:
+            if await self._attempt() is not None:
+                return
+            await trio.sleep(pause_s)
+
+    async def _repeat(self) -> None:
         due_at, retry_s = trio.current_time() + self._delay_s, 0.0
         while True:
             if due_at > trio.current_time():
@@ -76,14 +91,19 @@ class Worker(BackgroundTask):
             if self._woken.is_set():
                 self._woken = trio.Event()
             began_at = trio.current_time()
-            try:
-                wait_s = await self._step()
-            except self._errors as error:
-                self._note_failure(error)
-                wait_s = retry_s = self._retry.after(retry_s)
-            else:
-                self._note_success()
-                retry_s = 0.0
+            wait_s = await self._attempt()
+            retry_s = self._retry.after(retry_s) if wait_s is None else 0.0
             now = trio.current_time()
-            due_at = now + (self._interval_s if wait_s is None else wait_s)
+            due_at = now + (wait_s or 0.0)
             await trio.sleep(max(retry_s, self._rest_factor * (now - began_at)))
+
+    async def _attempt(self) -> float | None:
+        """Run the step. Return the next interval, or None after a failure."""
+        try:
+            wait_s = await self._step()
+        except* self._errors as errors:
+            self._note_failure(errors)
+        else:
+            self._note_success()
+            return self._interval_s if wait_s is None else wait_s
+        return None

@@ -17,7 +17,7 @@ CALL_S = GATHER_S / 4
 
 @dataclass
 class Callers:
-    groups: CallGroups = field(default_factory=CallGroups)
+    groups: CallGroups = field(default_factory=lambda: CallGroups((IPFSError,)))
     running: trio.CancelScope = field(default_factory=trio.CancelScope)
     calls: list[set[str]] = field(default_factory=list)
     cancelled: list[set[str]] = field(default_factory=list)
