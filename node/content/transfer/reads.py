@@ -28,6 +28,7 @@ from node.ipfs.blocks import cid_versions
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.links import links_of
 from node.unixfs.blocks import Blocks
+from node.work.task import run_all
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from raft_over_libp2p.errors import NoLeader, ProposalRefused
@@ -63,19 +64,18 @@ class HeldBlocks:
     ) -> None:
         self.budget = Budget(ALL_READS_BYTES)
         self._consensus = consensus
-        self._trackers = trackers
+        self._repair = ReadRepair(trackers)
+        self.tasks = self._repair.tasks
         self._sources = Sources(members, ipfs, name_of, self._report)
         self._places = trio.Semaphore(_MAX_READS)
         self._is_running = trio.Event()
-        self._tasks: trio.Nursery
-        self._reports: ReadRepair
+        self._nursery: trio.Nursery
 
     async def run(self) -> None:
-        """Run the tasks of all reads until cancelled."""
-        async with trio.open_nursery() as self._tasks:
-            self._reports = ReadRepair(self._trackers, self._tasks)
+        """Run ``tasks`` and the fetches of all reads until cancelled."""
+        async with trio.open_nursery() as self._nursery:
             self._is_running.set()
-            await trio.sleep_forever()
+            await run_all(self.tasks)
 
     @asynccontextmanager
     async def below(self, root: bytes) -> AsyncIterator[Blocks]:
@@ -113,13 +113,13 @@ class HeldBlocks:
         self, pins: Sequence[Pin], check: Callable[[bytes], None] = lambda _cid: None
     ) -> Iterator[Blocks]:
         fetch = HolderSearch(self._sources, pins).fetch
-        with closing(ReadAhead(fetch, check, self._tasks, self.budget)) as blocks:
+        with closing(ReadAhead(fetch, check, self._nursery, self.budget)) as blocks:
             yield blocks
 
     def _report(self, holder: PeerID, cid: bytes) -> None:
         pin = pinset_of(self._consensus).get(cid)
         if pin is not None and pin.type != PinType.META:
-            self._reports.add(holder, cid)
+            self._repair.add(holder, cid)
 
     async def _pins_of(self, root: bytes) -> list[Pin]:
         if not (pins := self._find(root)):

@@ -52,6 +52,7 @@ class World:
         self.copies = {member: dict(BLOCKS) for member in OTHERS[:3]} | {OTHERS[3]: {}}
         self.faults = {}
         self.status_now = TrackerStatus.PINNED
+        self.finding = Finding.WHOLE
         self.verified = Counter()
         self.searched = []
 
@@ -80,9 +81,10 @@ class World:
     async def status(self, _peer, _cid):
         return SimpleNamespace(status=self.status_now)
 
-    async def verify(self, peer, began):
+    async def verifications(self, asked, _began):
+        [(peer, [cid])] = asked.items()
         self.verified[peer] += 1
-        return dict.fromkeys(began, Verification(Finding.WHOLE))
+        yield {(peer, cid): Verification(self.finding, "a reason")}
 
     async def find_block(self, cid: bytes) -> bytes:
         self.searched.append(cid)
@@ -157,6 +159,21 @@ async def test_lost_block_fails_the_read_and_is_reported_for_finished_copies(
             await read(held, CIDS[:6])
     assert [count] * 3 + [0] == [min(1, world.verified[member]) for member in OTHERS]
     assert not world.searched
+
+
+async def test_read_repair_fails_only_while_reads_report_the_copy(autojump_clock) -> None:
+    world = World()
+    world.finding, world.copies[OTHERS[0]] = Finding.NOT_CHECKED, {}
+    async with world.running() as held:
+        [task] = held.tasks
+        for _ in range(150):
+            await read(held, CIDS[:1])
+            await trio.sleep(1)
+        assert task.is_failing
+        assert "a reason" in task.last_error
+        assert world.verified[OTHERS[0]] < 12
+        await trio.sleep(61)
+        assert (False, 0) == (task.is_failing, task.queue_length)
 
 
 async def test_only_go_holders_let_the_own_daemon_fetch(autojump_clock) -> None:
