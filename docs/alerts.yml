@@ -140,3 +140,16 @@ groups:
         annotations:
           summary: "The IPFS daemon of {{ $labels.instance }} is full"
           description: "It reached Datastore.StorageMax, or its disk is full. `raft-node status` tells which."
+
+      - alert: BackgroundTaskFailing
+        # A cluster without a leader and a full disk have alerts of their own.
+        expr: >-
+          ipfscluster_task_is_failing == 1
+          unless on (job) max by (job) (raft_has_leader) == 0
+          unless on (job, instance) raft_disk_is_full == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The task {{ $labels.task }} keeps failing on {{ $labels.instance }}"
+          description: "`raft-node status --verbose` on that peer shows the error."

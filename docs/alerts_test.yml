@@ -306,3 +306,25 @@ tests:
             exp_annotations:
               summary: The scrub of c does not check all copies in time
               description: Its log names pins that it cannot read. Otherwise scrub_interval is too short for its content.
+
+  - name: a task keeps failing, one recovers, and two fail because of a full disk or a missing leader
+    interval: 1m
+    input_series:
+      - {series: 'raft_has_leader{job="raft-node", instance="a"}', values: "1x10"}
+      - {series: 'raft_disk_is_full{job="raft-node", instance="a"}', values: "0x10"}
+      - {series: 'ipfscluster_task_is_failing{job="raft-node", instance="a", task="scrub"}', values: "1x10"}
+      - {series: 'ipfscluster_task_is_failing{job="raft-node", instance="a", task="expiry"}', values: "1x4 0x5"}
+      - {series: 'raft_disk_is_full{job="raft-node", instance="b"}', values: "1x10"}
+      - {series: 'ipfscluster_task_is_failing{job="raft-node", instance="b", task="scrub"}', values: "1x10"}
+      - {series: 'raft_has_leader{job="raft-node-2", instance="c"}', values: "0x10"}
+      - {series: 'ipfscluster_task_is_failing{job="raft-node-2", instance="c", task="expiry"}', values: "1x10"}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: BackgroundTaskFailing
+      - eval_time: 6m
+        alertname: BackgroundTaskFailing
+        exp_alerts:
+          - exp_labels: {job: raft-node, instance: a, task: scrub, severity: warning}
+            exp_annotations:
+              summary: The task scrub keeps failing on a
+              description: "`raft-node status --verbose` on that peer shows the error."

@@ -65,7 +65,7 @@ from node.swarm.stream_host import SwarmStreams
 from node.tracker.interface import PinTracker
 from node.tracker.ownership.temporary_pins import TemporaryPins
 from node.tracker.tracker import IPFSTracker
-from node.work.task import run_all
+from node.work.task import BackgroundTask, run_all
 from raft_over_libp2p.errors import ProposalRefused
 from raft_over_libp2p.host.host import PeerSwarm
 from raft_over_libp2p.storage.filesystem import RealFileSystem
@@ -96,16 +96,14 @@ class Member:
         self._addresses = addresses
         self._config = config
         self._events = events
-        streams = SwarmStreams(
+        self._streams = streams = SwarmStreams(
             swarm.host, swarm.dial, dial_timeout_s=config.consensus.dial_timeout_s
         )
-        self._streams = streams
         self.client = RpcClient(streams)
         consensus.set_client(self.client)
         relay = partial(relay_report, swarm)
         consensus.set_relay_report(relay)
         peername = config.cluster.peername
-        self._leadership = LeadershipTransfer(consensus, self.client)
         self._address_sync = AddressSync(consensus, addresses, self.client)
         self._directory = Directory(
             consensus, addresses, self.client, ipfs, peername=peername, version=VERSION
@@ -142,7 +140,7 @@ class Member:
         sources = BlockSources(consensus.peer_id, consensus.peers, self.client)
         self._temporary_pins = TemporaryPins(consensus, owned_pins, ipfs) if owned_pins else None
         self._space = IPFSSpace(consensus.peer_id, trackers, ipfs)
-        self._informer = Informer(
+        informer = Informer(
             self._monitor,
             self._floodsub,
             ipfs.recent,
@@ -157,7 +155,7 @@ class Member:
             consensus.peer_id,
             self.client,
             config.folder.draining,
-            withdraw=self._informer.withdraw,
+            withdraw=informer.withdraw,
             able=lambda: self._content.moves.candidates().able,
             lifetime_s=config.metrics.disk_metric_ttl_s,
         )
@@ -182,7 +180,7 @@ class Member:
             self._tracker.heal_from(sources)
         absence = AbsenceNote(RealFileSystem(), config.data_folder)
         self._disk = DiskSpace(consensus, (config.folder.path, config.data_folder))
-        self._digests = DigestCheck(consensus, self.client, events)
+        digests = DigestCheck(consensus, self.client, events)
         self._condition_monitor = ConditionMonitor(
             consensus,
             addresses,
@@ -192,29 +190,32 @@ class Member:
             is_joining=lambda: absence.exists,
             disk=self._disk.report,
         )
-        self._overview = Overview(
+        history = WriteHistory(consensus)
+        overview = Overview(
             consensus,
             self._directory,
             self._tracker,
             self.client,
             raft_monitor=self._raft_monitor,
             events=events,
+            history=history,
+            member_tasks=self._tasks,
             has_ipfs=ipfs.is_configured,
             is_joining=lambda: absence.exists,
             disk=self._disk.report,
-            pinsets=self._digests.reports,
+            pinsets=digests.reports,
             relay=relay,
             conflict=lambda: self.founders.conflict if self.founders else "",
             content=ContentSources(
-                counts=lambda: self._content.counter.counts,
+                counts=lambda: content.counter.counts,
                 leftovers=lambda: owned_pins.leftover_count if owned_pins else None,
                 is_draining=lambda: self._cordon.is_draining,
-                clock_offsets_s=lambda: self._content.clocks.offsets_s,
+                clock_offsets_s=lambda: content.clocks.offsets_s,
                 space=self._space,
                 checks=self._checks,
                 ipfs_error=lambda: ipfs.recent.error,
                 refresh_space=self._space.refresh,
-                refresh_counts=self._content.counter.refresh,
+                refresh_counts=content.counter.refresh,
                 repair_after_s=None
                 if config.cluster.follower_mode
                 else config.cluster.repair_after_s,
@@ -223,7 +224,7 @@ class Member:
         self.backend = Backend(
             consensus=consensus,
             directory=self._directory,
-            leadership=self._leadership,
+            leadership=LeadershipTransfer(consensus, self.client),
             rpc=self.client,
             pins=content.pins,
             status=content.status,
@@ -242,15 +243,32 @@ class Member:
             ipfs=ipfs,
             held_blocks=HeldBlocks(consensus, ipfs, sources, trackers, self._directory.name_of),
             monitor=self._monitor,
-            overview=self._overview,
+            overview=overview,
             watches=Watches(consensus, content.status, self._directory),
-            history=WriteHistory(consensus),
+            history=history,
             config=config.api,
             scratch_folder=config.folder.path,
             is_removed=lambda: self._raft_monitor.is_removed,
         )
+        self._workers = *informer.tasks, *history.tasks, *self._space.tasks, *digests.tasks
+        """The tasks of the parts that have no ``run`` of their own."""
         self.founders = self._founders() if config.founders else None
         self._serve_rpc()
+
+    def _tasks(self) -> list[BackgroundTask]:
+        """Return the background tasks of all parts, sorted by name."""
+        tasks = [
+            *(self._tracker.tasks if isinstance(self._tracker, IPFSTracker) else ()),
+            *(self._temporary_pins.tasks if self._temporary_pins else ()),
+            *self._content.tasks,
+            *self._monitor.tasks,
+            *self._disk.tasks,
+            *self._condition_monitor.tasks,
+            *self.backend.held_blocks.tasks,
+            *self.backend.watches.tasks,
+            *self._workers,
+        ]
+        return sorted(tasks, key=lambda task: task.name)
 
     def _founders(self) -> Founders:
         return Founders(
@@ -294,7 +312,7 @@ class Member:
             | status_methods(backend.consensus, backend.tracker)
             | verify_method(backend.tracker)
             | self._cordon.methods()
-            | self._overview.methods()
+            | backend.overview.methods()
             | self._content.counter.methods()
             | self._content.sizes.methods()
             | digests_method(backend.consensus)
@@ -344,14 +362,10 @@ class Member:
             nursery.start_soon(self._tracker.run)
             if self._temporary_pins:
                 nursery.start_soon(self._temporary_pins.run)
-            nursery.start_soon(run_all, self._informer.tasks)
-            nursery.start_soon(self._overview.run)
-            nursery.start_soon(self.backend.history.run)
+            nursery.start_soon(run_all, self._workers)
             nursery.start_soon(self.backend.held_blocks.run)
             nursery.start_soon(self.backend.watches.run)
-            nursery.start_soon(self._space.run)
             nursery.start_soon(self._disk.run)
-            nursery.start_soon(self._digests.run)
             nursery.start_soon(self._content.run)
             nursery.start_soon(self._raft_monitor.run, self._consensus.raft)
             nursery.start_soon(self._condition_monitor.run)

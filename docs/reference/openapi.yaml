@@ -2146,7 +2146,7 @@ components:
       required: [id, cluster_id, peername, role, standing, has_lost_state, term, leader, transfer_target,
         last_leader_contact_s, commit_index, applied_index, durable_index, first_index, last_index, snapshot_index,
         configuration_index, configuration_committed, quorum, voters_connected, disk_full, members, pins, digest,
-        state_error, ipfs_peers, ipfs_error, queued_pins, failed_pins, pin_error, search_error]
+        state_error, ipfs_peers, ipfs_error, queued_pins, failed_pins, pin_error, search_error, tasks]
       properties:
         id: {type: string}
         cluster_id: {type: [string, "null"], description: It is null until a Python peer has led the cluster.}
@@ -2186,6 +2186,20 @@ components:
         failed_pins: {type: integer, description: Pins that this peer could not store or remove.}
         pin_error: {type: string, description: Why the latest of them failed.}
         search_error: {type: string, description: Why this peer refuses searches for now. It is empty if it answers them.}
+        tasks: {type: array, items: {$ref: "#/components/schemas/BackgroundTask"}}
+    BackgroundTask:
+      description: One [background task](../monitoring.md#background-tasks) of this peer.
+      type: object
+      required: [name, state, last_success_s, queue_length, failures, consecutive_failures, last_error, last_error_s]
+      properties:
+        name: {type: string}
+        state: {enum: [ok, retrying, failing]}
+        last_success_s: {type: [number, "null"], description: How long ago it last succeeded.}
+        queue_length: {type: [integer, "null"], description: Its unfinished items. It is null without a queue.}
+        failures: {type: integer, description: Its failed attempts since the start of this peer.}
+        consecutive_failures: {type: integer}
+        last_error: {type: string, description: "Its latest error, even if it works again."}
+        last_error_s: {type: [number, "null"], description: How long ago that was.}
     RaftMember:
       description: >-
         One member in the [RaftStatus](#raftstatus). Only a leader knows `match_index` and the fields about lag, calls

@@ -17,6 +17,7 @@ from node.escaping import escape_controls
 
 if TYPE_CHECKING:
     from node.monitoring.overview_body import ChecksView, CopiesView, MemberView, OverviewBody
+    from node.monitoring.task_status import TaskStatus
 
 
 _DEFAULT_SIZE: Final = (80, 24)
@@ -75,6 +76,28 @@ def print_overview(body: OverviewBody, *, is_verbose: bool) -> None:
         click.echo()
     _print_sentences(body["problems"], "! ", "red", width)
     _print_sentences(notes, "note: ", "cyan", width)
+
+
+def print_tasks(tasks: Sequence[TaskStatus]) -> None:
+    """Print the background tasks of one peer."""
+    print_table(
+        ("task", "state", "last success", "queue", "failures", "last error"),
+        [_task_row(task) for task in tasks],
+        right=("queue", "failures"),
+        styles={"retrying": "yellow", "failing": "red"},
+    )
+
+
+def _task_row(task: TaskStatus) -> tuple[str, ...]:
+    success_s, error_s = task["last_success_s"], task["last_error_s"]
+    return (
+        task["name"],
+        task["state"],
+        "-" if success_s is None else f"{_duration(success_s)} ago",
+        "-" if task["queue_length"] is None else str(task["queue_length"]),
+        str(task["failures"]),
+        "" if error_s is None else f"{_duration(error_s)} ago: {task['last_error']}",
+    )
 
 
 def _fitted(

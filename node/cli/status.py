@@ -15,7 +15,7 @@ from node.api.errors import ClusterError
 from node.api.rounds import PIN_S
 from node.cli.console import print_fields, print_json, print_table, warn
 from node.cli.options import Options, api_options
-from node.cli.overview import members_with_pinset, print_overview
+from node.cli.overview import members_with_pinset, print_overview, print_tasks
 from node.errors import ExitCode, NodeError
 
 if TYPE_CHECKING:
@@ -38,7 +38,10 @@ _MIB: Final = 1024 * 1024
 
 @click.command("status")
 @click.option(
-    "--verbose", "-v", is_flag=True, help="Show IDs, log indexes and whole error messages."
+    "--verbose",
+    "-v",
+    is_flag=True,
+    help="Show IDs, log indexes, background tasks and whole error messages.",
 )
 @click.option("--watch", "-w", is_flag=True, help="Refresh every 2 s until Ctrl-C.")
 @click.option("--digest", is_flag=True, help="Also compute the pinset's digest (reads every pin).")
@@ -94,6 +97,9 @@ def _print(
         names = {member["id"]: member["name"] for member in body["members"]}
         click.echo()
         _print_status(cast("StatusBody", status), names)
+        if is_verbose and (tasks := status.get("tasks")):  # Earlier releases do not send them.
+            click.echo()
+            print_tasks(tasks)
 
 
 def get_status(client: JSONClient) -> StatusBody | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, Literal
 
@@ -11,12 +12,16 @@ from node.monitoring.disk_space import describe_low
 from node.monitoring.events import Events
 from node.monitoring.reachability import is_reachable
 from node.rpc.peer_report import DiskReport
+from node.work.task import run_all
+from node.work.worker import Worker
 from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.types import ServerID
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
     from node.swarm.addresses import SwarmAddresses
+
+logger = logging.getLogger(__name__)
 
 _CHECK_EVERY_S: Final = 0.5
 _LOST_S: Final = 3.0
@@ -56,20 +61,24 @@ class ConditionMonitor:
         self._leaderless_since: float | None = None
         self._reported_reason = ""
         """Why there is no leader, as it was last reported."""
+        self.tasks = (
+            Worker("condition-log", self._check, logger=logger, interval_s=_CHECK_EVERY_S),
+        )
 
     async def run(self) -> None:
         """Report changes until cancelled."""
-        while True:
-            status = self._consensus.status()
-            self._check_disk(status)
-            self._check_ipfs()
-            if status.has_lost_state and not self._had_lost_state:
-                self._events.add("error", "raft", status.obstacle)
-            self._had_lost_state = status.has_lost_state
-            if not self._is_removed() and not status.has_lost_state:
-                self._check_members(status)
-                self._check_leader(status)
-            await trio.sleep(_CHECK_EVERY_S)
+        await run_all(self.tasks)
+
+    async def _check(self) -> None:
+        status = self._consensus.status()
+        self._check_disk(status)
+        self._check_ipfs()
+        if status.has_lost_state and not self._had_lost_state:
+            self._events.add("error", "raft", status.obstacle)
+        self._had_lost_state = status.has_lost_state
+        if not self._is_removed() and not status.has_lost_state:
+            self._check_members(status)
+            self._check_leader(status)
 
     def _check_disk(self, status: RaftStatus) -> None:
         disk = self._disk()

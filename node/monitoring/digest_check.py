@@ -14,8 +14,8 @@ Each member asks each other one for its recent checkpoints (:mod:`node.pinset.di
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -24,14 +24,18 @@ import trio
 from keys.peer_id import PeerID
 from node.consensus.digests import own_digests
 from node.monitoring.events import Events
+from node.rpc.asking import all_or_raise, ask_all
 from node.rpc.client import RpcClient
 from node.rpc.errors import MethodMissing, RpcError
 from node.rpc.peer_report import PinsetReport
 from node.rpc.pinset_digests import PINSET_DIGESTS, PinsetDigests
+from node.work.worker import Worker
 from raft_over_libp2p.errors import ProposalRefused
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
+
+logger = logging.getLogger(__name__)
 
 INTERVAL_S: Final = 120.0
 """Between two comparisons with a member whose pinset is equal, or that has no digests."""
@@ -51,17 +55,21 @@ class _Result:
 class DigestCheck:
     """Keeps the result of the latest comparison with each member."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        client: RpcClient,
-        events: Events,
-    ) -> None:
+    def __init__(self, consensus: Consensus, client: RpcClient, events: Events) -> None:
         self._consensus = consensus
         self._client = client
         self._events = events
         self._results: dict[PeerID, _Result] = {}
         self._due_at: dict[PeerID, float] = {}
+        worker = Worker(
+            "pinset-comparison",
+            self._compare_due,
+            logger=logger,
+            errors=(ProposalRefused,),
+            interval_s=RETRY_S,
+            delay_s=RETRY_S,
+        )
+        self.tasks = (worker,)
 
     def reports(self) -> Mapping[str, PinsetReport]:
         """Return the results by the members' IDs. A member that is not compared is absent."""
@@ -73,25 +81,19 @@ class DigestCheck:
             and ((age_s := now - result.compared_at) < EXPIRY_S or not result.is_equal)
         }
 
-    async def run(self) -> None:
-        """Compare until cancelled, or until ``consensus`` shuts down."""
-        with suppress(ProposalRefused):
-            while self._consensus.database:
-                await trio.sleep(RETRY_S)
-                await self._compare_due()
-
     async def _compare_due(self) -> None:
         others = [peer for peer in self._consensus.peers() if peer != self._consensus.peer_id]
         self._due_at = {peer: self._due_at.get(peer, 0) for peer in others}
         self._results = {peer: each for peer, each in self._results.items() if peer in others}
         links, now = self._consensus.status().links, trio.current_time()
         connected = {peer for peer, link in links.items() if link.is_connected}
-        async with trio.open_nursery() as nursery:
-            for peer in others:
-                if str(peer) not in connected:  # It may return with other data, or upgraded.
-                    self._due_at[peer] = 0
-                elif self._due_at[peer] <= now and own_digests(self._consensus).by_index:
-                    nursery.start_soon(self._ask, peer)
+        due = []
+        for peer in others:
+            if str(peer) not in connected:  # It may return with other data, or upgraded.
+                self._due_at[peer] = 0
+            elif self._due_at[peer] <= now and own_digests(self._consensus).by_index:
+                due.append(peer)
+        all_or_raise(await ask_all(due, self._ask))
 
     async def _ask(self, peer: PeerID) -> None:
         try:
@@ -100,7 +102,7 @@ class DigestCheck:
         except MethodMissing:
             self._results.pop(peer, None)
             self._due_at[peer] = trio.current_time() + INTERVAL_S
-        except (RpcError, ProposalRefused):
+        except RpcError:  # The status shows the member as "not compared".
             return
 
     def _compare(self, peer: PeerID, own: PinsetDigests, other: PinsetDigests) -> None:

@@ -6,6 +6,7 @@ the peer cannot record the pins on its IPFS daemon, take a snapshot, or start ag
 
 from __future__ import annotations
 
+import logging
 import os
 import shutil
 from collections.abc import Sequence
@@ -17,10 +18,15 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from node.rpc.peer_report import DiskReport
+from node.work.backoff import Backoff
+from node.work.task import TaskFailed, run_all
+from node.work.worker import Worker
 from raft_over_libp2p.limits import MIB, RESERVED_DISK_BYTES
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
+
+logger = logging.getLogger(__name__)
 
 CHECK_S: Final = 1.0
 FULL_BYTES: Final = 1 * MIB
@@ -42,6 +48,13 @@ class DiskSpace:
         self._consensus = consensus
         self._folders = folders
         self._measured = DiskReport(is_full=False)
+        self._error = ""
+        """Why the latest measurement lacks a folder."""
+        self._one_thread = trio.CapacityLimiter(1)
+        retry = Backoff(CHECK_S, CHECK_S)
+        self.tasks = (
+            Worker("disk-space", self._check, logger=logger, interval_s=CHECK_S, retry=retry),
+        )
 
     def report(self) -> DiskReport:
         """Return the state of the disk. The free space is up to ``CHECK_S`` old."""
@@ -52,17 +65,19 @@ class DiskSpace:
 
     async def run(self) -> None:
         """Measure until cancelled."""
-        one_thread = trio.CapacityLimiter(1)
-        while True:
-            database = self._consensus.database
-            # A disk that hangs must not stop the heartbeats.
-            self._measured = await trio.to_thread.run_sync(
-                self._measure,
-                database.path if database else None,
-                abandon_on_cancel=True,
-                limiter=one_thread,
-            )
-            await trio.sleep(CHECK_S)
+        await run_all(self.tasks)
+
+    async def _check(self) -> None:
+        database, self._error = self._consensus.database, ""
+        # A disk that hangs must not stop the heartbeats.
+        self._measured = await trio.to_thread.run_sync(
+            self._measure,
+            database.path if database else None,
+            abandon_on_cancel=True,
+            limiter=self._one_thread,
+        )
+        if self._error:
+            raise TaskFailed(self._error)
 
     def _measure(self, database: Path | None) -> DiskReport:
         folders, needed_bytes, disks = list(self._folders), RESERVED_DISK_BYTES, []
@@ -71,9 +86,11 @@ class DiskSpace:
             with suppress(OSError):  # A snapshot may have replaced the file.
                 needed_bytes += database.stat().st_size  # more than the next snapshot takes
         for folder in folders:
-            with suppress(OSError):
+            try:
                 if (disk := shutil.disk_usage(folder)).total:  # Some file systems tell no sizes.
                     disks.append(disk)
+            except OSError as error:
+                self._error = str(error)
         margin = _MARGIN if self._measured.is_low else 1
         is_root = os.geteuid() == 0  # Root may use most of the reserved blocks.
         return DiskReport(

@@ -9,6 +9,7 @@ asked again only if somebody looks at the size, or if the informer measures too 
 
 from __future__ import annotations
 
+import logging
 import math
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
@@ -21,9 +22,14 @@ from node.ipfs.blocks import RepoStat
 from node.rpc.errors import CALL_FAILED
 from node.rpc.peer_report import MAX_BYTES, SpaceReport
 from node.tracker.interface import TrackerStatus
+from node.work.backoff import Backoff
+from node.work.task import TaskFailed
+from node.work.worker import Worker
 
 if TYPE_CHECKING:
     from node.ipfs.daemon import IPFSDaemon
+
+logger = logging.getLogger(__name__)
 
 DISK_FULL: Final = "the IPFS disk is full; free space, then `raft-node pin recover`"
 LIMIT_REACHED: Final = "IPFS is full; raise Datastore.StorageMax, or remove pins"
@@ -48,6 +54,15 @@ class IPFSSpace:
         self._full_disks: set[PeerID] = set()
         self._checked: set[PeerID] = set()
         self._measured: dict[PeerID, tuple[float, RepoStat]] = {}
+        worker = Worker(
+            "ipfs-space",
+            self._check_own,
+            logger=logger,
+            errors=CALL_FAILED,
+            interval_s=CHECK_S,
+            retry=Backoff(CHECK_S, CHECK_S),
+        )
+        self.tasks = (worker,)
 
     def why_full(self, peer: PeerID) -> str:
         """Return why the daemon of ``peer`` was full when it last answered; empty if it was not."""
@@ -81,13 +96,13 @@ class IPFSSpace:
         measured_at, _ = self._measured.get(self._own, (-math.inf, None))
         return trio.current_time() - measured_at
 
-    async def run(self) -> None:
-        """Check this peer's daemon until cancelled."""
-        while True:
-            self._checked.clear()
-            if self._ipfs.is_configured:
-                await self.check(self._own)
-            await trio.sleep(CHECK_S)
+    async def _check_own(self) -> None:
+        self._checked.clear()
+        if self._ipfs.is_configured:
+            with trio.move_on_after(CHECK_S) as limit:
+                await self._measure(self._own, reads_errors=True)
+            if limit.cancelled_caught:
+                raise TaskFailed(f"the IPFS daemon did not tell its size within {CHECK_S:g} s")
 
     async def check(self, peer: PeerID, *, reads_errors: bool = True) -> None:
         """Ask ``peer``, unless it was asked a moment ago. Only its errors show a full disk."""
@@ -95,13 +110,16 @@ class IPFSSpace:
             return
         self._checked.add(peer)
         with trio.move_on_after(CHECK_S), suppress(*CALL_FAILED):
-            if reads_errors and await self._is_disk_full(peer):
-                self._full_disks.add(peer)  # This holds even if the daemon cannot tell its size.
-            else:
-                self._full_disks.discard(peer)
-            if peer != self._own or self._own_age_s() > CURRENT_S:
-                stat = await self._trackers.repo_stat(peer, timeout_s=CHECK_S)
-                self._measured[peer] = trio.current_time(), stat
+            await self._measure(peer, reads_errors=reads_errors)
+
+    async def _measure(self, peer: PeerID, *, reads_errors: bool) -> None:
+        if reads_errors and await self._is_disk_full(peer):
+            self._full_disks.add(peer)  # This holds even if the daemon cannot tell its size.
+        else:
+            self._full_disks.discard(peer)
+        if peer != self._own or self._own_age_s() > CURRENT_S:
+            stat = await self._trackers.repo_stat(peer, timeout_s=CHECK_S)
+            self._measured[peer] = trio.current_time(), stat
 
     async def _is_disk_full(self, peer: PeerID) -> bool:
         if peer == self._own:

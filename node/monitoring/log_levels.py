@@ -19,8 +19,8 @@ _LOGGERS: Final = {
     **{
         name: f"node.{name}"
         for name in (
-            "config", "consensus", "content", "daemon", "disk", "embedding", "http", "ipfs", "member",
-            "monitoring", "peers", "pinset", "rpc", "swarm", "tracker",
+            "blocks", "config", "consensus", "content", "daemon", "disk", "embedding", "http", "ipfs",
+            "member", "monitoring", "peers", "pinset", "rpc", "swarm", "tracker",
         )
     },
     **dict.fromkeys(("raft", "raftlib", "libp2p-raft"), "raft_over_libp2p"),
@@ -68,4 +68,6 @@ class LogLevels:
                 by_logger[_LOGGERS[component]] = _LEVELS[name]
             else:
                 unknown.append(component)
+        if level := by_logger.get("node.tracker"):  # It includes the tracker's searches for blocks.
+            by_logger.setdefault("node.blocks", level)
         return LogLevels(overall, by_logger, tuple(unknown))

@@ -36,8 +36,8 @@ from node.monitoring.overview_body import (
 from node.monitoring.peer_report import NOT_READY, longest_round_trip_s, member_reports
 from node.monitoring.pinset_overview import pinset_problems, pinset_views
 from node.monitoring.raft_monitor import RaftMonitor
-from node.monitoring.recent_latency import RecentLatency
 from node.monitoring.relayed import relayed_notes, relayed_views
+from node.monitoring.task_status import failing_tasks, task_problems
 from node.monitoring.timeout_advice import timeout_advice
 from node.monitoring.unconnected import (
     add_reached,
@@ -45,6 +45,7 @@ from node.monitoring.unconnected import (
     unconnected_pairs,
     unconnected_problems,
 )
+from node.monitoring.write_history import WriteHistory
 from node.rpc.client import RpcClient
 from node.rpc.errors import RemoteError, RpcError
 from node.rpc.methods import PEER_REPORT
@@ -61,6 +62,7 @@ from node.rpc.peer_report import (
 from node.rpc.remote_method import Method
 from node.rpc.wire import ErrorType
 from node.tracker.interface import PinTracker
+from node.work.task import BackgroundTask
 from pinstate.cid import cid_text
 from pinstate.pin import NANOSECONDS_PER_S
 from raft_over_libp2p.core.ready import Role
@@ -96,6 +98,7 @@ class Overview:
         *,
         raft_monitor: RaftMonitor,
         events: Events,
+        history: WriteHistory,
         has_ipfs: bool,
         content: ContentSources | None = None,
         is_joining: Callable[[], bool] = lambda: False,
@@ -103,6 +106,7 @@ class Overview:
         pinsets: Callable[[], Mapping[str, PinsetReport]] = dict,
         conflict: Callable[[], str] = str,
         relay: Callable[[], RelayReport] = RelayReport,
+        member_tasks: Callable[[], Sequence[BackgroundTask]] = tuple,
     ) -> None:
         """``is_joining`` tells whether this peer asks to be added. Without ``disk``, Raft alone tells.
 
@@ -112,6 +116,7 @@ class Overview:
         self._relay = relay
         self.disk = disk or (lambda: DiskReport(is_full=consensus.status().is_disk_full))
         self.pinsets = pinsets
+        self.member_tasks = member_tasks
         self._is_joining = is_joining
         self.content = content or ContentSources()
         self._consensus = consensus
@@ -121,13 +126,7 @@ class Overview:
         self._has_ipfs = has_ipfs
         self._raft_monitor = raft_monitor
         self._events = events
-        self._latency = RecentLatency()
-
-    async def run(self) -> None:
-        """Measure latencies until cancelled."""
-        while True:
-            self._latency.sample(self._consensus.metrics())
-            await trio.sleep(limits.LATENCY_SAMPLE_S)
+        self._history = history
 
     def methods(self) -> dict[str, Method]:
         """Return the RPC method that other peers call."""
@@ -145,7 +144,7 @@ class Overview:
             leader = LeaderReport(
                 since=_iso(election.since),
                 reason=self._events.with_names(election.reason),
-                commit_p99_s=self._latency.commit_p99_s(self._consensus.metrics()),
+                commit_p99_s=self._history.latency.commit_p99_s(self._consensus.metrics()),
                 members=member_reports(status),
                 round_trip_s=longest_round_trip_s(status),
             )
@@ -170,6 +169,7 @@ class Overview:
             names=self._directory.names(),
             relay=self._relay(),
             not_ready=why_not_ready(status.core),
+            failing_tasks=failing_tasks(self.member_tasks()),
         )
 
     async def gather(self) -> OverviewBody:
@@ -206,7 +206,7 @@ class Overview:
             writes=WritesView(
                 committed=metrics.entries_applied,
                 commit_p99_s=led.commit_p99_s if led else None,
-                fsync_p99_s=self._latency.fsync_p99_s(metrics),
+                fsync_p99_s=self._history.latency.fsync_p99_s(metrics),
             ),
             problems=[],
             events=[_event(each) for each in self._events.latest(limits.MAX_OVERVIEW_EVENTS)],
@@ -245,6 +245,7 @@ class Overview:
             is_excluded=is_excluded,
             is_loading=core.is_loading,
         )
+        body["problems"] += [_with_names(text, members) for text in task_problems(body, answers)]
         if not core.has_heard_leader and core.last_index > 1:
             has_applied = core.applied_index >= core.last_index
             lack = "heard from a leader since its start" if has_applied else "applied its whole log"

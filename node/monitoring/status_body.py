@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TypedDict
 
 from keys.peer_id import PeerID
+from node.monitoring.task_status import TaskStatus
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.raft.status import PeerStatus, RaftStatus
@@ -97,6 +98,7 @@ class StatusBody(TypedDict):
     failed_pins: int
     pin_error: str
     search_error: str
+    tasks: list[TaskStatus]
 
 
 def status_body(
@@ -112,6 +114,7 @@ def status_body(
     queued_pins: int,
     failed_pins: tuple[int, str],
     search_error: str,
+    tasks: list[TaskStatus],
 ) -> StatusBody:
     """Return the body of the response."""
     core = status.core
@@ -148,6 +151,7 @@ def status_body(
         failed_pins=failed_pins[0],
         pin_error=failed_pins[1],
         search_error=search_error,
+        tasks=tasks,
     )
 
 

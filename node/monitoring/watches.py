@@ -16,6 +16,7 @@ until all members have done what the pinset says.
 from __future__ import annotations
 
 import logging
+import math
 from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -39,12 +40,13 @@ from node.api.results import PinStatus
 from node.content.status.api_results import pin_status_of
 from node.content.status.cluster_status import ClusterStatus
 from node.monitoring.events import NAME_WAIT_S
+from node.rpc.asking import all_or_raise, ask_all
 from node.rpc.errors import CALL_FAILED
 from node.rpc.iteration import closing
 from node.tracker.interface import TrackerStatus
 from node.work.backoff import Backoff
 from node.work.queue import WorkQueue
-from node.work.task import run_all
+from node.work.worker import Worker
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Change, Changes
@@ -125,11 +127,20 @@ class Watches:
             "watch-statuses",
             self._check,
             logger=logger,
+            errors=CALL_FAILED,
             max_keys=MAX_FOLLOWED_PINS,
             retry=Backoff(limits.FIRST_BACKLOG_PAUSE_S, limits.LONGEST_BACKLOG_PAUSE_S),
             batch_keys=limits.MAX_CONCURRENT_STATUSES,
         )
-        self.tasks = (self._checks,)
+        self._search = Worker(
+            "watch-search",
+            self._find_unfinished,
+            logger=logger,
+            errors=CALL_FAILED,
+            retry=Backoff(SURVEY_EVERY_S, SURVEY_EVERY_S),
+        )
+        self._searching = trio.CancelScope()
+        self.tasks = self._checks, self._search
         self._is_overrun = False
         self._is_replaying = False
         """True until the watches have passed the log entries that this peer replays after a restart."""
@@ -155,6 +166,7 @@ class Watches:
             self._changes = self._consensus.changes()
             self._changes.take()  # The first change is the current pinset.
             self._is_wanted.set()
+            self._search.wake()
         self._report_applied()
         watch = Watch(self._known)
         self._watches.add(watch)
@@ -168,22 +180,28 @@ class Watches:
     async def run(self) -> None:
         """Feed the watches until cancelled."""
         try:
-            while True:
-                await self._is_wanted.wait()
-                async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._follow_pinset)
-                    nursery.start_soon(self._follow_raft)
-                    nursery.start_soon(self._find_unfinished)
-                    nursery.start_soon(run_all, self.tasks)
-                    while self._open_watches():  # noqa: ASYNC110 - a dropped watch gives no signal
-                        await trio.sleep(_IDLE_CHECK_S)
-                    nursery.cancel_scope.cancel()
-                    self._changes, self._is_wanted = None, trio.Event()
-                    while self._followed:
-                        self._checks.discard(self._followed.popitem()[0])
+            async with trio.open_nursery() as nursery:
+                # It also runs without a watch. Otherwise it could stay marked as failing.
+                nursery.start_soon(self._search.run)
+                while True:
+                    await self._is_wanted.wait()
+                    await self._feed_while_watched()
         finally:
             self._has_ended = True
             self.close_all()
+
+    async def _feed_while_watched(self) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._follow_pinset)
+            nursery.start_soon(self._follow_raft)
+            nursery.start_soon(self._checks.run)
+            while self._open_watches():  # noqa: ASYNC110 - a dropped watch gives no signal
+                await trio.sleep(_IDLE_CHECK_S)
+            nursery.cancel_scope.cancel()
+            self._searching.cancel()
+            self._changes, self._is_wanted = None, trio.Event()
+            while self._followed:
+                self._checks.discard(self._followed.popitem()[0])
 
     def _open_watches(self) -> list[Watch]:
         return [watch for watch in self._watches if not watch.is_closed]
@@ -287,33 +305,32 @@ class Watches:
         self._checks.end_pause(cid)
         return True
 
-    async def _find_unfinished(self) -> None:
-        while True:
-            with suppress(*CALL_FAILED):  # The next round asks again.
-                infos = self._pins.status_all(_UNFINISHED, most=MAX_FOLLOWED_PINS)
-                async with closing(infos):
-                    async for info in infos:
-                        if info.cid not in self._followed and not self._follow(info.cid):
-                            break
-            await trio.sleep(SURVEY_EVERY_S)
+    async def _find_unfinished(self) -> float:
+        if self._changes is None:
+            return math.inf
+        with trio.CancelScope() as self._searching:
+            infos = self._pins.status_all(_UNFINISHED, most=MAX_FOLLOWED_PINS)
+            async with closing(infos):
+                async for info in infos:
+                    if info.cid not in self._followed and not self._follow(info.cid):
+                        break
+        return SURVEY_EVERY_S
 
     async def _check(self, cids: list[bytes]) -> None:
-        async with trio.open_nursery() as nursery:
-            for cid in cids:
-                self._checks.retry(cid)
-                nursery.start_soon(self._check_one, cid)
+        for cid in cids:
+            self._checks.retry(cid)
+        all_or_raise(await ask_all(cids, self._check_one))
 
     async def _check_one(self, cid: bytes) -> None:
-        with suppress(*CALL_FAILED):  # The CID is retried.
-            pin = self._pins.find(cid)
-            status = pin_status_of(await self._pins.status(cid))
-            await trio.lowlevel.checkpoint_if_cancelled()
-            self._report_applied()  # A status never comes before the event of its pin.
-            if self._pins.find(cid) != pin:
-                return
-            if status != self._followed[cid]:
-                self._followed[cid] = status
-                self._publish([StatusChanged(status)])
-            if all(p.status in (_STORED if pin else {"unpinned"}) for p in status.holders.values()):
-                del self._followed[cid]
-                self._checks.discard(cid)
+        pin = self._pins.find(cid)
+        status = pin_status_of(await self._pins.status(cid))
+        await trio.lowlevel.checkpoint_if_cancelled()
+        self._report_applied()  # A status never comes before the event of its pin.
+        if self._pins.find(cid) != pin:
+            return
+        if status != self._followed[cid]:
+            self._followed[cid] = status
+            self._publish([StatusChanged(status)])
+        if all(p.status in (_STORED if pin else {"unpinned"}) for p in status.holders.values()):
+            del self._followed[cid]
+            self._checks.discard(cid)

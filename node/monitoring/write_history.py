@@ -5,6 +5,7 @@ The samples come from this peer's own counters. They are kept in memory, so a re
 
 from __future__ import annotations
 
+import logging
 import time
 from collections import deque
 from dataclasses import dataclass
@@ -14,11 +15,14 @@ import trio
 
 from node import limits
 from node.monitoring.recent_latency import RecentLatency
+from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S
 from pinstate.pin_json import time_text
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
+
+logger = logging.getLogger(__name__)
 
 _LONGEST_INTERVAL_S: Final = 2 * limits.LATENCY_SAMPLE_S
 """A longer time between two readings is a gap: the process did not run."""
@@ -67,16 +71,15 @@ class WriteHistory:
 
     def __init__(self, consensus: Consensus) -> None:
         self._consensus = consensus
-        self._latency = RecentLatency()
+        self.latency = RecentLatency()
         self._samples: deque[tuple[_Reading, Measurements]] = deque(
             maxlen=round(limits.HISTORY_S / limits.LATENCY_SAMPLE_S) + 1
         )
-
-    async def run(self) -> None:
-        """Take samples until cancelled."""
-        while True:
-            self._sample()
-            await trio.sleep(limits.LATENCY_SAMPLE_S)
+        self.tasks = (
+            Worker(
+                "write-history", self._sample, logger=logger, interval_s=limits.LATENCY_SAMPLE_S
+            ),
+        )
 
     def body(self) -> HistoryBody:
         """Return the samples that are at most ``HISTORY_S`` old."""
@@ -106,7 +109,7 @@ class WriteHistory:
         wall_age_s = (time.time_ns() - latest.wall_ns) / NANOSECONDS_PER_S
         return abs(wall_age_s - (trio.current_time() - latest.clock_s)) < limits.LATENCY_SAMPLE_S
 
-    def _sample(self) -> None:
+    async def _sample(self) -> None:
         if not self._are_ages_known():
             self._samples.clear()
         metrics = self._consensus.metrics()
@@ -115,14 +118,14 @@ class WriteHistory:
         before = self._samples[-1][0] if self._samples else None
         rate = None
         if before is None or now.clock_s - before.clock_s > _LONGEST_INTERVAL_S:
-            self._latency = RecentLatency()  # Writes before a gap are not of the last minute.
-            self._latency.sample(metrics)
+            self.latency = RecentLatency()  # Writes before a gap are not of the last minute.
+            self.latency.sample(metrics)
         elif now.applied is not None and before.applied is not None:
             rate = round((now.applied - before.applied) / (now.clock_s - before.clock_s), 3)
         values = Measurements(
             commits_per_s=rate,
-            commit_p99_s=self._latency.commit_p99_s(metrics),
-            fsync_p99_s=self._latency.fsync_p99_s(metrics),
+            commit_p99_s=self.latency.commit_p99_s(metrics),
+            fsync_p99_s=self.latency.fsync_p99_s(metrics),
         )
-        self._latency.sample(metrics)
+        self.latency.sample(metrics)
         self._samples.append((now, values))

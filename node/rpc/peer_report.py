@@ -138,6 +138,15 @@ class RelayReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class FailingTasks:
+    """How many background tasks of a peer keep failing, and the name and the last error of one."""
+
+    count: _Count
+    name: Annotated[str, msgspec.Meta(max_length=128)]
+    error: Annotated[str, msgspec.Meta(max_length=1024)]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class PeerReport:
     """The answer of one peer. ``leader`` is None unless the peer leads."""
 
@@ -160,6 +169,8 @@ class PeerReport:
     """None from 0.3 and older releases, which use no circuits."""
     not_ready: WhyNotReady | None = None
     """Why its pinset may be behind the entries that it has acknowledged. None from 0.4 and older releases."""
+    failing_tasks: FailingTasks | None = None
+    """The message lacks this field unless a task keeps failing."""
 
 
 def why_not_ready(core: CoreStatus) -> WhyNotReady | None:
@@ -171,7 +182,10 @@ def why_not_ready(core: CoreStatus) -> WhyNotReady | None:
 
 def encode_report(report: PeerReport) -> bytes:
     """Encode the reply of ``PEER_REPORT``."""
-    return encode_bytes(json.dumps(asdict(report)).encode())
+    fields = asdict(report)
+    if report.failing_tasks is None:
+        del fields["failing_tasks"]
+    return encode_bytes(json.dumps(fields).encode())
 
 
 def decode_report(data: bytes) -> PeerReport:

@@ -34,6 +34,13 @@ async def check_all(cluster: Cluster) -> None:
         await _check_status(cluster, machine)
         _check_counts(cluster, machine)
         _check_digests(cluster, machine)
+        _check_tasks(machine)
+
+
+def _check_tasks(machine: Machine) -> None:
+    for task in machine.backend.overview.member_tasks():
+        if task.is_failing:
+            violated("no false alarm", f"{task.name} keeps failing on {machine}: {task.last_error}")
 
 
 def _check_digests(cluster: Cluster, asked: Machine) -> None:

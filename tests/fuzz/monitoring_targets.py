@@ -14,6 +14,7 @@ from node.rpc.blocks import (
 )
 from node.rpc.peer_report import (
     DiskReport,
+    FailingTasks,
     PeerReport,
     PinsetReport,
     RelayReport,
@@ -91,6 +92,7 @@ def _reports() -> list[bytes]:
         is_disk_full=False,
         leader=None,
         version="0.4.0",
+        failing_tasks=FailingTasks(count=2, name="scrub", error="no answer"),
         relay=RelayReport(is_enabled=True, relayed={"b": "c"}, carried=(("b", "c"),)),
         disk=DiskReport(is_full=False, is_low=True, free_bytes=5),
         pinsets={name: PinsetReport(is_equal=name == "b", age_s=1.5) for name in "bc"},

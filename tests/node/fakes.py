@@ -575,6 +575,7 @@ def fake_overview(
         client or UnreachablePeers(),  # type: ignore[arg-type]
         raft_monitor=FakeRaftMonitor(consensus),  # type: ignore[arg-type]
         events=Events(),
+        history=WriteHistory(consensus),  # type: ignore[arg-type]
         has_ipfs=True,
         content=ContentSources(**content),  # type: ignore[arg-type]
     )

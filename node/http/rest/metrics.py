@@ -28,6 +28,7 @@ from keys.peer_id import PeerID
 from node.http.backend import Backend
 from node.monitoring.content_overview import ContentSources
 from node.monitoring.reachability import is_reachable, reachable_voters
+from node.monitoring.task_status import TaskStatus, task_status
 from node.rpc.peer_report import ChecksReport, DiskReport, PinsetReport
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.errors import InconsistentState, NoState
@@ -89,6 +90,7 @@ class MetricsHandlers:
                 *_pinsets(self._overview.pinsets()),
                 *_content(self._overview.content, self._consensus.peer_id),
                 *_checks(self._overview.content.checks()),
+                *_tasks(map(task_status, self._overview.member_tasks())),
                 *self._process.collect(),
             ]
         )
@@ -222,6 +224,25 @@ def _checks(checks: ChecksReport | None) -> Iterator[Metric]:
     ):  # fmt: skip
         if value is not None:
             yield GaugeMetricFamily(f"ipfscluster_{name}", text, float(value))
+
+
+def _tasks(tasks: Iterable[TaskStatus]) -> Iterable[Metric]:
+    families = [
+        kind(f"ipfscluster_task_{name}", text, labels=["task"])
+        for kind, name, text in (
+            (GaugeMetricFamily, "is_failing", "1 if the background task keeps failing."),
+            (CounterMetricFamily, "failures", "Failed attempts of the task."),
+            (GaugeMetricFamily, "last_success_age_seconds", "Time since the task last succeeded."),
+            (GaugeMetricFamily, "queue_length", "Unfinished items of the task."),
+        )
+    ]
+    for task in tasks:
+        is_failing = task["state"] == "failing"
+        values = is_failing, task["failures"], task["last_success_s"], task["queue_length"]
+        for family, value in zip(families, values, strict=True):
+            if value is not None:
+                family.add_metric([task["name"]], value)
+    return families
 
 
 def _content(content: ContentSources, own: PeerID) -> Iterator[Metric]:

@@ -17,6 +17,7 @@ from node.consensus.loading import NOT_LOADED
 from node.http.backend import Backend
 from node.http.rest.pins import freshness_headers
 from node.monitoring.status_body import status_body
+from node.monitoring.task_status import task_status
 from node.pinset.completion import IndexesUnfinished
 from node.pinset.stored_state import reading
 from raft_over_libp2p.errors import InconsistentState
@@ -72,5 +73,6 @@ class RaftHandlers:
             queued_pins=self._tracker.queue_length,
             failed_pins=self._tracker.failures,
             search_error=search_error,
+            tasks=list(map(task_status, self._overview.member_tasks())),
         )
         return JSONResponse(body, headers=freshness_headers(self._consensus.status().core))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import re
 import resource
 import socket
@@ -16,6 +17,7 @@ import pytest
 from node.client.addresses import base_url
 from node.config import ServiceJSON
 from node.rpc.peer_description import IPFSDescription
+from node.work.worker import Worker
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.storage.bootstrap import bootstrap_cluster
 from raft_over_libp2p.storage.data_folder import DataFolder
@@ -31,6 +33,7 @@ from tests.node.fakes import (
     FakeConsensus,
     FakeDirectory,
     FakeTracker,
+    fake_overview,
 )
 
 # -- what is imported, and how fast
@@ -497,6 +500,18 @@ def test_verbose_status_ends_with_ids_and_log_indexes(run: Run, url: str) -> Non
         f"{B}  node-b  voter   yes          0.0 s      7    0\n"
         f"{C}  node-c  voter   no          12.3 s      2    5  connection refused\n"
     )
+
+
+def test_verbose_status_lists_the_background_tasks(
+    run: Run, consensus: FakeConsensus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    overview = fake_overview(consensus, FakeDirectory(), FakeTracker())
+    overview.member_tasks = lambda: [Worker("scrub", None, logger=logging.getLogger(__name__))]
+    monkeypatch.setattr("tests.node.fakes.fake_overview", lambda *_: overview)
+    with serving(consensus, tmp_path) as url:
+        ran = run("--host", url, "status", "--verbose")
+
+    assert ran.out.splitlines()[-1].split() == ["scrub", "ok", "-", "-", "0"]
 
 
 def test_status_tells_in_one_line_why_this_peer_stores_no_content(

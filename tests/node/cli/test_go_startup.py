@@ -343,7 +343,7 @@ def test_log_levels(
 def test_the_level_of_a_component_outlasts_a_reload(
     run: Run, started: list[Daemon], caplog: pytest.LogCaptureFixture
 ) -> None:
-    for name in ("node", "node.tracker", "raft_over_libp2p"):
+    for name in ("node", "node.tracker", "node.blocks", "raft_over_libp2p"):
         caplog.set_level(logging.NOTSET, name)  # Restores the level after the test.
     run("daemon")
     log: LogOutput = started[0].log
@@ -354,6 +354,8 @@ def test_the_level_of_a_component_outlasts_a_reload(
     names = ("node.tracker.pinning.scheduler", "raft_over_libp2p.core", "node.http")
     levels = [logging.getLogger(name).getEffectiveLevel() for name in names]
     assert [logging.DEBUG, logging.ERROR, logging.INFO] == levels
+    assert logging.getLogger("node.blocks.sources").getEffectiveLevel() == logging.DEBUG
+    assert LogLevels.parse("blocks:error,tracker:debug").by_logger["node.blocks"] == "error"
     assert 2 == run("daemon", "--loglevel", "a:b:debug").code
 
 

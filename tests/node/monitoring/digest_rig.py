@@ -16,6 +16,7 @@ from node.monitoring.events import Events
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
+from node.work.task import run_all
 from tests.node.world import PEERS, World
 
 NAMES = dict(zip(PEERS, ("node-1", "node-2", "node-3"), strict=True))
@@ -28,6 +29,6 @@ async def serve_digests(world: World, peer: PeerID, events: Events) -> AsyncIter
     methods = consensus_methods(consensus) | digests_method(consensus)
     host.serve(PROTOCOL_ID, RpcServer(methods, policy_of(consensus)).handle)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(check.run)
+        nursery.start_soon(run_all, check.tasks)
         yield check
         nursery.cancel_scope.cancel()

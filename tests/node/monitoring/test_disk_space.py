@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from node.monitoring.disk_space import DiskSpace
+from node.work.task import TaskFailed
 
 MIB = 2**20
 
@@ -77,3 +78,15 @@ def test_failed_write_means_full_although_the_disk_shows_space(log, database) ->
     )
 
     assert DiskSpace(consensus, []).report().is_full == (log or database)
+
+
+async def test_folder_that_cannot_be_measured_fails_the_task_and_hides_no_other(disks) -> None:
+    consensus = SimpleNamespace(database=None, raft=SimpleNamespace(is_disk_full=False))
+    space, disks["full"] = DiskSpace(consensus, ["missing", "full"]), (200, 0)
+
+    with pytest.raises(TaskFailed, match="missing"):
+        await space._check()
+    assert space.report().is_full
+
+    disks["missing"] = 200, 100
+    await space._check()

@@ -16,6 +16,7 @@ from node.consensus.policy import policy_of
 from node.consensus.services import consensus_methods
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
+from node.monitoring.write_history import WriteHistory
 from node.rpc.client import RpcClient
 from node.rpc.errors import RemoteError
 from node.rpc.methods import PEER_REPORT
@@ -70,13 +71,13 @@ async def gathering(*, go_peers: bool = False, circuits: dict | None = None):
                 FakeTracker(),
                 RpcClient(host),
                 raft_monitor=monitor,
+                history=WriteHistory(consensus),
                 events=events,
                 has_ipfs=True,
                 relay=lambda peer=peer: relay_report_of(peer, circuits or {}),
             )
             methods = consensus_methods(consensus) | ({} if go_peers else overview.methods())
             host.serve(PROTOCOL_ID, RpcServer(methods, policy_of(consensus)).handle)
-            nursery.start_soon(overview.run)
         await trio.testing.wait_all_tasks_blocked()
         yield Overviews(world, made)
         nursery.cancel_scope.cancel()
@@ -140,6 +141,7 @@ async def test_peer_outside_a_cluster_tells_whether_it_asks_to_be_added(
             FakeTracker(),
             RpcClient(world.swarm.host(PEERS[0])),
             raft_monitor=RaftMonitor(events, heartbeat_timeout_s=1.0),
+            history=WriteHistory(consensus),
             events=events,
             has_ipfs=True,
             is_joining=lambda: is_joining,

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from random import Random
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -24,6 +25,7 @@ from node.content.status.survey_result import GlobalPinInfo
 from node.monitoring import watches
 from node.monitoring.watches import Watches
 from node.tracker.interface import PinInfo, TrackerStatus
+from node.work.task import FAILING_AFTER_S
 from pinstate import Pin
 from raft_over_libp2p import ProposalRefused
 from tests.long_cases import first_in_ci
@@ -272,3 +274,17 @@ async def test_copy_that_follows_a_watch_ends_equal_to_the_peer(
             assert {each.cid_text for each in consensus.pins.list()} == mirror.cids
             assert world.leader() == mirror.last[LeaderChanged].peer_id
             assert world.configuration().ids == mirror.last[MembersChanged].peer_ids
+
+
+async def test_failed_questions_are_recorded_until_the_last_watch_ends(autojump_clock) -> None:
+    async with running() as world:
+        world.unfinished[cid(1)] = TrackerStatus.PINNING
+        watch, tasks = world.watches.open(), world.watches.tasks
+        await trio.sleep(1)
+        with patch.object(world, "status", side_effect=ProposalRefused("out of order")):
+            await trio.sleep(3 * FAILING_AFTER_S)
+            assert [(t.is_failing, t.last_error) for t in tasks] == [(True, "out of order")] * 2
+
+            watch.close()
+            await trio.sleep(watches.SURVEY_EVERY_S + 2)
+            assert not any(task.is_failing for task in tasks)

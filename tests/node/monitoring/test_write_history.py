@@ -9,6 +9,7 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from node.monitoring.write_history import WriteHistory
+from node.work.task import run_all
 from raft_over_libp2p.raft.metrics import BOUNDS_S, Durations, RaftMetrics
 
 
@@ -51,7 +52,7 @@ async def peer(
 ) -> Peer:
     peer = Peer(mock_clock)
     monkeypatch.setattr(time, "time_ns", peer.time_ns)
-    nursery.start_soon(peer.history.run)
+    nursery.start_soon(run_all, peer.history.tasks)
     await wait_all_tasks_blocked()
     return peer
 

@@ -19,6 +19,7 @@ from tests.node.fakes import (
     fake_backend,
     fake_overview,
 )
+from tests.node.monitoring.test_task_status import three_tasks
 
 ALERTS = Path(__file__).resolve().parents[4] / "docs/alerts.yml"
 
@@ -41,12 +42,14 @@ def _check(promtool: Path, *arguments: str, text: str = "") -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-async def test_metrics_pass_the_check(promtool: Path, tmp_path: Path) -> None:
+async def test_metrics_pass_the_check(promtool: Path, tmp_path: Path, autojump_clock) -> None:
     consensus, tracker = FakeConsensus(), ListingTracker()
     checks = ChecksReport(oldest_check_age_s=1)
     overview = fake_overview(
         consensus, None, tracker, counts=CopyCounts, leftovers=lambda: 0, checks=lambda: checks
     )
+    tasks = await three_tasks()
+    overview.member_tasks = lambda: tasks
     backend = fake_backend(consensus, api_config(tmp_path), tracker=tracker, overview=overview)
     async with client_of(build_app(backend)) as client:
         text = (await client.get("/metrics")).text
