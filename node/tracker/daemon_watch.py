@@ -11,9 +11,9 @@ import trio
 from node import limits
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon, short_question
-from node.tracker.ownership.pinset_histories import Histories
-from node.tracker.pinning.daemon_comparison import Comparisons
-from node.tracker.pinning.scheduler import Workers
+from node.tracker.ownership.pinset_histories import PinsetHistories
+from node.tracker.pinning.daemon_comparison import DaemonComparisons
+from node.tracker.pinning.scheduler import Scheduler
 from node.tracker.statuses import Statuses
 from raft_over_libp2p.errors import ProposalRefused, StorageError
 
@@ -31,11 +31,11 @@ class DaemonWatch:
         self,
         consensus: Consensus,
         ipfs: IPFSDaemon,
-        histories: Histories,
+        histories: PinsetHistories,
         *,
-        comparisons: Comparisons,
+        comparisons: DaemonComparisons,
         statuses: Statuses,
-        workers: Workers,
+        scheduler: Scheduler,
     ) -> None:
         self.on_stop: list[Callable[[], None]] = []
         """Called when the daemon may have stopped: at each error of an outage, and after a restart."""
@@ -44,7 +44,7 @@ class DaemonWatch:
         self._histories = histories
         self._comparisons = comparisons
         self._statuses = statuses
-        self._workers = workers
+        self._scheduler = scheduler
         self._restarts = self._restarts_in_a_row = 0
 
     async def run(self) -> None:
@@ -86,17 +86,17 @@ class DaemonWatch:
         elif not known_id and identity.id:
             self._comparisons.doubt()
         self._restarts = self._ipfs.restarts
-        self._statuses.identity, self._workers.releases.ipfs_id = identity, identity.id
+        self._statuses.identity, self._scheduler.evidence.ipfs_id = identity, identity.id
         with suppress(ProposalRefused):  # This peer is shut down.
             if self._consensus.raft.is_in_sync:  # The cluster may have got its ID.
                 await self._histories.enter_history()
 
     def _note_stop(self) -> None:
         self._comparisons.doubt()
-        self._workers.pause()
+        self._scheduler.pause()
         for listener in self.on_stop:
             listener()
 
     def _resume(self, *, with_unpins: bool) -> None:
         self._statuses.outage = ""
-        self._workers.resume(with_unpins=with_unpins)
+        self._scheduler.resume(with_unpins=with_unpins)

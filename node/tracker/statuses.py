@@ -25,7 +25,7 @@ from node.tracker.interface import CLOCK_CID, QUEUED, USUAL, PinInfo, TrackerSta
 from node.tracker.ownership.damage_marks import Mark
 from node.tracker.ownership.owned_pins import OwnedPins, covers
 from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS
-from node.tracker.pinning.daemon_comparison import Comparisons
+from node.tracker.pinning.daemon_comparison import DaemonComparisons
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
@@ -102,7 +102,7 @@ class Statuses:
         share: Share,
         operations: Operations,
         *,
-        comparisons: Comparisons,
+        comparisons: DaemonComparisons,
         peername: str,
         clock: Callable[[], int],
     ) -> None:

@@ -20,9 +20,9 @@ from node.tracker.integrity.scrub import Scrub
 from node.tracker.integrity.verifier import Verifier
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from node.tracker.ownership.owned_pins import OwnedPins
-from node.tracker.pinning.daemon_comparison import Comparisons
+from node.tracker.pinning.daemon_comparison import DaemonComparisons
 from node.tracker.pinning.operation_queue import Operations
-from node.tracker.pinning.scheduler import Workers
+from node.tracker.pinning.scheduler import Scheduler
 from node.tracker.pinning.unpin_evidence import Witnesses
 from node.tracker.share import Share
 from node.tracker.statuses import Statuses
@@ -46,7 +46,7 @@ _PIN_TYPES: Final = frozenset({LogOpType.PIN, LogOpType.UNPIN})
 
 
 class IPFSTracker:
-    """A ``PinTracker`` for an IPFS daemon. It finds what is to be done, and ``Workers`` does it."""
+    """A ``PinTracker`` for an IPFS daemon. It finds what is to be done, and ``Scheduler`` does it."""
 
     def __init__(
         self,
@@ -76,7 +76,7 @@ class IPFSTracker:
         self._share = Share(consensus.peer_id, ipfs, self._catch_up)
         scratch = record.parent
         self._operations = Operations(scratch, self._report_loss)
-        self._workers = Workers(
+        self._workers = Scheduler(
             self.owned_pins,
             ipfs,
             config,
@@ -87,7 +87,7 @@ class IPFSTracker:
             report_outage=self._report_outage,
             clock=clock,
         )
-        self._comparisons = Comparisons(
+        self._comparisons = DaemonComparisons(
             self.owned_pins.histories,
             ipfs,
             self._share,
@@ -112,7 +112,7 @@ class IPFSTracker:
             self.owned_pins.histories,
             comparisons=self._comparisons,
             statuses=self._statuses,
-            workers=self._workers,
+            scheduler=self._workers,
         )
         self.scrub = Scrub(
             self,
@@ -168,7 +168,7 @@ class IPFSTracker:
 
     def rely_on(self, holders: Witnesses) -> None:
         """Ask ``holders`` about moved pins. Until this is called, they stay on the daemon."""
-        self._workers.releases.holders = holders
+        self._workers.evidence.holders = holders
 
     def heal_from(self, sources: BlockSources) -> None:
         """Get blocks from ``sources``. Until this is called, only the IPFS daemon looks for them."""
@@ -238,7 +238,7 @@ class IPFSTracker:
     async def status(self, cid: bytes) -> PinInfo:
         info = await self._statuses.status(cid)
         if info.status & (TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING):
-            self._workers.batches.hurry()  # The caller may be waiting for this pin.
+            self._workers.pin_batches.hurry()  # The caller may be waiting for this pin.
         return info
 
     async def statuses_at_once(self, cids: Sequence[bytes]) -> list[PinInfo]:
@@ -250,7 +250,7 @@ class IPFSTracker:
         self._catch_up()
         operations = self._operations.among(cids).values()
         if is_busy := any(each.is_pin and not each.has_failed for each in operations):
-            self._workers.batches.hurry()
+            self._workers.pin_batches.hurry()
         return is_busy
 
     async def status_all(self, wanted: TrackerStatus | None = None) -> AsyncIterator[PinInfo]:

@@ -54,7 +54,7 @@ FAULTS = (
     ),
     _fault(
         "a member unpins while it catches up",
-        "tracker.ownership.pinset_histories:Histories.is_in_sync",
+        "tracker.ownership.pinset_histories:PinsetHistories.is_in_sync",
         "self._consensus.raft.is_in_sync",
         "True",
         *_LOST,
@@ -62,7 +62,7 @@ FAULTS = (
         with_=(
             _fault(
                 "no sync",
-                "tracker.pinning.unpin_evidence:Releases._check",
+                "tracker.pinning.unpin_evidence:UnpinEvidence._check",
                 "await self._owned_pins.histories.sync()",
                 "pass",
             ),
@@ -146,7 +146,7 @@ FAULTS = (
     ),
     _fault(
         "a failed batch counts as pinned",
-        "tracker.pinning.pin_batches:Batches._pin",
+        "tracker.pinning.pin_batches:PinBatches._pin",
         "pin.cid not in stored",
         "False",
         "progress",

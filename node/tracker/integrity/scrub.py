@@ -27,7 +27,7 @@ import trio
 from node.pinset.stored_state import look_up, pages_of, reader_of
 from node.tracker.integrity.scrub_record import NEVER, UNSYNCED_S, Outcome, ScrubRecord
 from node.tracker.limits import PAGE_PINS
-from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, Histories
+from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, PinsetHistories
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
@@ -87,7 +87,7 @@ class Scrub:
     def __init__(
         self,
         verifier: Verifies,
-        histories: Histories,
+        histories: PinsetHistories,
         share: Share,
         operations: Operations,
         *,

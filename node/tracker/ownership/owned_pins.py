@@ -30,13 +30,13 @@ import trio
 
 from node import limits
 from node.errors import IPFSError
-from node.ipfs.daemon import HeldPin, IPFSDaemon, NoProviderError
+from node.ipfs.daemon import HeldPin, IPFSDaemon
 from node.pinlist.owner_mark import NAME_PREFIX
 from node.tracker.limits import BATCH_S
 from node.tracker.ownership.adoption import find_copy, fits
 from node.tracker.ownership.damage_marks import Damage
 from node.tracker.ownership.pin_record import Entry, PinRecord
-from node.tracker.ownership.pinset_histories import Histories, UploadHolds, mode_of
+from node.tracker.ownership.pinset_histories import PinsetHistories, UploadHolds, mode_of
 from node.tracker.scratch import CidTable
 from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
@@ -75,7 +75,7 @@ class OwnedPins:
         self._pinset = pinset
         self._review = review
         self._holds = UploadHolds()
-        self.histories = Histories(
+        self.histories = PinsetHistories(
             consensus, ipfs, self._holds, pinset=pinset, review=review, clock=clock
         )
         self.damage = Damage(clock)
@@ -113,52 +113,13 @@ class OwnedPins:
             return True  # The operation that follows reports the error.
         return entry is not None and (is_moved or entry.is_current)
 
-    async def pin(self, pin: Pin, progress: Callable[[int], None]) -> None:
-        """Fetch and pin the content of ``pin``, unless the daemon holds it.
-
-        If nobody provides the content, the operator may add it. A waiting pin would then replace the
-        operator's. So this waits for the first block without a pin, and then looks again.
-        """
-        if self._ipfs.is_store:  # A store reports no blocks.
-            return await self._pin(pin, progress)
-        started = trio.current_time()
-
-        def report(blocks: int) -> None:
-            progress(blocks)
-            if not blocks and trio.current_time() - started >= limits.FIRST_BLOCK_S:
-                attempt.cancel()
-
-        with trio.CancelScope() as attempt:
-            return await self._pin(pin, report)
-        await self._wait_for_root(pin.cid, progress, started + self._ipfs.pin_timeout_s)
-        await trio.sleep(limits.OPERATOR_PIN_S)
-        return await self._pin(pin, progress)
-
-    async def _wait_for_root(
-        self, cid: bytes, progress: Callable[[int], None], deadline: float
-    ) -> None:
-        async def fetch() -> None:
-            with suppress(IPFSError):  # The pin that follows reports the error.
-                await self._ipfs.fetch_block(cid)
-            nursery.cancel_scope.cancel()
-
-        with trio.move_on_at(deadline) as waiting:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(fetch)
-                while True:
-                    await trio.sleep(limits.OPERATOR_PIN_S)
-                    progress(0)
-        if waiting.cancelled_caught:
-            self._ipfs.activity.pin_failed()
-            raise NoProviderError("no connected IPFS peer provides it")
-
     async def pin_for_holders(self, pin: Pin, progress: Callable[[int], None]) -> None:
         """Pin content that the daemon has, although ``pin`` is allocated to other members.
 
         The pin is then released like a moved one, when the holders have the content.
         """
         try:
-            await self._pin(pin.replace(pin_update=None, origins=()), progress, is_offline=True)
+            await self.pin(pin.replace(pin_update=None, origins=()), progress, is_offline=True)
         finally:
             self._review(pin.cid)
 
@@ -172,7 +133,7 @@ class OwnedPins:
             for pin in pins:
                 self._review(pin.cid)
 
-    async def _pin(
+    async def pin(
         self,
         pin: Pin,
         progress: Callable[[int], None],
@@ -180,6 +141,7 @@ class OwnedPins:
         is_offline: bool = False,
         is_upload: bool = False,
     ) -> None:
+        """Pin the content of ``pin``, unless the daemon holds it. Only :meth:`keep` sets ``is_upload``."""
         async with self._lock(pin.cid):
             held = await self._ipfs.held(pin.cid)
             if held is not None and covers(held.mode, pin):
@@ -454,7 +416,7 @@ class OwnedPins:
         self._holds.running[cid] += 1
         try:
             if not (pin_together and await pin_together(cid)):
-                await self._pin(Pin.of(cid), lambda _blocks: None, is_offline=True, is_upload=True)
+                await self.pin(Pin.of(cid), lambda _blocks: None, is_offline=True, is_upload=True)
             yield
         except (OutcomeUnknown, trio.Cancelled, BaseExceptionGroup):
             if cid not in self._pinset() and self.is_recorded(cid):

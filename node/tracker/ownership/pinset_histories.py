@@ -46,7 +46,7 @@ class UploadHolds:
     """The end of the wait for the commits of uploads from before the start."""
 
 
-class Histories:
+class PinsetHistories:
     """The record of pins, and its relation to the pinset. Methods raise ``StorageError``."""
 
     def __init__(

@@ -6,7 +6,7 @@ Invariants:
 
 1. Content is pinned here only after its pin is committed, and only if the daemon has all of it. So this
    peer fetches nothing, and a failed write leaves no pin.
-2. ``OwnedPins`` records the pin, and ``Releases`` removes it like a moved one, also after a restart.
+2. ``OwnedPins`` records the pin, and ``UnpinEvidence`` removes it like a moved one, also after a restart.
 3. A request waits for that pin only while the daemon makes progress, and never fails because of it.
    The work goes on after the request has ended.
 4. A pin that this peer holds costs nothing here. The tracker makes it.

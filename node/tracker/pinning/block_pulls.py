@@ -33,7 +33,7 @@ _CUT_OFF_S: Final = 10.0
 """For this long after a pull has brought blocks, a pin without any block counts as stalled at once."""
 
 
-class Pulls:
+class BlockPulls:
     """The pulls of one tracker."""
 
     def __init__(

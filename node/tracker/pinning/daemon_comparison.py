@@ -32,10 +32,10 @@ from node.ipfs.daemon import IPFSDaemon
 from node.pinset.scratch_tables import ScratchFailed
 from node.pinset.stored_state import reader_of, reading
 from node.tracker.interface import TrackerStatus
-from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, Histories
-from node.tracker.pinning.daemon_pin_list import ListedPins
+from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, PinsetHistories
+from node.tracker.pinning.daemon_pin_list import DaemonPinList
 from node.tracker.pinning.operation_queue import Operations
-from node.tracker.pinning.scheduler import Workers
+from node.tracker.pinning.scheduler import Scheduler
 from node.tracker.scratch import CidTable
 from node.tracker.share import Share
 from pinstate.pin import NANOSECONDS_PER_S, PinMode
@@ -51,14 +51,14 @@ _Page: TypeAlias = Sequence[tuple[bytes, bytes]]
 class Comparison:
     """One comparison, and those who wait for it."""
 
-    listed: ListedPins
+    listed: DaemonPinList
     touched: CidTable
     """The CIDs of invariant 2."""
     lost: CidTable
     repairs: bool = False
     callers: int = 0
     doubts: int = 0
-    """``Comparisons._doubts`` when it began."""
+    """``DaemonComparisons._doubts`` when it began."""
     missing: int = 0
     error: IPFSError | StorageError | None = None
     ended: trio.Event = field(default_factory=trio.Event)
@@ -69,16 +69,16 @@ class Comparison:
         return modes.keys() | self.touched.among(cids)
 
 
-class Comparisons:
+class DaemonComparisons:
     """Runs comparisons on request, and keeps the result of the latest one."""
 
     def __init__(
         self,
-        histories: Histories,
+        histories: PinsetHistories,
         ipfs: IPFSDaemon,
         share: Share,
         operations: Operations,
-        workers: Workers,
+        scheduler: Scheduler,
         *,
         scratch: Path,
         on_loss: Callable[[StorageError], None],
@@ -87,10 +87,10 @@ class Comparisons:
         self._ipfs = ipfs
         self._share = share
         self._operations = operations
-        self._workers = workers
+        self._scheduler = scheduler
         self._on_loss = on_loss
         self._new_table = partial(CidTable, scratch, on_loss)
-        self._new_list = partial(ListedPins, scratch)
+        self._new_list = partial(DaemonPinList, scratch)
         self.lost = self._new_table()
         """The pins of this peer that the daemon lacks, and that have no operation."""
         self._doubts = 1
@@ -247,7 +247,7 @@ class Comparisons:
         lacking |= touched
         if comparison.repairs:
             comparison.missing += len(missing)
-            self._workers.plan_missing(
+            self._scheduler.plan_missing(
                 [(c, ours[c].timestamp * NANOSECONDS_PER_S) for c in missing]
             )
         else:
@@ -257,7 +257,7 @@ class Comparisons:
             if cid in ours and operation.status == TrackerStatus.PIN_QUEUED:
                 self._note_held(cid, was_held=operation.is_held, is_held=cid not in lacking)
             elif comparison.repairs:  # The pinset may have changed since the comparison began.
-                self._workers.plan(cid, self._share.wanted(cid))
+                self._scheduler.plan(cid, self._share.wanted(cid))
         return ours
 
     def _note_held(self, cid: bytes, *, was_held: bool, is_held: bool) -> None:
@@ -272,13 +272,13 @@ class Comparisons:
             for cid in cids:
                 operation = self._operations.get(cid)
                 if operation and operation.is_error and cid not in self._share.state:
-                    self._workers.plan(cid, None)
+                    self._scheduler.plan(cid, None)
             after = cids[-1]
             await trio.lowlevel.checkpoint()
 
 
 def _side_by_side(
-    state: PinState, listed: ListedPins
+    state: PinState, listed: DaemonPinList
 ) -> Iterator[tuple[_Page, Mapping[bytes, int], bytes]]:
     """Divide all CIDs into small ranges. Yield the pins of both lists in each range, and its last CID."""
     for page in chain(state.pages(), [()]):

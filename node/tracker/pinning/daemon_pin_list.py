@@ -23,7 +23,7 @@ from pinstate.pin import PinMode
 _SCHEMA: Final = "CREATE TABLE blocks (number INTEGER PRIMARY KEY, entries BLOB);"
 
 
-class ListedPins:
+class DaemonPinList:
     """Sorts the daemon's pins by CID. Add all pins before taking any. Both steps raise ``ScratchFailed``."""
 
     def __init__(self, folder: Path) -> None:

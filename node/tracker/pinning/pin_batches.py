@@ -37,7 +37,7 @@ logger = logging.getLogger(__name__)
 _Batch: TypeAlias = dict[Operation, Pin]
 
 
-class Batches:
+class PinBatches:
     """The pins that were not tried yet, and the tasks that try them."""
 
     def __init__(

@@ -17,12 +17,13 @@ from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.ownership.pinset_histories import mode_of
-from node.tracker.pinning.block_pulls import Pulls
+from node.tracker.pinning.block_pulls import BlockPulls
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import OperationQueue, Operations
-from node.tracker.pinning.pin_batches import Batches
-from node.tracker.pinning.unpin_batches import Removals
-from node.tracker.pinning.unpin_evidence import Releases
+from node.tracker.pinning.pin_batches import PinBatches
+from node.tracker.pinning.single_pin import fetch_and_pin
+from node.tracker.pinning.unpin_batches import UnpinBatches
+from node.tracker.pinning.unpin_evidence import UnpinEvidence
 from node.tracker.share import Share
 from node.work.backlog import Backlog
 from pinstate.pin import NANOSECONDS_PER_S, Pin
@@ -32,13 +33,13 @@ _FAILED: Final = "failed"
 """The lane of the operations that wait for ``recover``."""
 
 
-class Workers:
+class Scheduler:
     """The unfinished operations, and the tasks that run them.
 
     A CID has at most one operation, which one worker runs. The worker looks up in the pinset what to
     do. If the pinset requires something else meanwhile, the operation is cancelled and queued again.
-    So the result does not depend on the order of events. An unpin first passes ``Releases`` and
-    ``Removals``, and a new pin passes ``Batches``. ``Pulls`` gets the blocks of a pin that stalls.
+    So the result does not depend on the order of events. An unpin first passes ``UnpinEvidence`` and
+    ``UnpinBatches``, and a new pin passes ``PinBatches``. ``BlockPulls`` gets the blocks of a pin that stalls.
     """
 
     def __init__(
@@ -73,8 +74,8 @@ class Workers:
         self._unpin_queue = OperationQueue(operations, "unpin")
         self._stalled = Backlog()
         """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
-        self.pulls = Pulls(ipfs, share, scratch, self._start_again)
-        self._removals = Removals(
+        self.pulls = BlockPulls(ipfs, share, scratch, self._start_again)
+        self._unpin_batches = UnpinBatches(
             owned_pins,
             ipfs,
             share,
@@ -83,8 +84,8 @@ class Workers:
             end=self._end,
             report_outage=report_outage,
         )
-        self.releases = Releases(owned_pins, operations, self._removals.put)
-        self.batches = Batches(
+        self.evidence = UnpinEvidence(owned_pins, operations, self._unpin_batches.put)
+        self.pin_batches = PinBatches(
             owned_pins,
             ipfs,
             share,
@@ -93,20 +94,20 @@ class Workers:
             end=self._end,
             report_outage=report_outage,
         )
-        self._pin_queues = (*self.batches.queues, self._queue, self._slow_queue)
-        self._unpin_queues = (self._removals.queue, self._unpin_queue)
+        self._pin_queues = (*self.pin_batches.queues, self._queue, self._slow_queue)
+        self._unpin_queues = (self._unpin_batches.queue, self._unpin_queue)
 
     @property
     def queue_length(self) -> int:
         """The number of pins that wait for a worker."""
-        return len(self.batches) + len(self._queue) + len(self._slow_queue)
+        return len(self.pin_batches) + len(self._queue) + len(self._slow_queue)
 
     async def run(self) -> None:
         """Run operations from the first :meth:`resume` until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.releases.run)
-            nursery.start_soon(self._removals.run)
-            nursery.start_soon(self.batches.run)
+            nursery.start_soon(self.evidence.run)
+            nursery.start_soon(self._unpin_batches.run)
+            nursery.start_soon(self.pin_batches.run)
             nursery.start_soon(self.pulls.transfers.run)
             nursery.start_soon(self._stalled.run, self._time_out, limits.RECORD_PAGE_PINS)
             for _ in range(self._config.concurrent_pins):
@@ -165,7 +166,7 @@ class Workers:
                 )
                 self._operations.add(new)
                 pause_s = limits.FIRST_BACKLOG_PAUSE_S if old and old.must_repeat else 0
-                self.releases.put(new, after_s=pause_s)
+                self.evidence.put(new, after_s=pause_s)
             return
         new = Operation(cid, is_pin=True)
         if old is not None and old.is_pin:
@@ -192,8 +193,10 @@ class Workers:
                 self.plan(cid, self._share.wanted(cid))
             return
         oldest = self._oldest_with_priority()
-        self.batches.queue.park_new([cid for cid, at in pins if at > oldest], is_priority=True)
-        self.batches.queue.park_new([cid for cid, at in pins if at <= oldest], is_priority=False)
+        self.pin_batches.queue.park_new([cid for cid, at in pins if at > oldest], is_priority=True)
+        self.pin_batches.queue.park_new(
+            [cid for cid, at in pins if at <= oldest], is_priority=False
+        )
 
     def _oldest_with_priority(self) -> float:
         return self._clock() - self._config.priority_pin_max_age_s * NANOSECONDS_PER_S
@@ -203,7 +206,7 @@ class Workers:
         for queue in self._pin_queues if operation.is_pin else self._unpin_queues:
             queue.discard(operation)
         if not operation.is_pin:
-            self.releases.discard(operation)
+            self.evidence.discard(operation)
 
     def _enqueue(self, operation: Operation, pin: Pin) -> None:
         config = self._config
@@ -213,7 +216,7 @@ class Workers:
             operation.fail(f"{self.queue_length} pins are queued; raise max_pin_queue_size")
             self._operations.park(operation, _FAILED)
         else:
-            (self._slow_queue if operation.is_slow else self.batches.queue).put(operation)
+            (self._slow_queue if operation.is_slow else self.pin_batches.queue).put(operation)
 
     def restart(self, cid: bytes) -> bool:
         """Treat a pin that fetched nothing like a new one. Tell whether there is such a pin."""
@@ -264,7 +267,7 @@ class Workers:
                     await trio.lowlevel.checkpoint()
                 elif pin is not None:
                     await self._pin(operation, pin)
-                elif not await self._removals.unpin([operation]):
+                elif not await self._unpin_batches.unpin([operation]):
                     operation.interrupt()
             except IPFSUnavailable as error:
                 self._report_outage(error)
@@ -291,7 +294,9 @@ class Workers:
         if operation.progress_time is None or not operation.is_slow:
             operation.progress_time, operation.blocks = trio.current_time(), 0
         try:
-            await self._owned_pins.pin(pin, partial(self._report_progress, operation))
+            await fetch_and_pin(
+                self._owned_pins, self._ipfs, pin, partial(self._report_progress, operation)
+            )
         except NoProviderError:
             if not self.pulls.is_arriving(pin.cid):
                 self.pulls.allow(pin.cid)

@@ -33,7 +33,7 @@ from raft_over_libp2p.errors import RaftError
 logger = logging.getLogger(__name__)
 
 
-class Removals:
+class UnpinBatches:
     """The unpins that were released and not tried yet, and the task that tries them."""
 
     def __init__(
@@ -100,7 +100,7 @@ class Removals:
         )
 
     def _has_evidence(self, operation: Operation, pin: Pin | None) -> bool:
-        """Tell whether the evidence that ``Releases`` found holds for the latest ``pin``."""
+        """Tell whether the evidence that ``UnpinEvidence`` found holds for the latest ``pin``."""
         if pin and trio.current_time() - operation.confirmed_time > limits.MAX_EVIDENCE_AGE_S:
             return False
         return (

@@ -75,7 +75,7 @@ class _Waiting:
             self.put(operation)
 
 
-class Releases:
+class UnpinEvidence:
     """The unpins that wait for their evidence."""
 
     def __init__(

@@ -73,7 +73,7 @@ async def test_failed_pin_that_a_snapshot_removes_is_no_failure(tmp_path, autoju
         await peer.until_idle()
         peer.tracker._workers.plan(cid("a"), pin("a"))
         failed = peer.tracker._operations.get(cid("a"))
-        peer.tracker._workers.batches.queue.discard(failed)
+        peer.tracker._workers.pin_batches.queue.discard(failed)
         failed.fail("it was never recorded")
         peer.tracker._workers._end(failed)
 

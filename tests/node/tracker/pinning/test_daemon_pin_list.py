@@ -10,7 +10,7 @@ from node.pinset.reader import Reader
 from node.tracker import limits
 from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS
 from node.tracker.pinning.daemon_comparison import _side_by_side
-from node.tracker.pinning.daemon_pin_list import ListedPins
+from node.tracker.pinning.daemon_pin_list import DaemonPinList
 from pinstate.cid import identity_multiaddr_cid, raw_sha256_cid
 from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState
@@ -24,7 +24,7 @@ async def test_each_range_has_all_pins_of_both_lists(tmp_path, monkeypatch, pinn
     cids = [raw_sha256_cid(b"%d" % n) for n in range(600)]
     cids += [identity_multiaddr_cid(b"\xff" * n) for n in range(20)]
     state = PinState(map(Pin.of, rng.sample(cids, pinned)))
-    listed, expected = ListedPins(tmp_path), {}
+    listed, expected = DaemonPinList(tmp_path), {}
     for mode in PinMode:
         chosen = rng.sample(cids, held)
         expected = dict.fromkeys(chosen, mode) | expected
