@@ -2,30 +2,33 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-import trio
-
 from node import limits
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon, short_question
+from node.tracker.limits import STEADY_RETRY
 from node.tracker.ownership.pinset_histories import PinsetHistories
 from node.tracker.pinning.daemon_comparison import DaemonComparisons
 from node.tracker.pinning.scheduler import Scheduler
 from node.tracker.statuses import Statuses
+from node.work.worker import Worker
 from raft_over_libp2p.errors import ProposalRefused, StorageError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
+
+logger = logging.getLogger(__name__)
 
 _MAX_RESTARTS_IN_A_ROW: Final = 10
 """If more checks in a row find their connection closed, the cause is a proxy with a short idle timeout."""
 
 
 class DaemonWatch:
-    """Pauses the workers during an outage, and resumes them after it."""
+    """Pauses the scheduler during an outage, and resumes it after it."""
 
     def __init__(
         self,
@@ -46,25 +49,34 @@ class DaemonWatch:
         self._statuses = statuses
         self._scheduler = scheduler
         self._restarts = self._restarts_in_a_row = 0
+        self._has_comparison_failed = False
+        self.tasks = (
+            Worker(
+                "ipfs-watch",
+                self._watch,
+                logger=logger,
+                errors=(IPFSError, StorageError),
+                interval_s=limits.IPFS_CHECK_INTERVAL_S,
+                retry=STEADY_RETRY,
+            ),
+        )
 
-    async def run(self) -> None:
-        """Check the daemon regularly, until cancelled."""
-        has_comparison_failed = False
-        while True:
-            try:
-                await self._check()
-                if self._comparisons.is_due:
-                    if not has_comparison_failed:  # New pins do not wait for a long comparison.
-                        self._resume(with_unpins=False)
-                    has_comparison_failed = True
-                    await self._comparisons.repair()
-                has_comparison_failed = False
-                self._resume(with_unpins=True)
-            except (IPFSError, StorageError) as error:
-                self.report_outage(error)
-                with suppress(StorageError):  # The next turn tries again.
-                    await self._histories.release_first_pinset()
-            await trio.sleep(limits.IPFS_CHECK_INTERVAL_S)
+    async def _watch(self) -> None:
+        try:
+            await self._check()
+            if self._comparisons.is_due:
+                if not self._has_comparison_failed:  # New pins do not wait for a long comparison.
+                    self._resume(with_unpins=False)
+                self._has_comparison_failed = True
+                await self._comparisons.repair()
+            self._has_comparison_failed = False
+            self._resume(with_unpins=True)
+        except (IPFSError, StorageError) as error:
+            self.report_outage(error)
+            with suppress(StorageError):  # The next turn tries again.
+                await self._histories.release_first_pinset()
+            if self._ipfs.is_configured:
+                raise
 
     def report_outage(self, error: Exception) -> None:
         """Begin no operation until the daemon answers again."""

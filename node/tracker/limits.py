@@ -4,6 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
+from node import limits
+from node.work.backoff import Backoff
+
+QUICK_RETRY: Final = Backoff(limits.FIRST_BACKLOG_PAUSE_S, limits.LONGEST_BACKLOG_PAUSE_S)
+"""For work whose obstacle usually goes within seconds."""
+STEADY_RETRY: Final = Backoff(limits.IPFS_CHECK_INTERVAL_S, limits.IPFS_CHECK_INTERVAL_S)
+"""For cheap steps that all pins wait for."""
 QUEUE_MEMORY_PINS: Final = 8192
 """Operations that each queue keeps in memory. The others wait on disk."""
 PARKED_AT_ONCE: Final = 128

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, suppress
 from pathlib import Path
@@ -19,6 +20,7 @@ from node.tracker.integrity.healer import Healer
 from node.tracker.integrity.scrub import Scrub
 from node.tracker.integrity.verifier import Verifier
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
+from node.tracker.limits import STEADY_RETRY
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.pinning.daemon_comparison import DaemonComparisons
 from node.tracker.pinning.operation_queue import Operations
@@ -27,7 +29,8 @@ from node.tracker.pinning.unpin_evidence import Witnesses
 from node.tracker.share import Share
 from node.tracker.statuses import Statuses
 from node.tracker.verification import DAMAGED, Finding, Verification
-from node.work.task import BackgroundTask
+from node.work.task import BackgroundTask, TaskFailed, run_all
+from node.work.worker import Worker
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
 from pinstate.state import PinState
@@ -36,6 +39,8 @@ from raft_over_libp2p.errors import DiskFull, ProposalRefused, StorageError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
+
+logger = logging.getLogger(__name__)
 
 _RECOVERABLE: Final = (
     TrackerStatus.PIN_ERROR | TrackerStatus.UNPIN_ERROR | TrackerStatus.UNEXPECTEDLY_UNPINNED
@@ -132,6 +137,7 @@ class IPFSTracker:
             ipfs,
             self._share,
             self._verifier,
+            self._operations,
             scratch=scratch,
             on_healed=self._retry_operation,
             clock=clock,
@@ -141,7 +147,27 @@ class IPFSTracker:
         self._workers.on_success = self._healer.note_idle
         self._workers.on_failure = self._healer.note_failure
         self._watch.on_stop += [self._verifier.forget_all, self.owned_pins.made.clear]
-        self.tasks: tuple[BackgroundTask, ...] = ()
+        self._opened = AsyncExitStack()
+        self._opening = Worker(
+            "record-opening", self._open_record, logger=logger, retry=STEADY_RETRY
+        )
+        self._first_sync = Worker(
+            "first-sync", self._enter_history, logger=logger, retry=STEADY_RETRY
+        )
+        self._tasks_in_sync = (
+            *self._watch.tasks,
+            *self._workers.tasks,
+            *self._verifier.tasks,
+            *self._healer.tasks,
+        )
+        self.tasks: tuple[BackgroundTask, ...] = (
+            self._opening,
+            self._first_sync,
+            *self._comparisons.tasks,
+            *self._tasks_in_sync,
+            *self.scrub.tasks,
+        )
+        """All tasks that :meth:`run` runs."""
 
     @property
     def failures(self) -> tuple[int, str]:
@@ -186,16 +212,13 @@ class IPFSTracker:
         """
         self._changes = changes = self._consensus.changes()
         try:
-            async with AsyncExitStack() as stack:
-                await self._open_record(stack)
+            async with self._opened as stack:
+                await self._opening.run_until_success()
                 nursery = await stack.enter_async_context(trio.open_nursery())
                 nursery.start_soon(self._comparisons.run)  # Statuses need it before the first sync.
                 nursery.start_soon(self.scrub.run)
                 if await self._get_ready():
-                    nursery.start_soon(self._watch.run)
-                    nursery.start_soon(self._workers.run)
-                    nursery.start_soon(self._verifier.run)
-                    nursery.start_soon(self._healer.run)
+                    nursery.start_soon(run_all, self._tasks_in_sync)
                     async for change in changes:
                         self._follow(change)
                 nursery.cancel_scope.cancel()
@@ -203,35 +226,29 @@ class IPFSTracker:
             self._changes, self._statuses.outage = None, "the pin tracker does not run"
             self._operations.close()
 
-    async def _open_record(self, stack: AsyncExitStack) -> None:
-        """Open the record.
-
-        If the disk is full, wait for space: the peer is already voting, and must not exit.
-        """
-        while True:
-            try:
-                opening = self.owned_pins.open(self._record_path, inline=self._is_inline)
-                return await stack.enter_async_context(opening)
-            except DiskFull as error:
-                self._statuses.outage = str(error)
-                await trio.sleep(limits.IPFS_CHECK_INTERVAL_S)
+    async def _open_record(self) -> None:
+        opening = self.owned_pins.open(self._record_path, inline=self._is_inline)
+        try:
+            await self._opened.enter_async_context(opening)
+        except DiskFull as error:  # The peer is already voting, and must not exit.
+            self._statuses.outage = str(error)
+            raise TaskFailed(error) from error
 
     async def _get_ready(self) -> bool:
         """Wait for the first sync. Return False if this peer shuts down before."""
         try:
             await self._consensus.ready()  # An older pinset may lack pins that must stay.
-            await self._enter_history()
+            await self._first_sync.run_until_success()
         except ProposalRefused:
             return False
         return True
 
     async def _enter_history(self) -> None:
-        while True:
-            try:
-                return await self.owned_pins.histories.enter_history()
-            except StorageError as error:
-                self._statuses.outage = str(error)
-                await trio.sleep(limits.IPFS_CHECK_INTERVAL_S)
+        try:
+            await self.owned_pins.histories.enter_history()
+        except StorageError as error:
+            self._statuses.outage = str(error)
+            raise TaskFailed(error) from error
 
     # -- what the interface asks for
 

@@ -18,7 +18,7 @@ import trio
 import trio.testing
 
 from node.content.transfer.block_pushes import BlockPushes
-from node.work.transfers import Transfers
+from node.tracker.pinning.block_pulls import BlockPulls
 from pinstate.cid import cid_text, raw_sha256_cid
 from tests.content_simulation import seams
 from tests.content_simulation.asgi import Reply
@@ -98,7 +98,7 @@ def scenario(
             with (
                 tempfile.TemporaryDirectory() as folder,
                 patch.dict(BLOCKS),
-                nullcontext() if has_transfers else patch.object(Transfers, "request"),
+                nullcontext() if has_transfers else patch.object(BlockPulls, "_request"),
                 nullcontext() if has_transfers else patch.object(BlockPushes, "_request"),
                 seams.replaced(rng, journal, has_tiny_limits=False),
             ):

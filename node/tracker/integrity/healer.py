@@ -16,6 +16,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -28,27 +29,30 @@ from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Fault, Flaw
 from node.tracker.integrity.altered_blocks import AlteredBlocks
 from node.tracker.integrity.verifier import Result, Verifier
+from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.damage_marks import Mark
 from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
 from node.tracker.verification import DAMAGED, NO_SOURCE, UNHEALABLE, Finding, Verification
-from node.work.turns import Ends, Turns
-from pinstate.cid import cid_text
+from node.work.backoff import Backoff
+from node.work.queue import WorkQueue
+from node.work.task import TaskFailed
+from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S
 from raft_over_libp2p.errors import RaftError, StorageError
 
 logger = logging.getLogger(__name__)
 
 _AT_ONCE: Final = 4
-_MAX_ATTEMPTS: Final = 4096
-_MAX_RETRIES: Final = 16_384
-"""Copies with a pause of their own. All others are tried once in ``_LONGEST_PAUSE_S``."""
+_MAX_COPIES: Final = 16_384
+"""The size of each queue. The review of the marks leaves half of the places to callers."""
 _MAX_ROUNDS: Final = 8
 """Walks in one attempt. A walk does not see the links of an unknown codec, but a verification does."""
-_FIRST_PAUSE_S: Final = 2.0
-_LONGEST_PAUSE_S: Final = 300.0
-_PAUSE_FACTOR: Final = 10
-"""A pause is at least so many times as long as the work before it."""
+_RETRY: Final = Backoff(2.0, 300.0)
+_REST_FACTOR: Final = 10
+_REVIEWED_PER_S: Final = 4096
+"""The average number of marks that the review reads in a second, if there are many."""
 _DRY_RUN_PAUSE_S: Final = 3600.0
 """For damage that was found without ``heals``, unless failed pins are retried earlier."""
 _GATHER_S: Final = 0.5
@@ -59,23 +63,21 @@ _SUSPECT_KEPT_S: Final = 24 * 3600
 """For the mark of a copy that this peer does not hold."""
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True)
 class _Attempt:
-    cid: bytes
     since: float
     """The first verification may have begun at this time."""
     began_at: float = math.inf
-    worked_s: float = 0
     replacement_error: str | None = None
     """The result of ``AlteredBlocks.replace``, after the attempt has waited for it."""
 
 
 @dataclass(slots=True)
-class _Retry:
-    due_at: float = 0
-    pause_s: float = 0
+class _Copy:
     tried_at: float = -math.inf
     """When the latest finished attempt began."""
+    spared_until: float = -math.inf
+    """The review does not heal it before this time."""
 
 
 class Healer:
@@ -87,6 +89,7 @@ class Healer:
         ipfs: IPFSDaemon,
         share: Share,
         verifier: Verifier,
+        operations: Operations,
         *,
         scratch: Path,
         on_healed: Callable[[bytes], None],
@@ -103,13 +106,33 @@ class Healer:
         self._on_healed = on_healed
         self._clock = clock
         self._altered = AlteredBlocks(ipfs, scratch)
+        self._operations = operations
         self._attempts: dict[bytes, _Attempt] = {}
-        self._queue: Turns[_Attempt] = Turns()
-        self._with_altered: Turns[_Attempt] = Turns()
-        self._failed_pins: Turns[bytes] = Turns()
-        self._ends = Ends()
-        self._retries: OrderedDict[bytes, _Retry] = OrderedDict()
-        self._all_due_at = 0.0
+        """Those that were requested or have begun. The other keys of ``_queue`` wait for their retry."""
+        self._with_altered: dict[bytes, _Attempt] = {}
+        self._copies: OrderedDict[bytes, _Copy] = OrderedDict()
+        self._reviewed_cid = b""
+        queue = partial(
+            WorkQueue[bytes],
+            logger=logger,
+            errors=(IPFSError, RaftError),
+            max_keys=_MAX_COPIES,
+            retry=_RETRY,
+        )
+        self._queue = queue("healing", self._attempt, rest_factor=_REST_FACTOR, at_once=_AT_ONCE)
+        self._suspects = queue("suspect-copies", self._verify_suspects, batch_keys=PAGE_PINS)
+        self._failed_pins = queue("failed-pin-checks", self._inspect)
+        self._replacer = Worker(
+            "altered-blocks",
+            self._replace_altered,
+            logger=logger,
+            queue_length=self._with_altered.__len__,
+        )
+        review = Worker(
+            "damage-review", self._review_and_save, logger=logger, errors=(StorageError,)
+        )
+        self.tasks = (review, self._suspects, self._failed_pins, self._queue, self._replacer)
+        """They need a pinset that is in sync."""
         verifier.on_result = self._note_result
 
     # -- requests
@@ -118,7 +141,7 @@ class Healer:
         """Return what ``Verifies.verify`` has for ``cid``, or else request it. Raises ``StorageError``."""
         if error := self._damage.error_of(cid):
             if heals:
-                if self._retries.get(cid, _Retry()).tried_at >= since:
+                if self._copies.get(cid, _Copy()).tried_at >= since:
                     return Verification(Finding.DAMAGED, error)
                 self._request(cid, since)
                 return None
@@ -132,27 +155,26 @@ class Healer:
         """Wait until :meth:`poll` has a result."""
         while (found := self.poll(cid, since, heals=heals)) is None:
             if heals and cid in self._attempts:
-                await self._ends.wait(cid)
+                await self._queue.wait(cid)
             else:
                 await self._verifier.wait(cid)
         return found
 
     def retry_all(self) -> None:
         """End the pauses of all marked copies."""
-        self._all_due_at = 0
-        for retry in self._retries.values():
-            retry.due_at = 0
+        self.note_stop()
+        for copy in self._copies.values():
+            copy.spared_until = -math.inf
 
     def note_stop(self) -> None:
         """End the pauses after failed attempts, because a restart of the daemon may have helped."""
-        for retry in self._retries.values():
-            if retry.pause_s:
-                retry.due_at = 0
+        self._queue.skip_pauses()
+        self._suspects.skip_pauses()
 
     def note_change(self, cid: bytes) -> None:
         """Note that a pin on the daemon was made or removed."""
         self._verifier.forget(cid)
-        self._retries.pop(cid, None)
+        self._forget(cid)
 
     def note_idle(self, cid: bytes) -> None:
         """Verify a suspect copy now, because its pin is finished."""
@@ -162,71 +184,57 @@ class Healer:
 
     def note_failure(self, cid: bytes) -> None:
         """Find out whether an altered block keeps the daemon from pinning ``cid``."""
-        is_possible = not self._ipfs.is_store and may_have_links(cid)
-        if is_possible and len(self._failed_pins) < _MAX_ATTEMPTS:
-            self._failed_pins.put(cid)
+        if not self._ipfs.is_store and may_have_links(cid):
+            self._failed_pins.add(cid)
 
     def _note_result(self, cid: bytes, result: Result) -> None:
         if result.has_healed or result.verification.finding.is_whole:
-            self._retries.pop(cid, None)
+            self._forget(cid)
         if result.has_healed:
             self._on_healed(cid)
         elif result.has_marked:
             if result.heals:
                 self._request(cid, result.began_at)
             else:
-                self._retry_of(cid).due_at = trio.current_time() + _DRY_RUN_PAUSE_S
+                self._copy_of(cid).spared_until = trio.current_time() + _DRY_RUN_PAUSE_S
 
     def _request(self, cid: bytes, since: float) -> None:
-        if cid not in self._attempts and len(self._attempts) < _MAX_ATTEMPTS:
-            self._attempts[cid] = _Attempt(cid, since)
-            self._queue.put(self._attempts[cid])
+        if cid not in self._attempts and self._queue.add(cid):
+            self._attempts[cid] = _Attempt(since)
+            self._queue.skip_pauses([cid])
 
-    def _retry_of(self, cid: bytes) -> _Retry:
-        if cid not in self._retries and len(self._retries) >= _MAX_RETRIES:
-            self._retries.popitem(last=False)
-        return self._retries.setdefault(cid, _Retry())
+    def _copy_of(self, cid: bytes) -> _Copy:
+        if cid not in self._copies and len(self._copies) >= _MAX_COPIES:
+            self._copies.popitem(last=False)
+        return self._copies.setdefault(cid, _Copy())
 
-    def _pause(self, cid: bytes, worked_s: float = 0) -> _Retry:
-        retry = self._retry_of(cid)
-        retry.pause_s = min(max(_FIRST_PAUSE_S, 2 * retry.pause_s), _LONGEST_PAUSE_S)
-        retry.due_at = trio.current_time() + max(retry.pause_s, _PAUSE_FACTOR * worked_s)
-        return retry
+    def _forget(self, cid: bytes) -> None:
+        self._copies.pop(cid, None)
+        self._queue.end_pause(cid)
+        self._suspects.discard(cid)
 
     # -- finding work
 
-    async def run(self) -> None:
-        """Heal until cancelled. The pinset must be in sync."""
-        async with trio.open_nursery() as nursery:
-            for _ in range(_AT_ONCE):
-                nursery.start_soon(self._work)
-            nursery.start_soon(self._replace_altered)
-            nursery.start_soon(self._inspect_failed_pins)
-            while True:
-                count = 0
-                with suppress(StorageError):
-                    count = await self._review_marks()
-                with suppress(StorageError):
-                    await self._damage.save_all()
-                await trio.sleep(_FIRST_PAUSE_S + count / _MAX_ATTEMPTS)
+    @property
+    def _is_crowded(self) -> bool:
+        return self._queue.queue_length >= _MAX_COPIES // 2
 
-    async def _review_marks(self) -> int:
-        """Begin what is due for each marked copy. Return their number."""
-        after, count, now = b"", 0, trio.current_time()
-        are_all_due = len(self._retries) < _MAX_RETRIES or now >= self._all_due_at
-        if are_all_due:
-            self._all_due_at = now + _LONGEST_PAUSE_S
-        while cids := self._damage.after(after):
-            after, count = cids[-1], count + len(cids)
+    async def _review_and_save(self) -> float:
+        """Queue the marked copies. If the queue is crowded, the next step continues at the same mark."""
+        count = 0
+        while not self._is_crowded:
+            cids = self._damage.after(self._reviewed_cid)
+            self._reviewed_cid, count = cids[-1] if cids else b"", count + len(cids)
+            if not cids:
+                break
             for cid in cids:
-                retry = self._retries.get(cid)
-                is_due = trio.current_time() >= retry.due_at if retry else are_all_due
                 if mark := self._damage.get(cid):
-                    await self._review(cid, mark, is_due=is_due)
+                    await self._review(cid, mark)
             await trio.lowlevel.checkpoint()
-        return count
+        await self._damage.save_all()
+        return _RETRY.first_s + count / _REVIEWED_PER_S
 
-    async def _review(self, cid: bytes, mark: Mark, *, is_due: bool) -> None:
+    async def _review(self, cid: bytes, mark: Mark) -> None:
         if cid in self._attempts or self._verifier.is_busy(cid):
             return
         is_wanted = self._share.wanted(cid) is not None
@@ -236,25 +244,25 @@ class Healer:
                 await self._damage.give_up(cid)
             elif self._clock() - mark.since > _SUSPECT_KEPT_S * NANOSECONDS_PER_S:
                 await self._damage.clear(cid)
-        elif is_due and mark.error:
-            # Half of the places stay free for callers.
-            while len(self._attempts) >= _MAX_ATTEMPTS // 2:  # noqa: ASYNC110 - no haste
-                await trio.sleep(_FIRST_PAUSE_S)
-            self._request(cid, trio.current_time())
-        elif is_due and is_wanted:
-            self._verifier.poll(cid, trio.current_time())
-            self._pause(cid)
+        elif mark.error:
+            if trio.current_time() >= self._copies.get(cid, _Copy()).spared_until:
+                self._queue.add(cid)
+        elif not self._ipfs.can_verify:  # A store can lose that ability at its first verification.
+            await self._damage.clear(cid)
+        elif is_wanted and self._operations.get(cid) is None:
+            self._suspects.add(cid)
 
-    async def _inspect_failed_pins(self) -> None:
-        while True:
-            [cid] = await self._failed_pins.take(1)
-            with suppress(IPFSError, StorageError):
-                await self._inspect(cid)
+    async def _verify_suspects(self, cids: list[bytes]) -> None:
+        for cid in cids:
+            self.note_idle(cid)
+            self._suspects.pause(cid)
 
-    async def _inspect(self, cid: bytes) -> None:
-        async with BlockList.open(self._scratch) as blocks:
-            await blocks.add([cid])
-            fault = await find_altered_node(self._ipfs, blocks)
+    async def _inspect(self, cids: list[bytes]) -> None:
+        [cid], fault = cids, None
+        with suppress(IPFSError):  # The pin's status shows an error already.
+            async with BlockList.open(self._scratch) as blocks:
+                await blocks.add([cid])
+                fault = await find_altered_node(self._ipfs, blocks)
         if fault is None or self._share.wanted(cid) is None or self._damage.is_full:
             return
         if not self._damage.error_of(cid):
@@ -269,26 +277,34 @@ class Healer:
 
     # -- healing
 
-    async def _work(self) -> None:
-        while True:
-            [attempt] = await self._queue.take(1)
-            cid, now = attempt.cid, trio.current_time()
-            attempt.began_at = min(attempt.began_at, now)
-            try:
-                error = await self._heal(attempt)
-            except IPFSUnavailable as outage:
-                logger.debug("%s is not healed: %s", cid_text(cid), outage)
-                error = ""
-            except (IPFSError, RaftError) as failure:
-                error = f"{UNHEALABLE}: {failure}"
-            attempt.worked_s += trio.current_time() - now
-            if error is None:
-                self._with_altered.put(attempt)
-                continue
-            if await self._explain(cid, error):
-                self._pause(cid, attempt.worked_s).tried_at = attempt.began_at
-            del self._attempts[cid]
-            self._ends.announce(cid)
+    async def _attempt(self, cids: list[bytes]) -> None:
+        [cid], now = cids, trio.current_time()
+        attempt = self._attempts.setdefault(cid, _Attempt(now))
+        attempt.began_at = min(attempt.began_at, now)
+        try:
+            error = await self._heal(cid, attempt)
+        except (IPFSError, RaftError) as failure:
+            await self._end(
+                cid, "" if isinstance(failure, IPFSUnavailable) else f"{UNHEALABLE}: {failure}"
+            )
+            if self._is_crowded:  # Its retries must not keep the other marks out of the queue.
+                self._queue.discard(cid)
+            raise
+        if error is not None:
+            await self._end(cid, error)
+            return
+        self._with_altered[cid] = attempt
+        self._queue.pause(cid)  # Otherwise the pauses would start anew.
+        self._queue.add(cid, after_s=math.inf)
+        self._replacer.wake()
+
+    async def _end(self, cid: bytes, error: str) -> None:
+        """End the attempt of ``cid``. If the copy stays damaged, the review queues it again."""
+        if await self._explain(cid, error):
+            copy = self._copy_of(cid)
+            copy.tried_at, copy.spared_until = self._attempts[cid].began_at, -math.inf
+            self._queue.pause(cid)
+        del self._attempts[cid]
 
     async def _explain(self, cid: bytes, error: str) -> bool:
         """Tell whether the copy is still damaged. If so, a non-empty ``error`` becomes the reason."""
@@ -299,20 +315,19 @@ class Healer:
                 await self._damage.mark(cid, error)
         return True
 
-    async def _heal(self, attempt: _Attempt) -> str | None:
+    async def _heal(self, cid: bytes, attempt: _Attempt) -> str | None:
         """Return why the copy stays damaged, or None if it must wait for ``AlteredBlocks``.
 
         The text is empty if nothing new is known.
         """
-        cid, fault = attempt.cid, await self._fault(attempt.cid, attempt.since)
+        fault = await self._fault(cid, attempt.since)
         if fault and self._ipfs.is_store:
             await self._owned_pins.pin_again(cid)
             is_damaged = await self._fault(cid)
             return f"{UNHEALABLE}: the store still reports damage" if is_damaged else ""
-        return await self._heal_blocks(attempt, fault) if fault else ""
+        return await self._heal_blocks(cid, attempt, fault) if fault else ""
 
-    async def _heal_blocks(self, attempt: _Attempt, fault: Fault) -> str | None:
-        cid = attempt.cid
+    async def _heal_blocks(self, cid: bytes, attempt: _Attempt, fault: Fault) -> str | None:
         search = BlockSearch(self.sources, self._ipfs, self._share.state.get(cid))
         for number in range(_MAX_ROUNDS):
             if fault.flaw is Flaw.ALTERED and attempt.replacement_error:
@@ -379,29 +394,31 @@ class Healer:
         return f"{NO_SOURCE}: {lost}" + (f"; {unasked} could not be asked" if unasked else "")
 
     async def _replace_altered(self) -> None:
-        while True:
-            attempts = await self._with_altered.take(_MAX_ATTEMPTS)
-            await trio.sleep(_GATHER_S)
-            if self._with_altered:
-                attempts += await self._with_altered.take(_MAX_ATTEMPTS)
-            error = ""
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._report_long_run, attempts)
-                with suppress(RaftError):  # This peer is shut down.
-                    search = BlockSearch(self.sources, self._ipfs, None)
-                    error = await self._altered.replace(search, self._verifier.forget_all)
-                nursery.cancel_scope.cancel()
-            for attempt in attempts:
-                self._verifier.forget(attempt.cid)
-                attempt.since, attempt.replacement_error = trio.current_time(), error
-                self._queue.put(attempt)
+        if not self._with_altered:
+            return
+        await trio.sleep(_GATHER_S)
+        cids, error = list(self._with_altered), ""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._report_long_run)
+            with suppress(RaftError):  # This peer is shut down.
+                search = BlockSearch(self.sources, self._ipfs, None)
+                error = await self._altered.replace(search, self._verifier.forget_all)
+            nursery.cancel_scope.cancel()
+        for cid in cids:
+            self._verifier.forget(cid)
+            attempt = self._with_altered.pop(cid)
+            attempt.since, attempt.replacement_error = trio.current_time(), error
+            self._queue.add(cid)
+        self._queue.skip_pauses(cids)
+        if error:
+            raise TaskFailed(error)
 
-    async def _report_long_run(self, attempts: list[_Attempt]) -> None:
+    async def _report_long_run(self) -> None:
         error = (
             f"{UNHEALABLE} until the IPFS daemon has read its whole repository, which it does now"
         )
         while True:
             await trio.sleep(_LONG_RUN_S)
-            for attempt in (*attempts, *self._with_altered):
-                await self._explain(attempt.cid, error)
+            for cid in list(self._with_altered):
+                await self._explain(cid, error)
                 await trio.lowlevel.checkpoint()

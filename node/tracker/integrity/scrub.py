@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Awaitable, Callable, Container, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -32,6 +32,9 @@ from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
 from node.tracker.verification import Finding, Verifies
+from node.work.backoff import Backoff
+from node.work.task import TaskFailed, run_all
+from node.work.worker import Worker
 from pinstate.cid import cid_text
 from pinstate.pin import NANOSECONDS_PER_S
 from pinstate.state import PinState
@@ -78,6 +81,9 @@ class _Batch:
     """The number of pins that it stands for, those of other members included."""
     last: bytes | None = None
     """The end of its range, unless it is out of turn."""
+    failed_pins: int = 0
+    error: str = ""
+    """Why it has checked none of its pins, or could not save a result."""
     ended: trio.Event = field(default_factory=trio.Event)
 
 
@@ -118,7 +124,15 @@ class Scrub:
         self._suspect_since_s = math.inf
         """A pin without an entry is a suspect if it was pinned after this time of the wall clock."""
         self._checker = trio.lowlevel.ParkingLot()
-        self._searcher = trio.lowlevel.ParkingLot()
+        self._nursery: trio.Nursery
+        """Runs the batches during :meth:`run`."""
+        worker = partial(
+            Worker, logger=logger, errors=(StorageError,), retry=Backoff(_PAUSE_S, TICK_S)
+        )
+        self._searcher = worker("scrub-suspects", self._follow_stored, interval_s=TICK_S)
+        self.tasks = (
+            (worker("scrub", self._check_next, interval_s=0), self._searcher) if interval_s else ()
+        )
 
     @property
     def progress(self) -> ScrubProgress | None:
@@ -139,42 +153,35 @@ class Scrub:
 
     async def run(self) -> None:
         """Scrub until cancelled. Start this as soon as the record of pins is open."""
-        if not self._round_s:
-            return
-        while self._record is None:
-            await _pausing_on_error(self._begin)
-        record = self._record
         try:
-            await self._histories.has_entered.wait()
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(_repeat, partial(self._follow_stored, record))
-                await _repeat(partial(self._check_next, record, nursery))
+            async with trio.open_nursery() as self._nursery:
+                await run_all(self.tasks)
         finally:
-            self._record = None
-            if self._searched_stops == self._stops:
+            record, self._record = self._record, None
+            if record and self._searched_stops == self._stops:
                 with trio.CancelScope(shield=True), suppress(StorageError):
                     await record.close()
 
-    async def _begin(self) -> None:
+    async def _begin(self) -> ScrubRecord:
         record = ScrubRecord(self._histories.record, self._clock)
         await record.begin()
         self._suspect_since_s = min(self._suspect_since_s, record.closed_at_s - UNSYNCED_S)
         self._record = record
+        await self._histories.has_entered.wait()
+        return record
 
     # -- finding the suspects
 
-    async def _follow_stored(self, record: ScrubRecord) -> None:
-        if (stops := self._stops) == self._handled_stops:
-            if self._searched_stops != stops:
-                await self._search_unrecorded(record)
-                self._searched_stops = stops
-                if self._stops == stops:
-                    self._suspect_since_s = math.inf
-                return
+    async def _follow_stored(self) -> None:
+        record, stops = self._record, self._stops
+        if record is None or stops != self._handled_stops:
+            return
+        if self._searched_stops != stops:
+            await self._search_unrecorded(record)
+            self._searched_stops = stops
+        if self._stops == stops:
+            self._suspect_since_s = math.inf
             await record.age_stored([each.cid for each in self._running()][:PAGE_PINS])
-        await _sleep(
-            self._searcher, TICK_S if self._searched_stops >= self._handled_stops else _PAUSE_S
-        )
 
     async def _search_unrecorded(self, record: ScrubRecord) -> None:
         since_s = self._suspect_since_s
@@ -191,33 +198,40 @@ class Scrub:
 
     # -- checking
 
-    async def _check_next(self, record: ScrubRecord, nursery: trio.Nursery) -> None:
+    async def _check_next(self) -> None:
+        """Wait for a batch, and check it. So a rest between two failures does not count as a success."""
+        record = self._record or await self._begin()
+        while not isinstance(batch := await self._plan(record), _Batch):
+            with trio.move_on_after(batch):
+                await self._checker.park()
+        await self._nursery.start(self._run_batch, record, batch)
+        with trio.move_on_after(self._round_s / 10):
+            await batch.ended.wait()
+        if batch.error:
+            raise TaskFailed(batch.error)
+
+    async def _plan(self, record: ScrubRecord) -> _Batch | float:
+        """Return the batch that may begin now, or else the seconds to wait."""
         if self._outage():
-            return await trio.sleep(_PAUSE_S)
+            return _PAUSE_S
         if (stops := self._stops) != self._handled_stops:
             await record.suspect_stored()
             self._handled_stops, self._rests_until, self._unrested_s = stops, -math.inf, UNRESTED_S
-            self._searcher.unpark()
-            return None
+            self._searcher.wake()
+            return 0
         if (rest_s := self._rests_until - trio.current_time()) > 0:
-            return await _sleep(self._checker, rest_s)
+            return rest_s
         if len(self._batches) >= MAX_RUNNING_BATCHES:
-            return await _sleep(self._checker, TICK_S)
+            return TICK_S
         state, cursor = self._share.catch_up(), record.cursor
         page, is_last = await reader_of(state).run(partial(_page_after, state, cursor))
         await look_up(self._share.state, record.due(PAGE_PINS))
         is_current = (stops, cursor) == (self._stops, record.cursor)
-        batch, wait_s = self._next_batch(record, page, is_last=is_last) if is_current else (None, 0)
-        if batch is None:
-            return await _sleep(self._checker, min(wait_s, TICK_S))
-        await nursery.start(self._run_batch, record, batch)
-        with trio.move_on_after(self._round_s / 10):
-            await batch.ended.wait()
-        return None
+        return self._next_batch(record, page, is_last=is_last) if is_current else 0
 
     def _next_batch(
         self, record: ScrubRecord, page: Sequence[tuple[bytes, bytes]], *, is_last: bool
-    ) -> tuple[_Batch | None, float]:
+    ) -> _Batch | float:
         """Return the batch that is due, or else the time until one is. ``page`` follows the cursor."""
         self._share.catch_up()
         walk = self._batch_of([cid for cid, _ in page], self._share.of_page(page))
@@ -232,12 +246,12 @@ class Scrub:
             is_walk_due and self._due_batches >= DUE_BATCHES_IN_A_ROW
         ):
             self._due_batches += 1
-            return self._batch_of(due, {cid for cid in due if self._share.wanted(cid)}), 0
+            return self._batch_of(due, {cid for cid in due if self._share.wanted(cid)})
         if is_walk_due:
             self._due_batches = 0
-            return walk, 0
+            return walk
         # Very small steps could get lost in the rounding of the clocks.
-        return None, max(min(walk_at, record.next_due_at) - record.now(), 0.001)
+        return min(max(min(walk_at, record.next_due_at) - record.now(), 0.001), TICK_S)
 
     def _batch_of(self, cids: Sequence[bytes], ours: Container[bytes]) -> _Batch:
         """Return a batch for the first of ``cids``."""
@@ -271,16 +285,18 @@ class Scrub:
         )
         self._batches.add(batch)
         try:
-            batch.pending = await self._verify(batch.cids, batch.outcome, began, stops)
+            batch.pending = await self._verify(batch, batch.cids, batch.outcome, began, stops)
             batch.outcome.waiting += batch.pending
             await save(batch.outcome, last=batch.last)
             task_status.started()
-            with suppress(StorageError):  # The pins stay due.
+            try:
                 while batch.pending:
                     outcome = Outcome()
-                    batch.pending = await self._verify(batch.pending, outcome, began, stops)
+                    batch.pending = await self._verify(batch, batch.pending, outcome, began, stops)
                     if outcome != Outcome():
                         await save(outcome, last=None)
+            except StorageError as error:  # The pins stay due.
+                batch.error = str(error)
         finally:
             self._batches.remove(batch)
             self._rest_after(batch, trio.current_time() - began)
@@ -288,7 +304,7 @@ class Scrub:
             self._checker.unpark()
 
     async def _verify(
-        self, cids: list[bytes], outcome: Outcome, began: float, stops: int
+        self, batch: _Batch, cids: list[bytes], outcome: Outcome, began: float, stops: int
     ) -> list[bytes]:
         """Add the results for ``cids`` to ``outcome``, and return the pins that are still being read."""
         if not cids:
@@ -312,10 +328,11 @@ class Scrub:
             else:
                 failed.append(cid)
         if failed:
-            logger.info(
-                "the scrub could not check %d pins, such as %s: %s",
-                len(failed), cid_text(failed[0]), results[failed[0]].reason,
-            )  # fmt: skip
+            example = f"{cid_text(failed[0])}: {results[failed[0]].reason}"
+            logger.info("the scrub could not check %d pins, such as %s", len(failed), example)
+            batch.failed_pins += len(failed)
+            if batch.failed_pins == len(batch.cids):
+                batch.error = f"cannot check {example}"
         outcome.failed += failed
         return pending
 
@@ -331,25 +348,6 @@ class Scrub:
         spare_s = max(self._part_of_round_s(batch) - work_s, min(work_s, self._round_s))
         rest_s = min(REST_FACTOR * work_s, spare_s)
         self._rests_until = max(self._rests_until, trio.current_time() + rest_s)
-
-
-async def _repeat(step: Callable[[], Awaitable[None]]) -> None:
-    while True:
-        await _pausing_on_error(step)
-        await trio.lowlevel.checkpoint()
-
-
-async def _pausing_on_error(step: Callable[[], Awaitable[None]]) -> None:
-    try:
-        await step()
-    except StorageError as error:  # The tracker and the monitor of the disk report the cause.
-        logger.debug("the scrub pauses: %s", error)
-        await trio.sleep(TICK_S)
-
-
-async def _sleep(lot: trio.lowlevel.ParkingLot, most_s: float) -> None:
-    with trio.move_on_after(most_s):
-        await lot.park()
 
 
 def _page_after(state: PinState, cid: bytes) -> tuple[Sequence[tuple[bytes, bytes]], bool]:

@@ -10,6 +10,7 @@ Invariants:
 
 from __future__ import annotations
 
+import logging
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
@@ -22,12 +23,15 @@ import trio
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, short_question
 from node.ipfs.integrity import Fault
+from node.tracker.limits import QUICK_RETRY
 from node.tracker.ownership.damage_marks import Damage
 from node.tracker.share import Share
 from node.tracker.verification import DAMAGED, NO_PIN, Finding, Verification
-from node.work.turns import Ends, Turns
+from node.work.queue import LongJobs, WorkQueue
 from pinstate.pin import PinMode
 from raft_over_libp2p.errors import StorageError
+
+logger = logging.getLogger(__name__)
 
 _SMALL_AT_ONCE: Final = 8
 _LARGE_AT_ONCE: Final = 4
@@ -79,7 +83,7 @@ class _Job:
 
 
 class Verifier:
-    """Runs verifications on request."""
+    """Runs verifications on request. The caller gets each error as a result, and decides about a retry."""
 
     def __init__(self, ipfs: IPFSDaemon, share: Share, damage: Damage) -> None:
         self.on_result: Callable[[bytes, Result], None] = lambda _cid, _result: None
@@ -87,16 +91,31 @@ class Verifier:
         self._share = share
         self._damage = damage
         self._jobs: dict[bytes, _Job] = {}
-        self._new: Turns[_Job] = Turns()
-        self._small: Turns[_Job] = Turns()
-        self._large: Turns[_Job] = Turns()
-        self._large_places = trio.Semaphore(_LARGE_AT_ONCE)
+        self._groups = WorkQueue(
+            "verify-batches",
+            self._run_group,
+            logger=logger,
+            max_keys=_MAX_JOBS,
+            retry=QUICK_RETRY,
+            batch_keys=_GROUP_PINS,
+            at_once=_SMALL_AT_ONCE,
+        )
+        # A store verifies in a thread, which cannot be stopped. So all its jobs share all places.
+        self._singles = WorkQueue(
+            "verifications",
+            self._run,
+            logger=logger,
+            max_keys=_MAX_JOBS,
+            retry=QUICK_RETRY,
+            at_once=_SMALL_AT_ONCE + (_LARGE_AT_ONCE if ipfs.is_store else 0),
+            long_jobs=None if ipfs.is_store else LongJobs(_SMALL_S, _LARGE_AT_ONCE),
+        )
+        self.tasks = (self._groups, self._singles)
         self._results: OrderedDict[bytes, Result] = OrderedDict()
         self._long_results: OrderedDict[bytes, Result] = OrderedDict()
         """Those of long verifications, which many small ones must not push out."""
         self._new_damage_at = -math.inf
         """Other pins may share the faulty block, so their results are doubted."""
-        self._ends = Ends()
 
     # -- requests
 
@@ -137,7 +156,7 @@ class Verifier:
     async def wait(self, cid: bytes) -> None:
         """Wait until :meth:`poll` may have more to say about ``cid``."""
         if cid in self._jobs:
-            await self._ends.wait(cid)
+            await (self._groups if cid in self._groups else self._singles).wait(cid)
         else:
             await trio.sleep(_SMALL_S)
 
@@ -169,32 +188,24 @@ class Verifier:
         self._long_results.pop(cid, None)
 
     def _add(self, cid: bytes, *, heals: bool) -> None:
-        job = self._jobs[cid] = _Job(cid, heals)
-        self._new.put(job)
+        self._jobs[cid] = _Job(cid, heals)
+        self._groups.add(cid)
 
     # -- running
 
-    async def run(self) -> None:
-        """Verify until cancelled."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._begin_small, nursery)
-            nursery.start_soon(self._begin_large, nursery)
-            for _ in range(_SMALL_AT_ONCE):
-                nursery.start_soon(self._run_groups)
-
-    async def _run_groups(self) -> None:
-        while True:
-            jobs = await self._new.take(_GROUP_PINS)
-            group = [job for job in jobs if self.is_recursive(job.cid)]
-            whole: set[bytes] = set()
-            if len(group) > 1 and not self._ipfs.is_store:
-                with suppress(IPFSError, StorageError), trio.move_on_after(_GROUP_S):
-                    whole = await self._verify_group(group)
-            for job in jobs:
-                if job.cid in whole and not job.is_void:
-                    self._end(job, Result(job.began_at, is_recursive=True, verification=_WHOLE))
-                else:
-                    self._small.put(self._renewed(job))
+    async def _run_group(self, cids: list[bytes]) -> None:
+        jobs = [self._jobs[cid] for cid in cids]
+        group = [job for job in jobs if self.is_recursive(job.cid)]
+        whole: set[bytes] = set()
+        if len(group) > 1 and not self._ipfs.is_store:
+            with suppress(IPFSError, StorageError), trio.move_on_after(_GROUP_S):
+                whole = await self._verify_group(group)
+        for job in jobs:
+            if job.cid in whole and not job.is_void:
+                self._end(job, Result(job.began_at, is_recursive=True, verification=_WHOLE))
+            else:
+                self._jobs[job.cid] = _Job(job.cid, job.heals, job.is_pinned)
+                self._singles.add(job.cid)
 
     async def _verify_group(self, jobs: Sequence[_Job]) -> set[bytes]:
         """Return the CIDs that are small and whole, and have no mark that must be removed."""
@@ -207,60 +218,21 @@ class Verifier:
             job.is_pinned = not job.is_void
         return await self._ipfs.whole_among(cids) - self._damage.among(cids).keys()
 
-    def _renewed(self, old: _Job) -> _Job:
-        """Replace a job that must begin again."""
-        job = self._jobs[old.cid] = _Job(old.cid, old.heals, old.is_pinned)
-        return job
-
-    async def _begin_small(self, nursery: trio.Nursery) -> None:
-        async def work() -> None:
-            while True:
-                [job] = await self._small.take(1)
-                ended = trio.Event()
-                nursery.start_soon(self._run, job, ended)
-                with trio.move_on_after(_SMALL_S):
-                    await ended.wait()
-                if ended.is_set():
-                    continue
-                if self._large_places.value:
-                    self._large_places.acquire_nowait()
-                    nursery.start_soon(self._hold_large_place, ended)
-                else:
-                    if not self._ipfs.is_store:  # A thread cannot be stopped.
-                        job.scope.cancel()
-                    await ended.wait()
-
-        for _ in range(_SMALL_AT_ONCE):
-            nursery.start_soon(work)
-
-    async def _begin_large(self, nursery: trio.Nursery) -> None:
-        while True:
-            [job] = await self._large.take(1)
-            await self._large_places.acquire()
-            ended = trio.Event()
-            nursery.start_soon(self._run, job, ended)
-            nursery.start_soon(self._hold_large_place, ended)
-
-    async def _hold_large_place(self, ended: trio.Event) -> None:
-        await ended.wait()
-        self._large_places.release()
-
-    async def _run(self, job: _Job, ended: trio.Event) -> None:
-        cid, job.began_at = job.cid, trio.current_time()
+    async def _run(self, cids: list[bytes]) -> None:
+        [cid] = cids
+        job = self._jobs[cid]
+        job.began_at = trio.current_time()
         result = Result(job.began_at, self.is_recursive(cid), Verification(Finding.NOT_CHECKED))
-        with job.scope:
-            try:
+        try:
+            with job.scope:
                 await self._verify(job, result)
-            except (IPFSError, StorageError) as error:
-                result.verification = Verification(Finding.NOT_CHECKED, str(error))
-                kind = IPFSUnavailable if isinstance(error, IPFSUnavailable) else IPFSError
-                result.error = kind(str(error))  # Without its frames, which hold blocks.
-        ended.set()
-        if job.scope.cancelled_caught and not job.is_void:  # It found no place of a large one.
-            job.is_pinned = False
-            self._large.put(self._renewed(job))
-        else:
-            self._end(job, result)
+        except (IPFSError, StorageError) as error:
+            result.verification = Verification(Finding.NOT_CHECKED, str(error))
+            kind = IPFSUnavailable if isinstance(error, IPFSUnavailable) else IPFSError
+            result.error = kind(str(error))  # Without its frames, which hold blocks.
+        finally:  # If the queue cancels a long job, it begins again later.
+            self._jobs[cid] = _Job(cid, job.heals)
+        self._end(job, result)
 
     def _end(self, job: _Job, result: Result) -> None:
         cid, result.ended_at = job.cid, trio.current_time()
@@ -276,7 +248,6 @@ class Verifier:
             self._add(cid, heals=job.heals)
         if result.has_healed or not job.is_void:
             self.on_result(cid, result)
-        self._ends.announce(cid)
 
     async def _verify(self, job: _Job, result: Result) -> None:
         cid, damage = job.cid, self._damage

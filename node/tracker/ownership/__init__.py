@@ -1,0 +1,15 @@
+"""Knows which pins on the IPFS daemon are the cluster's, and makes and removes only those.
+
+- ``owned_pins`` changes the daemon's pins, under one lock for each CID.
+- ``pin_record`` is the file ``ipfs-pins.sqlite``. ``pinset_histories`` decides which of its entries belong
+  to the current history of the pinset. ``damage_marks`` lists the copies that do not count.
+- ``adoption`` finds an operator's copy, which becomes the cluster's after the commit of its pin.
+- ``temporary_pins`` keeps content until the members that it is allocated to have it.
+
+Invariants:
+
+1. A pin is recorded before it is made, and forgotten after it is removed.
+2. An operator's pin is never removed, unless it was adopted.
+3. A pin of an earlier history that the pinset lacks is a *leftover*. Only the operator removes it.
+4. A pin that the daemon has lost is suspect when it is made again.
+"""

@@ -19,21 +19,20 @@ import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
 
-from node import limits
 from node.consensus.interface import pinset_of
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import codec_and_multihash
 from node.pinset.holders import is_holder
 from node.tracker import limits as tracker_limits
 from node.tracker.limits import BATCH_S
-from node.work.backlog import Backlog
 from node.work.batch_size import BatchSize
-from node.work.task import BackgroundTask
-from node.work.turns import Turns
+from node.work.queue import WorkQueue
+from node.work.task import BackgroundTask, TaskFailed, run_all
 from pinstate.pin import Pin, PinMode, PinType
 from raft_over_libp2p.errors import RaftError
 
@@ -104,7 +103,13 @@ class _Job:
     """Set for the requests that wait for the running attempt, when that ends."""
     next_attempt: trio.Event | None = None
     """The same for later requests. They need a new question, because blocks may have arrived."""
-    pause_s: float = limits.FIRST_BACKLOG_PAUSE_S
+    is_running: bool = False
+
+    def begin(self, calls: _Calls) -> None:
+        """Wait for ``calls``, in the running attempt or else in a new one."""
+        self.waits_for = calls
+        if not self.is_running:
+            self.is_running, self.this_attempt, self.next_attempt = True, self.next_attempt, None
 
 
 class TemporaryPins:
@@ -115,14 +120,21 @@ class TemporaryPins:
         self._owned_pins = owned_pins
         self._ipfs = ipfs
         self._jobs: dict[bytes, _Job] = {}
-        self._backlog = Backlog()
-        """The jobs without a running attempt."""
         self._questions, self._pins = _Calls(PATIENCE_S), _Calls(PIN_PATIENCE_S)
-        self._places = trio.Semaphore(_CONCURRENT_PINS)
-        self._present: Turns[bytes] = Turns()
-        """The jobs whose root block the daemon has. They gather while a shared call runs."""
+        self._size = BatchSize(_PINNED_TOGETHER, tracker_limits.USUAL_BATCH_S)
         self._has_dropped = False
-        self.tasks: tuple[BackgroundTask, ...] = ()
+        queue = partial(
+            WorkQueue[bytes],
+            logger=logger,
+            errors=(IPFSError, RaftError),
+            max_keys=MAX_WAITING_PINS,
+            retry=tracker_limits.QUICK_RETRY,
+        )
+        self._new = queue("temporary-pin-checks", self._ask, batch_keys=_ASKED_TOGETHER)
+        self._present = queue("temporary-pin-batches", self._pin_small, batch_keys=self._size.pins)
+        """The jobs whose root block the daemon has. They gather while a shared call runs."""
+        self._singles = queue("temporary-pins", self._pin, at_once=_CONCURRENT_PINS)
+        self.tasks: tuple[BackgroundTask, ...] = (self._new, self._present, self._singles)
 
     async def keep(self, pin: Pin, deadline: float) -> None:
         """Pin the content of the committed ``pin``, if the IPFS daemon has it. Return by ``deadline``."""
@@ -134,8 +146,8 @@ class TemporaryPins:
         if job.next_attempt is None:
             job.next_attempt = trio.Event()
         tried = job.next_attempt
-        if pin.cid in self._backlog:
-            self._backlog.add(pin.cid)
+        if not job.is_running:
+            self._ask_soon(pin.cid)
         while not tried.is_set():
             until = min(deadline, job.waits_for.patience_ends_at)
             if until <= trio.current_time():
@@ -151,7 +163,6 @@ class TemporaryPins:
     def _add(self, pin: Pin) -> _Job | None:
         self._has_dropped &= bool(self._jobs)
         if len(self._jobs) < MAX_WAITING_PINS:
-            self._backlog.add(pin.cid)
             return self._jobs.setdefault(pin.cid, _Job(pin, self._questions))
         if not self._has_dropped:
             self._has_dropped = True
@@ -163,58 +174,60 @@ class TemporaryPins:
 
     async def run(self) -> None:
         """Keep content until cancelled."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._pin_lists, nursery)
-            await self._backlog.run(self._ask, _ASKED_TOGETHER)
+        await run_all(self.tasks)
+
+    def _ask_soon(self, cid: bytes) -> None:
+        """Replace the retry of ``cid`` by a new attempt, because a request waits."""
+        self._singles.discard(cid)
+        self._new.discard(cid)
+        self._new.add(cid)
 
     async def _ask(self, cids: list[bytes]) -> None:
         """Ask which root blocks the IPFS daemon has, and queue these for their pins."""
         jobs = [self._jobs[cid] for cid in cids]
         for job in jobs:
-            self._backlog.discard(job.pin.cid)
-            job.this_attempt, job.next_attempt = job.next_attempt, None
+            job.begin(self._questions)
         try:
             with self._questions.running(), trio.fail_after(_QUESTION_S):
                 absent = await self._ipfs.absent_among(cids)
-        except (IPFSError, trio.TooSlowError):
+        except (IPFSError, trio.TooSlowError) as error:
             for job in jobs:
                 self._end(job, is_done=False)
-            return
+            raise TaskFailed(str(error) or "the IPFS daemon does not answer") from error
         for job in jobs:
             if job.pin.cid in absent:
                 self._end(job, is_done=True)
             else:
                 job.waits_for = self._pins
-                self._present.put(job.pin.cid)
+                self._present.add(job.pin.cid)
 
-    async def _pin_lists(self, nursery: trio.Nursery) -> None:
-        """Pin small content in shared calls, one at a time. Each other job gets a task of its own."""
-        size = BatchSize(tracker_limits.BATCH_PINS, tracker_limits.USUAL_BATCH_S)
-        while True:
-            cids = await self._present.take(min(size.pins, _PINNED_TOGETHER))
-            jobs = [self._jobs[cid] for cid in cids]
-            if not self._owned_pins.histories.has_entered.is_set():
+    async def _pin_small(self, cids: list[bytes]) -> None:
+        """Pin small content in a shared call, and queue each other job for a call of its own."""
+        jobs = [self._jobs[cid] for cid in cids]
+        if not self._owned_pins.histories.has_entered.is_set():
+            with self._pins.running():
+                await self._owned_pins.histories.has_entered.wait()
+        pins = filter(None, map(self._pin_of, jobs))
+        whole, stored = set[bytes](), set[bytes]()
+        if len(batch := list(filter(self._owned_pins.may_batch, pins))) > 1:
+            with (
+                self._size.adapting(len(batch)),
+                suppress(IPFSError, RaftError),
+                trio.move_on_after(BATCH_S) as shared,
+            ):
+                await self._find_whole(batch, whole)
                 with self._pins.running():
-                    await self._owned_pins.histories.has_entered.wait()
-            pins = filter(None, map(self._pin_of, jobs))
-            whole, stored = set[bytes](), set[bytes]()
-            if len(batch := list(filter(self._owned_pins.may_batch, pins))) > 1:
-                with (
-                    size.adapting(len(batch)),
-                    suppress(IPFSError, RaftError),
-                    trio.move_on_after(BATCH_S) as shared,
-                ):
-                    await self._find_whole(batch, whole)
-                    with self._pins.running():
-                        small = [pin for pin in batch if pin.cid in whole]
-                        await self._owned_pins.pin_small_for_holders(small, stored.add)
-                if shared.cancelled_caught:  # The next shared calls may stall, too.
-                    jobs += [self._jobs[cid] for cid in self._present.take_all()]
-            for job in jobs:
-                if job.pin.cid in stored or (pin := self._pin_of(job)) is None:
-                    self._end(job, is_done=True)
-                else:
-                    nursery.start_soon(self._pin, job, pin)
+                    small = [pin for pin in batch if pin.cid in whole]
+                    await self._owned_pins.pin_small_for_holders(small, stored.add)
+            self._present.batch_keys = self._size.pins
+            if shared.cancelled_caught:  # The next shared calls may stall, too.
+                jobs = [job for cid, job in self._jobs.items() if cid in self._present]
+        for job in jobs:
+            self._present.discard(job.pin.cid)
+            if job.pin.cid in stored:
+                self._end(job, is_done=True)
+            else:
+                self._singles.add(job.pin.cid)
 
     def _pin_of(self, job: _Job) -> Pin | None:
         """Return the pin that ``job`` has to keep, if it still has one."""
@@ -240,16 +253,19 @@ class TemporaryPins:
                 if root not in whole:
                     nursery.start_soon(check, [root])
 
-    async def _pin(self, job: _Job, pin: Pin) -> None:
-        async with self._places:
-            try:
+    async def _pin(self, cids: list[bytes]) -> None:
+        job = self._jobs[cids[0]]
+        job.begin(self._pins)
+        try:
+            if pin := self._pin_of(job):
                 with self._pins.running() as progress:
                     await self._pin_if_whole(pin, progress)
-            except (IPFSUnavailable, RaftError):
-                return self._end(job, is_done=False)
-            except IPFSError as error:
-                logger.info("%s is not kept for its holders: %s", pin.cid_text, error)
-            return self._end(job, is_done=True)
+        except (IPFSUnavailable, RaftError):
+            self._end(job, is_done=False)
+            raise
+        except IPFSError as error:
+            logger.info("%s is not kept for its holders: %s", job.pin.cid_text, error)
+        self._end(job, is_done=True)
 
     async def _pin_if_whole(self, pin: Pin, progress: Callable[[int], None]) -> None:
         if not is_one_block(pin) and await self._ipfs.pin_mode(pin.cid) is not PinMode.RECURSIVE:
@@ -257,16 +273,13 @@ class TemporaryPins:
         await self._owned_pins.pin_for_holders(pin, progress)
 
     def _end(self, job: _Job, *, is_done: bool) -> None:
-        job.waits_for = self._questions
+        job.waits_for, job.is_running = self._questions, False
         if job.this_attempt is not None:
             job.this_attempt.set()
         if job.next_attempt is not None:
-            self._backlog.add(job.pin.cid)
+            self._ask_soon(job.pin.cid)
         elif is_done:
             del self._jobs[job.pin.cid]
-        else:
-            self._backlog.add(job.pin.cid, after_s=job.pause_s)
-            job.pause_s = min(2 * job.pause_s, limits.LONGEST_BACKLOG_PAUSE_S)
 
 
 def is_one_block(pin: Pin) -> bool:

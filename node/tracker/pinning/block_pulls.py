@@ -23,12 +23,13 @@ from node.blocks.sources import BlockSearch, BlockSources
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.share import Share
-from node.work.transfers import MAX_TRANSFERS, Transfers
-from pinstate.cid import cid_text
+from node.work.backoff import Backoff
+from node.work.queue import LongJobs, WorkQueue
 from raft_over_libp2p.errors import RaftError
 
 logger = logging.getLogger(__name__)
 
+_MAX_PULLS: Final = 4096
 _CUT_OFF_S: Final = 10.0
 """For this long after a pull has brought blocks, a pin without any block counts as stalled at once."""
 
@@ -45,7 +46,18 @@ class BlockPulls:
     ) -> None:
         """``on_arrival`` is called with a CID whose pin must start again, and with whether blocks came."""
         self.sources: BlockSources | None = None
-        self.transfers = Transfers(self._pull)
+        self._queue = WorkQueue(
+            "block-pulls",
+            self._pull,
+            logger=logger,
+            errors=(IPFSError, RaftError),
+            max_keys=_MAX_PULLS,
+            retry=Backoff(2.0, 60.0),
+            rest_factor=3,
+            at_once=8,
+            long_jobs=LongJobs(after_s=5.0, at_once=4),
+        )
+        self.tasks = (self._queue,)
         self._ipfs = ipfs
         self._share = share
         self._scratch = scratch
@@ -60,7 +72,11 @@ class BlockPulls:
         is_cut_off = not blocks and trio.current_time() - self._helped_at < _CUT_OFF_S
         is_possible = self.sources and not self._ipfs.is_store and cid not in self._whole
         if is_possible and (is_cut_off or waited_s >= limits.STALLED_PIN_S):
-            self.transfers.request(cid)
+            self._request(cid)
+
+    def _request(self, cid: bytes) -> None:
+        if cid not in self._queue:  # A running pull serves this request.
+            self._queue.add(cid)
 
     def is_arriving(self, cid: bytes) -> bool:
         """Tell whether a pull of ``cid`` runs, and has brought blocks."""
@@ -69,14 +85,15 @@ class BlockPulls:
     def allow(self, cid: bytes) -> None:
         """Let the next stall of ``cid`` begin a pull, whatever the earlier ones found."""
         self._whole.discard(cid)
-        self.transfers.end_pause(cid)
+        self._queue.end_pause(cid)
 
     def discard(self, cid: bytes) -> None:
         """End the pull for a pin that is stored, was changed or is not wanted any more."""
         self._whole.discard(cid)
-        self.transfers.discard(cid)
+        self._queue.discard(cid)
 
-    async def _pull(self, cid: bytes) -> None:
+    async def _pull(self, cids: list[bytes]) -> None:
+        [cid] = cids
         if (pin := self._share.wanted(cid)) is None:
             return
         try:
@@ -91,14 +108,12 @@ class BlockPulls:
                 )
                 await blocks.add([cid])
                 await walk.run()
-        except (IPFSError, RaftError) as error:
-            logger.debug("the blocks of %s were not pulled: %s", cid_text(cid), error)
-            return
         finally:
             self._walks.pop(cid, None)
+        self._queue.pause(cid)
         if walk.stored_count:
             self._helped_at = trio.current_time()
             self._on_arrival(cid, True)  # noqa: FBT003
-        elif walk.lost is None and len(self._whole) < MAX_TRANSFERS:
+        elif walk.lost is None and len(self._whole) < _MAX_PULLS:
             self._whole.add(cid)
             self._on_arrival(cid, False)  # noqa: FBT003

@@ -38,6 +38,9 @@ from node.tracker.pinning.operation_queue import Operations
 from node.tracker.pinning.scheduler import Scheduler
 from node.tracker.scratch import CidTable
 from node.tracker.share import Share
+from node.work.backoff import Backoff
+from node.work.task import TaskFailed, run_all
+from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S, PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import StorageError
@@ -99,6 +102,10 @@ class DaemonComparisons:
         self._running: Comparison | None = None
         self._next: Comparison | None = None
         self._requests = trio.lowlevel.ParkingLot()
+        no_pause = Backoff(0, 0)  # The callers wait, and decide when to retry.
+        self.tasks = (
+            Worker("ipfs-comparison", self._run_next, logger=logger, interval_s=0, retry=no_pause),
+        )
 
     @property
     def is_known(self) -> bool:
@@ -162,15 +169,13 @@ class DaemonComparisons:
     async def run(self) -> None:
         """Run the requested comparisons until cancelled."""
         try:
-            while True:
-                if (comparison := self._next) is None:
-                    await self._requests.park()
-                else:
-                    await self._run(comparison)
+            await run_all(self.tasks)
         finally:
             await self.lost.aclose()
 
-    async def _run(self, comparison: Comparison) -> None:
+    async def _run_next(self) -> None:
+        while (comparison := self._next) is None:
+            await self._requests.park()
         self._share.catch_up()
         self._running, self._next, comparison.doubts = comparison, None, self._doubts
         try:
@@ -188,13 +193,15 @@ class DaemonComparisons:
             clear_frames(error.__traceback__)
             comparison.error = error
         finally:
-            self._running = None
+            self._running, failure = None, comparison.error
             if not comparison.ended.is_set():
                 comparison.error = comparison.error or StorageError("the pin tracker does not run")
                 comparison.ended.set()
             await comparison.listed.aclose()
             await comparison.touched.aclose()
             await comparison.lost.aclose()
+        if failure is not None:
+            raise TaskFailed(str(failure))
 
     async def _compare(self, comparison: Comparison) -> None:
         state, first, after = self._share.state, self._histories.first_pinset, b""

@@ -11,8 +11,9 @@ Invariants:
 
 from __future__ import annotations
 
+import logging
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from heapq import nsmallest
 from itertools import count
 from pathlib import Path
@@ -27,8 +28,11 @@ from node.tracker import limits
 from node.tracker.interface import TrackerStatus
 from node.tracker.pinning.operation import Operation
 from node.tracker.scratch import Scratch
+from node.work.worker import Worker
 from pinstate.pin_protobuf import decode_pin, encode_pin
 from raft_over_libp2p.errors import StorageError
+
+logger = logging.getLogger(__name__)
 
 _SCHEMA: Final = """
     CREATE TABLE parked (
@@ -228,6 +232,12 @@ class OperationQueue:
 
     def __len__(self) -> int:
         return sum(len(ops) + self._operations.parked_in(lane) for lane, ops in self._lanes.items())
+
+    def worker(self, name: str, step: Callable[[], Awaitable[None]], at_once: int = 1) -> Worker:
+        """Return a task that repeats ``step``, which waits for operations. Their statuses show errors."""
+        return Worker(
+            name, step, logger=logger, interval_s=0, queue_length=self.__len__, at_once=at_once
+        )
 
     def pause(self) -> None:
         """Let the operations wait for :meth:`resume`."""

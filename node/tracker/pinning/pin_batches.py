@@ -65,8 +65,14 @@ class PinBatches:
         self._running_pins = 0
         self._size = BatchSize(limits.BATCH_PINS, limits.USUAL_BATCH_S)
         self._lacked_content = False
-        self._hurries_until = -math.inf
+        self._hurries_until = self._ended_at = -math.inf
+        self._poor_fetches = 0
+        """The number of batches in a row that fetched less than half of their pins."""
         to_fetch.on_empty = self._absent.on_empty = self._offer_backlog
+        self.tasks = (
+            self.queue.worker("pin-batches", self._run_new),
+            self._absent.worker("fetch-batches", self._fetch_next, limits.CONCURRENT_FETCHES),
+        )
 
     def __len__(self) -> int:
         return len(self.queue) + len(self._absent) + self._running_pins
@@ -79,23 +85,13 @@ class PinBatches:
         """Let no pin wait for others in the near future."""
         self._hurries_until = trio.current_time() + limits.HURRY_S
 
-    async def run(self) -> None:
-        """Fetch and pin the queued CIDs, many in each call to the IPFS daemon, until cancelled."""
-        async with trio.open_nursery() as nursery:
-            for _ in range(limits.CONCURRENT_FETCHES):
-                nursery.start_soon(self._run_fetches)
-            await self._run_new()
-
     async def _run_new(self) -> None:
-        ended_at = -math.inf
-        while True:
-            if trio.current_time() - ended_at < limits.BURST_S:
-                await self._gather()
-            if await self._run_next():
-                ended_at = trio.current_time()
-                await trio.lowlevel.checkpoint()
-            else:
-                await self.queue.wait()
+        if trio.current_time() - self._ended_at < limits.BURST_S:
+            await self._gather()
+        if await self._run_next():
+            self._ended_at = trio.current_time()
+        else:
+            await self.queue.wait()
 
     async def _gather(self) -> None:
         count, until = 0, trio.current_time() + limits.GATHER_S
@@ -176,23 +172,18 @@ class PinBatches:
         for operation in queue.take_oldest(len(queue)):
             self._to_fetch.put(operation)
 
-    async def _run_fetches(self) -> None:
-        failures = 0
-        while True:
-            if not (batch := self._begin(await self._absent.take_some(self._size.pins))):
-                continue
-            whole: set[bytes] = set()
-            # Content of one raw block comes first, so it never waits for a DAG.
-            roots = sorted((operation.cid for operation in batch), key=may_have_links)
-            with (
-                suppress(IPFSError),
-                trio.move_on_after(limits.FETCH_S),
-            ):  # A worker reports errors.
-                await self._ipfs.fetch_small(roots, whole.add)
-            fetched = {operation: pin for operation, pin in batch.items() if pin.cid in whole}
-            self._pass_on([o for o in batch if o not in fetched], self._to_fetch)
-            failures = failures + 1 if 2 * len(fetched) < len(batch) else 0
-            if failures > 1:  # The content is large or far away, so the workers are faster.
-                self._empty(self._absent)
-            if fetched:
-                self._pass_on(await self._pin(fetched), self._to_fetch)
+    async def _fetch_next(self) -> None:
+        if not (batch := self._begin(await self._absent.take_some(self._size.pins))):
+            return
+        whole: set[bytes] = set()
+        # Content of one raw block comes first, so it never waits for a DAG.
+        roots = sorted((operation.cid for operation in batch), key=may_have_links)
+        with suppress(IPFSError), trio.move_on_after(limits.FETCH_S):  # A worker reports errors.
+            await self._ipfs.fetch_small(roots, whole.add)
+        fetched = {operation: pin for operation, pin in batch.items() if pin.cid in whole}
+        self._pass_on([o for o in batch if o not in fetched], self._to_fetch)
+        self._poor_fetches = self._poor_fetches + 1 if 2 * len(fetched) < len(batch) else 0
+        if self._poor_fetches > 1:  # The content is large or far away, so the workers are faster.
+            self._empty(self._absent)
+        if fetched:
+            self._pass_on(await self._pin(fetched), self._to_fetch)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -14,7 +15,7 @@ from node.config.settings import TrackerConfig
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon, NoProviderError
 from node.tracker.interface import TrackerStatus
-from node.tracker.limits import PAGE_PINS
+from node.tracker.limits import PAGE_PINS, QUICK_RETRY
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.ownership.pinset_histories import mode_of
 from node.tracker.pinning.block_pulls import BlockPulls
@@ -25,10 +26,16 @@ from node.tracker.pinning.single_pin import fetch_and_pin
 from node.tracker.pinning.unpin_batches import UnpinBatches
 from node.tracker.pinning.unpin_evidence import UnpinEvidence
 from node.tracker.share import Share
-from node.work.backlog import Backlog
+from node.work.queue import WorkQueue
+from node.work.task import BackgroundTask
+from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from raft_over_libp2p.errors import RaftError
 
+logger = logging.getLogger(__name__)
+
+_MAX_STALLED_PINS: Final = 65_536
+"""A further stalled pin gets its error only in its next attempt."""
 _FAILED: Final = "failed"
 """The lane of the operations that wait for ``recover``."""
 
@@ -39,7 +46,7 @@ class Scheduler:
     A CID has at most one operation, which one worker runs. The worker looks up in the pinset what to
     do. If the pinset requires something else meanwhile, the operation is cancelled and queued again.
     So the result does not depend on the order of events. An unpin first passes ``UnpinEvidence`` and
-    ``UnpinBatches``, and a new pin passes ``PinBatches``. ``BlockPulls`` gets the blocks of a pin that stalls.
+    ``UnpinBatches``, and a new pin passes ``PinBatches``. ``BlockPulls`` helps a pin that stalls.
     """
 
     def __init__(
@@ -72,7 +79,14 @@ class Scheduler:
         self._slow_queue = OperationQueue(operations, "slow")
         """Retries, and pins that fetched nothing while others waited. They have workers of their own."""
         self._unpin_queue = OperationQueue(operations, "unpin")
-        self._stalled = Backlog()
+        self._stalled = WorkQueue(
+            "pin-timeouts",
+            self._time_out,
+            logger=logger,
+            max_keys=_MAX_STALLED_PINS,
+            retry=QUICK_RETRY,
+            batch_keys=PAGE_PINS,
+        )
         """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
         self.pulls = BlockPulls(ipfs, share, scratch, self._start_again)
         self._unpin_batches = UnpinBatches(
@@ -96,26 +110,22 @@ class Scheduler:
         )
         self._pin_queues = (*self.pin_batches.queues, self._queue, self._slow_queue)
         self._unpin_queues = (self._unpin_batches.queue, self._unpin_queue)
+        self.tasks: tuple[BackgroundTask, ...] = (
+            *self.pin_batches.tasks,
+            self._worker("pins", self._queue, config.concurrent_pins),
+            self._worker("slow-pins", self._slow_queue, limits.SLOW_PINS),
+            self._stalled,
+            *self.pulls.tasks,
+            *self.evidence.tasks,
+            *self._unpin_batches.tasks,
+            self._worker("unpins", self._unpin_queue, limits.CONCURRENT_UNPINS),
+        )
+        """They run no operation before the first :meth:`resume`."""
 
     @property
     def queue_length(self) -> int:
         """The number of pins that wait for a worker."""
         return len(self.pin_batches) + len(self._queue) + len(self._slow_queue)
-
-    async def run(self) -> None:
-        """Run operations from the first :meth:`resume` until cancelled."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.evidence.run)
-            nursery.start_soon(self._unpin_batches.run)
-            nursery.start_soon(self.pin_batches.run)
-            nursery.start_soon(self.pulls.transfers.run)
-            nursery.start_soon(self._stalled.run, self._time_out, limits.RECORD_PAGE_PINS)
-            for _ in range(self._config.concurrent_pins):
-                nursery.start_soon(self._work, self._queue)
-            for _ in range(limits.SLOW_PINS):
-                nursery.start_soon(self._work, self._slow_queue)
-            for _ in range(limits.CONCURRENT_UNPINS):
-                nursery.start_soon(self._work, self._unpin_queue)
 
     def pause(self) -> None:
         """Begin no operation until :meth:`resume`."""
@@ -165,7 +175,7 @@ class Scheduler:
                     old.moved_time if old and old.moved == moved else trio.current_time()
                 )
                 self._operations.add(new)
-                pause_s = limits.FIRST_BACKLOG_PAUSE_S if old and old.must_repeat else 0
+                pause_s = QUICK_RETRY.first_s if old and old.must_repeat else 0
                 self.evidence.put(new, after_s=pause_s)
             return
         new = Operation(cid, is_pin=True)
@@ -252,11 +262,11 @@ class Scheduler:
 
     # -- running
 
-    async def _work(self, queue: OperationQueue) -> None:
-        while True:
-            await self._run(await queue.take())
+    def _worker(self, name: str, queue: OperationQueue, at_once: int) -> Worker:
+        return queue.worker(name, partial(self._run_next, queue), at_once)
 
-    async def _run(self, operation: Operation) -> None:
+    async def _run_next(self, queue: OperationQueue) -> None:
+        operation = await queue.take()
         cid = operation.cid
         pin = self._share.wanted(cid)
         self.running.add(operation)
@@ -314,13 +324,13 @@ class Scheduler:
         if self._queue and not operation.is_slow and waited_s > limits.STALLED_PIN_S:
             operation.is_slow = True
             operation.interrupt()
+            self._stalled.discard(operation.cid)  # The timeout begins anew.
             self._stalled.add(operation.cid, after_s=self._ipfs.pin_timeout_s)
 
     async def _time_out(self, cids: list[bytes]) -> None:
         reason = await self._ipfs.why_stalled()
         too_old = trio.current_time() - self._ipfs.pin_timeout_s
         for cid in cids:
-            self._stalled.discard(cid)
             operation = self._operations.get(cid)
             if (
                 operation

@@ -56,23 +56,21 @@ class UnpinBatches:
         self._end = end
         self._report_outage = report_outage
         self._size = BatchSize(tracker_limits.BATCH_PINS, tracker_limits.USUAL_BATCH_S)
+        self.tasks = (self.queue.worker("unpin-batches", self._run_next),)
 
     def put(self, operation: Operation) -> None:
         """Queue an unpin that has its evidence."""
         (self._to_workers if self._is_store else self.queue).put(operation)
 
-    async def run(self) -> None:
-        """Unpin the queued CIDs, many in each call to the IPFS daemon, until cancelled."""
-        while True:
-            batch = await self.queue.take_some(self._size.pins)
-            done = await self._try(batch) if len(batch) > 1 else set()
-            for operation in batch:
-                operation.is_running = False
-                if operation.cid in done or operation.must_repeat:
-                    self._end(operation)
-                else:
-                    self._to_workers.put(operation)
-            await trio.lowlevel.checkpoint()
+    async def _run_next(self) -> None:
+        batch = await self.queue.take_some(self._size.pins)
+        done = await self._try(batch) if len(batch) > 1 else set()
+        for operation in batch:
+            operation.is_running = False
+            if operation.cid in done or operation.must_repeat:
+                self._end(operation)
+            else:
+                self._to_workers.put(operation)
 
     async def _try(self, batch: Sequence[Operation]) -> set[bytes]:
         for operation in batch:

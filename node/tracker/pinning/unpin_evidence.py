@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Protocol
 
@@ -24,7 +24,7 @@ from node.tracker import limits as tracker_limits
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import OperationQueue, Operations
-from node.work.backlog import Backlog
+from node.work.queue import WorkQueue
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError
 
@@ -41,16 +41,32 @@ class Witnesses(Protocol):
         ...
 
 
-class _Waiting:
-    """Unpins of one kind. If there are too many for ``backlog``, they take turns in it."""
+class _Waiting(WorkQueue[bytes]):
+    """Unpins of one kind. If there are too many for the memory, they take turns in it."""
 
-    def __init__(self, operations: Operations, name: str) -> None:
-        self.backlog = Backlog()
+    def __init__(
+        self,
+        name: str,
+        operations: Operations,
+        check: Callable[[_Waiting, list[bytes]], Awaitable[None]],
+        batch_pins: int,
+    ) -> None:
+        super().__init__(
+            name,
+            partial(check, self),
+            logger=logger,
+            errors=(RaftError,),
+            # A removed key keeps its place until its job ends.
+            max_keys=tracker_limits.QUEUE_MEMORY_PINS + batch_pins,
+            retry=tracker_limits.QUICK_RETRY,
+            batch_keys=batch_pins,
+        )
         self._operations: dict[bytes, Operation] = {}
         self._overflow = OperationQueue(operations, name)
 
-    def __len__(self) -> int:
-        return len(self._operations)
+    @property
+    def queue_length(self) -> int:
+        return len(self._operations) + len(self._overflow)
 
     def get(self, cid: bytes) -> Operation | None:
         return self._operations.get(cid)
@@ -58,20 +74,20 @@ class _Waiting:
     def put(self, operation: Operation, after_s: float = 0) -> None:
         if len(self._operations) < tracker_limits.QUEUE_MEMORY_PINS:
             self._operations[operation.cid] = operation
-            self.backlog.add(operation.cid, after_s=after_s)
+            self.add(operation.cid, after_s=after_s)
         else:
             self._overflow.put(operation)
 
-    def discard(self, operation: Operation) -> None:
+    def remove(self, operation: Operation) -> None:
         self._overflow.discard(operation)
         if self._operations.pop(operation.cid, None):
-            self.backlog.discard(operation.cid)
+            self.discard(operation.cid)
             for successor in self._overflow.take_parked(1) or self._overflow.take_oldest(1):
                 self.put(successor)
 
     def end_turn(self, operation: Operation) -> None:
         if self._overflow and self.get(operation.cid) is operation:
-            self.discard(operation)
+            self.remove(operation)
             self.put(operation)
 
 
@@ -88,7 +104,9 @@ class UnpinEvidence:
         self.holders: Witnesses | None = None
         self._release = release
         # A holder that does not answer must not delay removals.
-        self._removed, self._moved = _Waiting(operations, "removed"), _Waiting(operations, "moved")
+        self._removed = _Waiting("removed-pins", operations, self._check, limits.RECORD_PAGE_PINS)
+        self._moved = _Waiting("moved-pins", operations, self._check, limits.DUTIES_BATCH_PINS)
+        self.tasks = (self._removed, self._moved)
 
     def put(self, operation: Operation, *, after_s: float = 0) -> None:
         """Look for the evidence for ``operation``.
@@ -96,27 +114,20 @@ class UnpinEvidence:
         In a burst of moved pins, the holders first get time to store them. The pins of each second are
         then asked about together.
         """
-        if operation.moved and len(self._moved) >= tracker_limits.BURST_MOVED_PINS:
+        if operation.moved and self._moved.queue_length >= tracker_limits.BURST_MOVED_PINS:
             now = trio.current_time()
             after_s = max(after_s, math.ceil(now + tracker_limits.BURST_RELEASE_S) - now)
         (self._moved if operation.moved else self._removed).put(operation, after_s)
 
     def discard(self, operation: Operation) -> None:
         """Forget ``operation``, if it waits here."""
-        (self._moved if operation.moved else self._removed).discard(operation)
+        (self._moved if operation.moved else self._removed).remove(operation)
 
-    async def run(self) -> None:
-        """Release pins until cancelled."""
-        check_removed = partial(self._check, self._removed, 0)
-        check_moved = partial(self._check, self._moved, limits.DUTIES_PAUSE_S)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._removed.backlog.run, check_removed, limits.RECORD_PAGE_PINS)
-            await self._moved.backlog.run(check_moved, limits.DUTIES_BATCH_PINS)
-
-    async def _check(self, waiting: _Waiting, pause_s: float, cids: list[bytes]) -> None:
-        """Release those of ``cids`` that have their evidence. If none has, pause for ``pause_s``."""
+    async def _check(self, waiting: _Waiting, cids: list[bytes]) -> None:
+        """Release those of ``cids`` that have their evidence. Rest if the holders have confirmed none."""
         operations = [operation for cid in cids if (operation := waiting.get(cid))]
         moved = [operation.moved for operation in operations if operation.moved]
+        pause_s = limits.DUTIES_PAUSE_S if moved else 0
         try:
             await self._owned_pins.histories.sync()
             await self._owned_pins.histories.join(*moved)
@@ -128,17 +139,18 @@ class UnpinEvidence:
                 is_kept = self._owned_pins.is_kept(cid)
                 operation.error = "an upload may still need this pin" if is_kept else ""
                 if not is_kept and (operation.moved is None or cid in stored):
-                    waiting.discard(operation)
+                    waiting.remove(operation)
                     operation.confirmed_time = trio.current_time()
                     self._release(operation)
                     pause_s = 0
                 elif operation.moved:
                     waiting.end_turn(operation)
+                waiting.retry(cid)
         except RaftError as error:
-            logger.debug("%d pins are not released yet: %s", len(cids), error)
             for operation in operations:
                 operation.error = str(error)
-            pause_s = limits.FIRST_BACKLOG_PAUSE_S
+            await trio.sleep(limits.DUTIES_PAUSE_S)  # The next batch would fail, too.
+            raise
         await trio.sleep(pause_s)
 
     async def _stored_elsewhere(self, operations: Sequence[Operation]) -> set[bytes]:

@@ -1,5 +1,6 @@
 """An IPFS daemon that restarts quickly, returns with an old repository, loses a pin or refuses a CID."""
 
+import pytest
 import trio
 
 from node.tracker.interface import TrackerStatus
@@ -130,3 +131,19 @@ async def test_stop_of_an_idle_daemon_is_noticed_at_the_next_check(tmp_path, aut
         peer.ipfs.stop()
         await trio.sleep(2)
         assert peer.tracker.outage
+
+
+@pytest.mark.parametrize(("is_configured", "failing"), [(True, ["ipfs-watch"]), (False, [])])
+async def test_long_outage_fails_one_task_unless_the_peer_has_no_daemon(
+    tmp_path, autojump_clock, is_configured, failing
+):
+    async with running(tmp_path) as peer:
+        peer.tracker._ipfs.is_configured = is_configured
+        peer.ipfs.stop()
+        await trio.sleep(1)
+        peer.consensus.pin(pin("a"))
+        await trio.sleep(130)
+        tasks = peer.tracker.tasks
+        assert failing == [task.name for task in tasks if task.is_failing]
+        assert is_configured == sum(task.queue_length or 0 for task in tasks)
+        assert len(tasks) == len({task.name for task in tasks})

@@ -333,3 +333,34 @@ async def test_updated_pin_is_reported_only_after_it_is_verified(
         await peer.until(TrackerStatus.PINNED, new_root)
         assert kubo.has_intact(LEAVES[0])
     assert "pin/update" in kubo.commands
+
+
+@pytest.mark.parametrize(("obstacle", "failing"), [("full disk", ["healing"]), ("no source", [])])
+async def test_healing_is_failing_only_while_it_raises(
+    tmp_path, autojump_clock, obstacle, failing
+) -> None:
+    kubo, source = Kubo(0), Kubo(1, BLOCKS if obstacle == "full disk" else {})
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(source)) as peer:
+        kubo.damage(LEAVES[0], "missing")
+        kubo.max_bytes = 0
+        await peer.verify()
+        await trio.sleep(200)
+        assert failing == [task.name for task in peer.tracker.tasks if task.is_failing]
+        kubo.max_bytes = 10_000
+        source.blocks |= BLOCKS
+        await trio.sleep(310)
+        assert not peer.tracker.damage
+        assert not any(task.is_failing or task.queue_length for task in peer.tracker.tasks)
+
+
+async def test_repository_is_read_ever_less_often_for_a_block_that_stays_altered(
+    tmp_path, autojump_clock
+) -> None:
+    kubo = Kubo(0)
+    async with holder(tmp_path, daemon_of(kubo), daemon_of(Kubo(1))) as peer:
+        kubo.damage(LEAVES[0], "altered")
+        kubo.has_drop = False
+        await peer.verify()
+        await trio.sleep(200)
+
+    assert 3 <= kubo.commands.count("repo/verify drop") <= 7

@@ -319,6 +319,30 @@ async def test_scrub_goes_on_after_the_disk_was_full(tmp_path, autojump_clock, m
         assert scrub.progress.oldest_check_age_s <= 10
 
 
+@pytest.mark.parametrize("fault", ["cannot check", "no space"])
+async def test_scrub_that_cannot_check_or_save_is_failing(
+    tmp_path, autojump_clock, monkeypatch, fault
+) -> None:
+    async def refuse(*_, **__) -> None:
+        raise DiskFull("no space")
+
+    machine = await settled(tmp_path, 3)
+    machine.read_s = dict.fromkeys(map(cid, range(3)), 0.9)  # Rests lie between the failures.
+    async with machine.running(100) as scrub:
+        task = scrub.tasks[0]
+        with monkeypatch.context() as patch:
+            if fault == "no space":
+                patch.setattr(PinRecord, "write_all", refuse)
+            else:
+                patch.setattr(
+                    machine, "findings", dict.fromkeys(machine.read_s, Finding.NOT_CHECKED)
+                )
+            await trio.sleep(300)
+            assert (True, True) == (task.is_failing, task.last_error.startswith(fault))
+        await trio.sleep(100)
+        assert not task.is_failing
+
+
 # -- what was stored just before a stop
 
 
