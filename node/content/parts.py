@@ -100,9 +100,7 @@ class ContentParts:
             clock=clock,
             is_follower=not may_write,
         )
-        self.garbage = GarbageCollection(
-            consensus, directory, client, ipfs, status, surveyor, trackers
-        )
+        self.garbage = GarbageCollection(consensus, directory, client, ipfs, surveyor, trackers)
         self.call_groups = CallGroups(CALL_FAILED)
         self.uploads = Uploads(
             consensus, pins, moves, trackers, owned_pins, ipfs, client, directory, self.call_groups
@@ -148,7 +146,7 @@ class ContentParts:
     @property
     def tasks(self) -> tuple[BackgroundTask, ...]:
         """The background tasks of all parts."""
-        parts = self.pushes, self.restore, self._unfinished_moves
+        parts = self.counter, self.pushes, self.restore, self._unfinished_moves
         return *self._workers, *(task for part in parts if part for task in part.tasks)
 
     async def run(self) -> None:

@@ -27,18 +27,23 @@ from msgspec.structs import replace
 from keys.peer_id import PeerID
 from node.consensus.interface import pinset_of
 from node.content.counts.copy_counts import COPY_COUNTS, NEVER_S, CopyCounts
-from node.content.counts.missing_copies import MissingCopies
+from node.content.counts.missing_copies import MissingCopies, plan_of_count
 from node.content.counts.pinset_versions import Versions
 from node.content.counts.placement_counts import PlacementCounts
 from node.content.counts.repair_queue import RepairQueue
 from node.content.counts.tally import Tally
 from node.content.members.member_trackers import SILENCE_PER_PIN_S, MemberTrackers
 from node.content.status.status_table import StatusTable
+from node.content.status.survey_result import Surveyed
+from node.content.status.survey_round import SurveyRound
 from node.content.status.surveyor import ALWAYS_FRESH_PINS
+from node.pinset.completion import IndexesUnfinished
 from node.rpc.client import RpcClient
 from node.rpc.errors import RpcError
 from node.rpc.remote_method import Method
-from raft_over_libp2p.errors import ProposalRefused, RaftError
+from node.work.backoff import Backoff
+from node.work.worker import Worker
+from raft_over_libp2p.errors import NotReady, ProposalRefused, RaftError
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -95,9 +100,19 @@ class CopyCounter:
         """Whether this peer counts by itself, because no member responded to its last request for counts."""
         self._listed_at, self._list_pause_s = -math.inf, 0.0
         """The end of the latest count with new lists, and the pause that its cost requires."""
-        self._lists_wanted = trio.Event()
+        self._are_lists_wanted = False
         self._waiting = trio.lowlevel.ParkingLot()
         """The tasks that wait for the next count with new lists."""
+        self._seen_index = 0
+        self._worker = Worker(
+            "copy-count",
+            self._step,
+            logger=logger,
+            errors=(RaftError,),
+            interval_s=_POLL_S,
+            retry=Backoff(_POLL_S, _POLL_S),  # Longer pauses would let the counts go stale.
+        )
+        self.tasks = (self._worker,)
 
     @property
     def counts(self) -> CopyCounts | None:
@@ -132,7 +147,8 @@ class CopyCounter:
 
     async def _await_lists(self) -> None:
         if self._is_counting and self._is_small() and self._are_lists_due(IDLE_PAUSE_S):
-            self._lists_wanted.set()
+            self._are_lists_wanted = True
+            self._worker.wake()
             if self._is_idle() and self._counts and not self._counts.unknown_members:
                 with trio.move_on_after(REFRESH_S):
                     await self._waiting.park()
@@ -146,39 +162,38 @@ class CopyCounter:
     async def run(self) -> None:
         """Keep :attr:`counts` up to date until cancelled, or until ``consensus`` shuts down."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._keep_counting)
+            nursery.start_soon(self._worker.run)
             await self._versions.run()
             nursery.cancel_scope.cancel()
 
-    async def _keep_counting(self) -> None:
-        index = 0
-        while True:
-            self._placements.forget_outdated()
-            is_wanted = self._lists_wanted.is_set()
-            try:
-                before, index = index, self._consensus.raft.applied_index
-                counts = self.counts
-                waits = counts and counts.age_s < BURST_PAUSE_S and index - before > BURST_ENTRIES
-                # In an idle cluster, periodic counts are at least ``IDLE_PAUSE_S`` apart.
-                if is_wanted or not (counts and counts.age_s < IDLE_PAUSE_S and self._is_idle()):
-                    self._is_counting = not await self._copy()
-                    if self._is_counting and (is_wanted or self._is_due()) and not waits:
-                        is_due = is_wanted or self._are_lists_due(LIST_PAUSE_S)
-                        await self.count(with_lists=is_due)
-                self._obstacle = ""
-            except RaftError as error:
-                logger.debug("the copies of the pins were not counted: %s", error)
-                self._obstacle = str(error)
-            await self._pause(was_wanted=is_wanted)
+    async def _step(self) -> None:
+        is_wanted = self._are_lists_wanted
+        try:
+            await self._update(is_wanted=is_wanted)
+            self._obstacle = ""
+        except RaftError as error:
+            self._obstacle = str(error)
+            if not isinstance(error, IndexesUnfinished | NotReady):
+                raise
+            # A long start is no failure. This raises only if the build of the indexes has stopped.
+            with trio.move_on_after(0):
+                await self._consensus.index.wait_until_complete()
+        finally:
+            if is_wanted:
+                self._are_lists_wanted = False
+                self._waiting.unpark_all()
 
-    async def _pause(self, *, was_wanted: bool) -> None:
-        if was_wanted:
-            self._lists_wanted = trio.Event()
-            self._waiting.unpark_all()
-            await trio.sleep(_POLL_S)  # The count may have failed.
-        else:
-            with trio.move_on_after(_POLL_S):
-                await self._lists_wanted.wait()
+    async def _update(self, *, is_wanted: bool) -> None:
+        """Copy the counts of another member, or else count if that is due or wanted."""
+        self._placements.forget_outdated()
+        before, self._seen_index = self._seen_index, self._consensus.raft.applied_index
+        counts, is_burst = self.counts, self._seen_index - before > BURST_ENTRIES
+        waits = counts and counts.age_s < BURST_PAUSE_S and is_burst
+        # In an idle cluster, periodic counts are at least ``IDLE_PAUSE_S`` apart.
+        if is_wanted or not (counts and counts.age_s < IDLE_PAUSE_S and self._is_idle()):
+            self._is_counting = not await self._copy()
+            if self._is_counting and (is_wanted or self._is_due()) and not waits:
+                await self.count(with_lists=is_wanted or self._are_lists_due(LIST_PAUSE_S))
 
     async def count(self, *, with_lists: bool = True) -> CopyCounts:
         """Count now, and return the new counts. ``with_lists`` applies only to a small pinset.
@@ -194,9 +209,10 @@ class CopyCounter:
         asked = self._versions.now()
         with_lists = with_lists and len(asked.state) <= ALWAYS_FRESH_PINS
         async with aclosing(StatusTable(self._folder)) as table:
-            latest = self._versions.latest
-            missing = MissingCopies(consensus, self._trackers, asked.state, latest, table)
-            await missing.ask(is_fresh=with_lists)
+            plan = plan_of_count(self._versions.latest, is_fresh=with_lists)
+            members = [Surveyed(peer=peer) for peer in consensus.peers()]
+            await SurveyRound(consensus, self._trackers, plan, members, table).run()
+            missing = MissingCopies(members, table, len(asked.state))
             # An election must not undo the work of minutes.
             await consensus.wait_for_sync(timeout_s=_CALL_S + missing.cost_s)
             gone = await self._gone_holders(missing)

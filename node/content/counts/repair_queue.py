@@ -108,11 +108,11 @@ class RepairQueue:
             self._drop_queue()
         self._counted_at = started
 
-    def note(self, repair_queue: Iterable[Shortage]) -> None:
+    def note(self, shortages: Iterable[Shortage]) -> None:
         """Take some pins of the count, and queue those that are due."""
         now, timers, due = trio.current_time(), [], []
         try:
-            for cid, copies, is_short, is_unhealable in repair_queue:
+            for cid, copies, is_short, is_unhealable in shortages:
                 first_due_at = {}
                 if is_short and self.after_s < math.inf:
                     first_due_at[True] = now + self.after_s

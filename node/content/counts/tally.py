@@ -24,6 +24,7 @@ from pinstate.state import PinState
 
 NEW_PIN_S: Final = 600.0
 """Until a pin has this age, a copy that is being fetched does not count as missing."""
+_MAX_REASON_CHARS: Final = 300
 
 
 class _Condition(NamedTuple):
@@ -41,7 +42,6 @@ class Tally:
         """The time that the work took, without pauses and the waits for silent members."""
         self._missing = missing
         self._repair_queue = repair_queue
-        self._shared = [users for users in missing.daemons.values() if users.bit_count() > 1]
         self._lacking = 0
         self._working_since = trio.current_time()
 
@@ -67,6 +67,7 @@ class Tally:
         totals = Counter[str]()
         for condition, count in found.items():
             totals[condition.name] += count
+        members = self._missing.members
         return CopyCounts(
             complete=totals["complete"],
             too_few=totals["too_few"],
@@ -76,13 +77,11 @@ class Tally:
             certain_copies=min(
                 (each.copies for each in +found if each.name not in {"new", "meta"}), default=None
             ),
-            unknown_members=self._missing.reasons,
-            holders=tuple(sorted(self._missing.holders)),
-            lacking=tuple(
-                str(peer)
-                for peer in self._missing.members
-                if self._lacking & self._missing.bits[peer.multihash]
-            ),
+            unknown_members={
+                str(m.peer): m.failure[:_MAX_REASON_CHARS] for m in members if m.failure
+            },
+            holders=tuple(sorted(str(member.peer) for member in self._missing.holders)),
+            lacking=tuple(str(m.peer) for n, m in enumerate(members) if self._lacking & (1 << n)),
         )
 
     async def _correct_lacks(
@@ -115,7 +114,7 @@ class Tally:
     def _copies(self, members: int) -> int:
         """Count the IPFS daemons of ``members``."""
         count = members.bit_count()
-        for users in self._shared:
+        for users in self._missing.shared:
             count -= max((members & users).bit_count() - 1, 0)
         return count
 

@@ -1,7 +1,7 @@
 """The result of a survey: the status of all pins on all members, merged by CID.
 
 A survey keeps only what members reported, and one description of each member. Every other status follows
-from the pin and that description. ``node.content.status.surveyor`` asks the members, and states when a
+from the pin and that description. ``node.content.status.survey_round`` asks the members, and states when a
 member's silence about a pin means that it holds the pin.
 """
 
@@ -66,6 +66,10 @@ class Surveyed:
     """Whether a pin that the member did not report counts as having its usual status."""
     is_proven: bool = False
     """Whether the member has shown that it knows each such pin."""
+    is_probed: bool = False
+    """Whether it knew the latest pins before it listed all that it lacks. Later changes are not covered."""
+    cost_s: float = 0.0
+    """The time that its answers took after the probe."""
 
     def info(
         self,

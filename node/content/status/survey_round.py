@@ -14,17 +14,21 @@ pin during its whole listing. Three checks ensure that:
 If one of them is impossible, the member is not proven. For a list of usual statuses, such a member must
 name each pin itself, as a Go member does. A list of only unusual statuses draws no conclusion from
 silence, and so waits for nobody to catch up.
+
+A count of copies leaves out the pins that change meanwhile. So it needs only check 1, or questions that
+stand in for it (``node.content.status.probe``). Its members end as probed, and never as proven.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import aclosing, contextmanager, suppress
-from dataclasses import dataclass, replace
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Reversible, Sequence
+from contextlib import aclosing, suppress
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 import trio
+from msgspec.structs import replace
 
 from node import limits
 from node.consensus.interface import pinset_of
@@ -37,10 +41,13 @@ from node.content.members.member_trackers import (
 )
 from node.content.members.survey_service import ListsUnusual, answer, report_of
 from node.content.placement.copy_rules import FETCHING, UNPINNING, as_holder_of, with_failure_shown
+from node.content.status.probe import PROBE_S, Probe, newest_pins
 from node.content.status.status_table import StatusTable
 from node.content.status.survey_result import Surveyed, status_without_asking
+from node.errors import IPFSError
 from node.pinset.scratch_tables import ScratchFailed
 from node.pinset.stored_state import look_up
+from node.rpc.asking import ask_all
 from node.rpc.errors import CALL_FAILED, MethodMissing, reason_of
 from node.rpc.unusual import Answer, Batch, Closing, Opening, Question, Report
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
@@ -58,7 +65,8 @@ LAG_S: Final = 5.0
 """For a peer to catch up with another one. After that, the member has to list all its pins."""
 _SHORT_LAG_S: Final = 0.5
 """The same for a survey that can do without the proof."""
-_CONCURRENT_RECHECKS: Final = 8
+_PROBE_LAG_S: Final = PROBE_S - 1
+"""The same for a probe. The rest of its time is for questions about single pins."""
 _LOST: Final = TrackerStatus.UNEXPECTEDLY_UNPINNED
 
 
@@ -77,6 +85,8 @@ class Plan:
     """Whether silence counts as a usual status also without proof."""
     most: int | None = None
     """A member is not read beyond about this many reports."""
+    probes_with: Reversible[bytes] | None = None
+    """The latest CIDs of the pinset in the log's order, if the members are to be probed."""
 
     @property
     def lists_usual(self) -> bool:
@@ -102,16 +112,16 @@ class SurveyRound:
         self._state = pinset_of(consensus)
         self._lag_s = _SHORT_LAG_S if plan.assumes_usual else LAG_S
         self._question = Question(wanted=int(plan.wanted or 0), is_fresh=plan.is_fresh)
+        if plan.probes_with is not None:
+            index = consensus.raft.applied_index
+            self._question = replace(self._question, index=index, wait_s=_PROBE_LAG_S)
+        self._probes: dict[int, Probe] = {}
         self._ends: dict[int, int] = {}
         """The last index of each member that has passed check 1 and has ended its list."""
         self._has_missed_changes = False
 
     async def run(self) -> PinState:
         """Ask the members, and return the pinset that their answers describe."""
-        with _first_failure():
-            return await self._run()
-
-    async def _run(self) -> PinState:
         if not self._plan.lists_usual:
             await self._each(range(len(self._members)), self._ask)
             return pinset_of(self._consensus)
@@ -122,11 +132,14 @@ class SurveyRound:
             index=self._consensus.raft.applied_index,
             wait_s=self._lag_s,
         )
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._follow, changes)
-            await self._each(range(len(self._members)), self._ask)
-            await catch_up(self._consensus, max(self._ends.values(), default=0), self._lag_s)
-            nursery.cancel_scope.cancel()
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._follow, changes)
+                await self._each(range(len(self._members)), self._ask)
+                await catch_up(self._consensus, max(self._ends.values(), default=0), self._lag_s)
+                nursery.cancel_scope.cancel()
+        except* CALL_FAILED as group:  # A full disk can make both tasks fail at once.
+            raise group.exceptions[0] from group.exceptions[0].__cause__
         if change := changes.take():
             self._note(change)
         self._state, applied = pinset_of(self._consensus), self._consensus.raft.applied_index
@@ -145,24 +158,19 @@ class SurveyRound:
 
     async def _each(self, numbers: Sequence[int], ask: Callable[[int], Awaitable[None]]) -> None:
         """Call ``ask`` for all members at once, and record why it fails."""
+        limit_s = limits.SURVEY_S + len(self._state) * SILENCE_PER_PIN_S
 
         async def one(number: int) -> None:
-            member = self._members[number]
-            limit_s = limits.SURVEY_S + len(self._state) * SILENCE_PER_PIN_S
-            try:
-                with trio.move_on_after(limit_s):
-                    await ask(number)
-                    return
-                member.failure = f"it did not answer within {limit_s:.0f} s"
-            except ScratchFailed:
-                raise  # The member is not to blame.
-            except CALL_FAILED as error:
-                member.failure = reason_of(error) or type(error).__name__
-            member.is_proven = False
+            with trio.move_on_after(limit_s):
+                return await ask(number)
+            raise IPFSError(f"it did not answer within {limit_s:.0f} s")
 
-        async with trio.open_nursery() as nursery:
-            for number in numbers:
-                nursery.start_soon(one, number)
+        for number, error in (await ask_all(numbers, one)).items():
+            if isinstance(error, ScratchFailed):
+                raise error  # The member is not to blame.
+            if error is not None:
+                member = self._members[number]
+                member.failure, member.is_proven = reason_of(error) or type(error).__name__, False
 
     async def _ask(self, number: int) -> None:
         member = self._members[number]
@@ -171,8 +179,32 @@ class SurveyRound:
             async with self._trackers.recovered(member.peer, timeout_s=timeout_s) as infos:
                 await self._read(number, infos, ignored=0)
             await self._recheck(number, self._table.doubts(number))
+        elif self._plan.probes_with is not None:
+            await self._ask_probed(number, self._plan.probes_with)
         elif not await self._ask_unusual(number):
             await self._ask_filtered(number)
+
+    async def _ask_probed(self, number: int, latest: Reversible[bytes]) -> None:
+        member = self._members[number]
+        if not (own := await newest_pins(self._consensus.index, member.peer)):
+            return  # A member that is to hold no pin stays unknown, without a failure.
+        probe = self._probes[number] = Probe(self._consensus, self._trackers, member)
+        try:
+            with probe.timeout:
+                if not await self._ask_unusual(number):
+                    await probe.ask(latest, own)
+                    if member.has_ipfs and not member.failure:
+                        await self._ask_filtered(number)
+                if not member.failure:
+                    await self._recheck(number, [probe.lost], overrides=True)
+                member.is_probed = not member.failure
+        finally:
+            member.cost_s = max(0, trio.current_time() - probe.passed_at)
+
+    def _add(self, number: int, reports: Sequence[Report]) -> None:
+        self._table.add(number, reports)
+        if probe := self._probes.get(number):
+            probe.review(reports)
 
     async def _finish(self, number: int) -> None:
         if self._members[number].is_proven:
@@ -201,23 +233,24 @@ class SurveyRound:
         return False
 
     async def _read_unusual(self, number: int, answers: AsyncIterator[Answer]) -> bool:
-        member, plan = self._members[number], self._plan
+        member, plan, probe = self._members[number], self._plan, self._probes.get(number)
         opening = await anext(answers, None)
         if not isinstance(opening, Opening):
             raise MalformedMessage("its list of statuses has no opening")
         member.peername, member.has_ipfs = opening.peername, opening.has_ipfs
         member.ipfs_id, member.ipfs_addresses = opening.ipfs_id, opening.ipfs_addresses
-        member.failure = opening.outage
-        if member.failure and plan.assumes_usual:
+        member.failure = opening.outage or member.failure
+        if opening.outage and (plan.assumes_usual or probe):
+            return True
+        if probe:
+            if not self._is_current(member, opening):
+                return False
+            probe.accept()
+            if member.has_ipfs:
+                await self._read_batches(number, answers)
             return True
         needs_proof = plan.lists_usual and not member.failure
-        is_current = needs_proof and (
-            opening.applied_index >= self._question.index
-            and (
-                member.peer == self._consensus.peer_id
-                or is_one_history(opening.lineage, lineage_of(self._consensus))
-            )
-        )
+        is_current = needs_proof and self._is_current(member, opening)
         if needs_proof and not is_current and not plan.assumes_usual:
             logger.info(
                 "%s has to list all its pins: it is at entry %d (%s), and this peer at %d (%s)",
@@ -228,20 +261,32 @@ class SurveyRound:
                 lineage_of(self._consensus),
             )
             return False
+        if closing := await self._read_batches(number, answers):
+            member.omits_usual = needs_proof
+            if is_current:
+                self._ends[number] = closing.applied_index
+        return True
+
+    def _is_current(self, member: Surveyed, opening: Opening) -> bool:
+        """Make check 1."""
+        return opening.applied_index >= self._question.index and (
+            member.peer == self._consensus.peer_id
+            or is_one_history(opening.lineage, lineage_of(self._consensus))
+        )
+
+    async def _read_batches(self, number: int, answers: AsyncIterator[Answer]) -> Closing | None:
+        """Return the end of the list, or None if the plan wants no more reports."""
         count = 0
         async for reply in answers:
             if isinstance(reply, Closing):
-                member.omits_usual = needs_proof
-                if is_current:
-                    self._ends[number] = reply.applied_index
-                return True
+                return reply
             if not isinstance(reply, Batch):
                 break
             count += len(reply.reports)
             self._check_count(count)
-            self._table.add(number, reply.reports)
-            if plan.most is not None and count >= plan.most:
-                return True
+            self._add(number, reply.reports)
+            if self._plan.most is not None and count >= self._plan.most:
+                return None
             await trio.lowlevel.checkpoint()
         raise MalformedMessage("its list of statuses is incomplete")
 
@@ -276,60 +321,44 @@ class SurveyRound:
                     self._table.doubt([info.cid], number)
                 elif not info.status & ignored:
                     reports.append(report_of(info))
-                    member.peername = info.peername
-                    member.ipfs_id, member.ipfs_addresses = info.ipfs_id, info.ipfs_addresses
+                    member.peername, member.ipfs_addresses = info.peername, info.ipfs_addresses
+                    if number not in self._probes:  # An error need not name the IPFS daemon.
+                        member.ipfs_id = info.ipfs_id
                 if count == self._plan.most:
                     break
                 if count % limits.MAX_STREAM_CHUNK_PINS == 0:
-                    self._table.add(number, reports)
+                    self._add(number, reports)
                     reports.clear()
                     await trio.lowlevel.checkpoint()
         finally:
-            self._table.add(number, reports)  # They are true also if the stream broke.
+            self._add(number, reports)  # They are true also if the stream broke.
 
     def _check_count(self, count: int) -> None:
         most = len(self._state) + limits.MAX_UNPINNED_REPORTS
         if count > most:
             raise MalformedMessage(f"it reported more than {most} pins")
 
-    # -- single pins
+    # -- pins that need a second question
 
-    async def _recheck(self, number: int, pages: Iterator[list[bytes]]) -> None:
-        """Ask a member about each CID in ``pages`` that it is to hold."""
-        member, wanted = self._members[number], self._plan.wanted
+    async def _recheck(
+        self, number: int, pages: Iterable[list[bytes]], *, overrides: bool = False
+    ) -> None:
+        """Ask a member about the CIDs in ``pages`` that it is to hold.
 
-        async def ask(cids: Iterator[bytes]) -> None:
-            for cid in cids:
-                pin = self._state.get(cid)
-                if pin and member.has_ipfs and not status_without_asking(member.peer, pin):
-                    info = await self._trackers.status(member.peer, cid)
-                    info = as_holder_of(pin, with_failure_shown(replace(info, cid=cid)))
-                    # An unwanted report still overrides the usual status.
-                    if self._plan.lists_usual or (wanted and info.status & wanted):
-                        self._table.add(number, [report_of(info)])
-
-        for page in pages:
+        An unwanted status is kept only if it ``overrides`` a report, or the usual status.
+        """
+        member, wanted = self._members[number], self._plan.wanted or 0
+        keeps_all = overrides or self._plan.lists_usual
+        for page in pages if member.has_ipfs else ():
             await look_up(self._state, page)
-            shared = iter(page)
-            with _first_failure():
-                async with trio.open_nursery() as nursery:
-                    for _ in page[:_CONCURRENT_RECHECKS]:
-                        nursery.start_soon(ask, shared)
-
-
-@contextmanager
-def _first_failure() -> Iterator[None]:
-    """Raise one error in place of a group of ``CALL_FAILED``.
-
-    A lost connection or a full disk makes several tasks fail at once.
-    """
-    try:
-        yield
-    except BaseExceptionGroup as group:
-        failures, others = group.split(CALL_FAILED)
-        if failures is None or (others and others.split(trio.Cancelled)[1]):
-            raise
-        error: BaseException = failures
-        while isinstance(error, BaseExceptionGroup):
-            error = error.exceptions[0]
-        raise error from error.__cause__
+            pins = filter(None, map(self._state.get, page))
+            held = {pin.cid: pin for pin in pins if not status_without_asking(member.peer, pin)}
+            asking = self._trackers.status_pages(member.peer, list(held), timeout_s=limits.STATUS_S)
+            async with aclosing(asking) as answers:
+                async for infos in answers:
+                    if probe := self._probes.get(number):
+                        probe.review(map(report_of, infos))
+                    shown = (as_holder_of(held[i.cid], with_failure_shown(i)) for i in infos)
+                    reports = [report_of(i) for i in shown if keeps_all or i.status & wanted]
+                    self._table.add(number, reports)
+            await trio.lowlevel.checkpoint()

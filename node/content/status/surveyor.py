@@ -15,13 +15,14 @@ from node.consensus.loading import until_loaded
 from node.content.members.member_trackers import MemberTrackers
 from node.content.placement.copy_rules import FAILED, FETCHING, UNPINNING, is_without_ipfs
 from node.content.placement.orphaned_pins import Orphans
+from node.content.status.probe import newest_pins
 from node.content.status.status_table import StatusTable
 from node.content.status.survey_result import Survey, Surveyed
 from node.content.status.survey_round import Plan, SurveyRound
 from node.pinset.search import PinIndex, PinSearch
 from node.rpc.asking import ask_all
 from node.tracker.interface import USUAL, TrackerStatus
-from pinstate.pin import Pin, PinType
+from pinstate.pin import Pin
 from raft_over_libp2p.raft.single_error import single_error
 
 if TYPE_CHECKING:
@@ -139,22 +140,13 @@ class Surveyor:
             member = members[number]
             known = self._directory.latest(member.peer)
             if member.has_ipfs and not member.failure and (known.error or known.ipfs.error):
-                cid = await self._pin_of(member.peer)
-                if cid and is_without_ipfs(await self._trackers.status(member.peer, cid)):
+                cids = await newest_pins(self._consensus.index, member.peer)
+                if cids and is_without_ipfs(await self._trackers.status(member.peer, cids[0])):
                     member.has_ipfs = False
 
         await ask_all(range(len(members)), ask)
         without_ipfs = [member.peer for member in members if not member.has_ipfs]
         return Orphans(self._consensus.peer_id, self._consensus.peers(), without_ipfs)
-
-    async def _pin_of(self, peer: PeerID) -> bytes | None:
-        """Return a CID that ``peer`` is to hold. Its status tells whether ``peer`` has an IPFS daemon."""
-        async with aclosing(self._consensus.index.find(PinSearch(holder=peer.multihash))) as pages:
-            async for hits in pages:
-                for hit in hits:
-                    if hit.pin.type != PinType.META:
-                        return hit.pin.cid
-        return None
 
     async def _mark_orphans(self, orphans: Orphans, table: StatusTable) -> None:
         index = self._consensus.index

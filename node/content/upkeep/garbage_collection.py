@@ -21,7 +21,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
@@ -32,31 +32,36 @@ import trio
 from keys.peer_id import PeerID
 from node import limits
 from node.consensus.interface import pinset_of
+from node.consensus.loading import until_loaded
 from node.content.members.member_trackers import MemberTrackers
-from node.content.placement.copy_rules import FETCHING
+from node.content.placement.copy_rules import (
+    FETCHING,
+    as_holder_of,
+    is_without_ipfs,
+    with_failure_shown,
+)
 from node.content.status.survey_result import Survey
 from node.content.status.surveyor import Surveyor
 from node.errors import IPFSError
 from node.ipfs.daemon import RemovedBlock
 from node.ipfs.repo_info import REPO_GC, REPO_GC_UNLESS, PeerGarbage
 from node.pinset.holders import is_holder
-from node.pinset.stored_state import pages_of, reading
+from node.pinset.stored_state import look_up, pages_of, reading
 from node.rpc.asking import ask_all
-from node.rpc.errors import CALL_FAILED, MethodMissing, reason_of
+from node.rpc.errors import MethodMissing, reason_of
 from node.rpc.iteration import closing
 from node.rpc.limits import MAX_LISTED_GARBAGE
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.ownership.temporary_pins import is_one_block
 from node.tracker.verification import DAMAGED, Finding
+from node.work.backoff import Backoff
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from pinstate.pin_protobuf import decode_pin
 from raft_over_libp2p.errors import RaftError
-from raft_over_libp2p.raft.single_error import single_error
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
-    from node.content.status.cluster_status import ClusterStatus
     from node.ipfs.daemon import IPFSDaemon
     from node.peers.directory import Directory
     from node.rpc.client import RpcClient
@@ -76,8 +81,7 @@ MAX_EXPOSED_PINS: Final = 1000
 MAX_RESTORING_PINS: Final = 256
 """Of the pins that one member has yet to restore, the first ones stand for all."""
 _BATCH_PINS: Final = 32
-_FIRST_PAUSE_S: Final = 0.1
-_LONGEST_PAUSE_S: Final = 2.0
+_PAUSES: Final = Backoff(0.1, 2.0)
 _NAMED_PINS: Final = 5
 _LOST: Final = TrackerStatus.UNEXPECTEDLY_UNPINNED
 _NO_DAEMON: Final = "this peer has no IPFS daemon"
@@ -123,7 +127,6 @@ class GarbageCollection:
         directory: Directory,
         client: RpcClient,
         ipfs: IPFSDaemon,
-        status: ClusterStatus,
         surveyor: Surveyor,
         trackers: MemberTrackers,
     ) -> None:
@@ -131,7 +134,6 @@ class GarbageCollection:
         self._directory = directory
         self._client = client
         self._ipfs = ipfs
-        self._status = status
         self._surveyor = surveyor
         self._trackers = trackers
 
@@ -170,9 +172,7 @@ class GarbageCollection:
         recovery = await self._surveyor.recover(is_local=is_local)
         await recovery.table.aclose()
         with trio.move_on_after(VERIFY_S):
-            async with trio.open_nursery() as nursery:
-                for peer in self._consensus.peers() if verifies else ():
-                    nursery.start_soon(self._verify, peer, trio.current_time())
+            await ask_all(self._consensus.peers() if verifies else (), self._verify)
         until = trio.current_time() + RESTORE_S
         while True:
             risks = await self._survey()
@@ -182,19 +182,16 @@ class GarbageCollection:
             if not has_more or len(risks.by_cid) == count:
                 return risks
 
-    async def _verify(self, peer: PeerID, began: float) -> None:
+    async def _verify(self, peer: PeerID) -> None:
         """Have ``peer`` verify its copies. Its statuses then show the damage that it cannot heal."""
-        with suppress(*CALL_FAILED):
-            async for page in pages_of(pinset_of(self._consensus)):
-                pins = (decode_pin(value, cid) for cid, value in page)
-                cids = [p.cid for p in pins if p.type != PinType.META and is_holder(peer, p)]
-                await trio.lowlevel.checkpoint()
-                while cids:
-                    found = await self._trackers.verify(peer, dict.fromkeys(cids, began))
+        began = trio.current_time()
+        async for page in pages_of(pinset_of(self._consensus)):
+            pins = (decode_pin(value, cid) for cid, value in page)
+            cids = [p.cid for p in pins if p.type != PinType.META and is_holder(peer, p)]
+            async with aclosing(self._trackers.verifications({peer: cids}, began)) as rounds:
+                async for found in rounds:
                     if any(result.finding is Finding.UNSUPPORTED for result in found.values()):
                         return
-                    cids = [c for c, result in found.items() if result.finding is Finding.PENDING]
-                    await trio.sleep(_FIRST_PAUSE_S if cids else 0)
 
     async def _survey(self) -> _Risks:
         survey = await self._surveyor.unusual(is_fresh=True)
@@ -209,7 +206,7 @@ class GarbageCollection:
                 survey.state, iter(lambda: list(islice(suspects, _BATCH_PINS)), [])
             ):
                 found = [risk for risk in batch if risk and not risk.is_exposed]
-                found += await self._ask([r.pin for r in batch if r and r.is_exposed], risks)
+                found += await self._ask([r.pin.cid for r in batch if r and r.is_exposed], risks)
                 for risk in found:
                     restoring.update(() if risk.is_exposed else risk.members)
                     exposed_count += risk.is_exposed
@@ -267,33 +264,37 @@ class GarbageCollection:
             return _Risk(pin, "it waits to be stored here", frozenset(waiting), is_exposed=False)
         return None
 
-    async def _ask(self, pins: Sequence[Pin], risks: _Risks) -> list[_Risk]:
-        """Ask the holders about a batch of ``pins``, and return the risks."""
-        found: dict[bytes, _Risk | None] = {}
+    async def _ask(self, cids: Sequence[bytes], risks: _Risks) -> list[_Risk]:
+        """Ask the holders about the current pins of a batch of ``cids``, and return the risks."""
+        await until_loaded(self._consensus, cids)
+        await look_up(pinset_of(self._consensus), cids)
+        pins = {cid: pin for cid in cids if (pin := pinset_of(self._consensus).get(cid))}
+        infos: dict[bytes, dict[PeerID, PinInfo]] = {cid: {} for cid in pins}
 
-        async def ask(cid: bytes) -> None:
-            info = await self._status.status(cid, failures=risks.failures)
-            found[cid] = self._risk_of(info.pin, info.peers) if info.pin.cid else None
-            for peer, status in info.peers.items():
-                if status.status is TrackerStatus.CLUSTER_ERROR and is_holder(peer, info.pin):
-                    risks.failures.setdefault(peer, status.error)
+        async def ask(peer: PeerID) -> None:
+            held = [cid for cid, pin in pins.items() if is_holder(peer, pin)]
+            async for page in self._trackers.status_pages(peer, held, timeout_s=limits.STATUS_S):
+                for report in page:
+                    info = as_holder_of(pins[report.cid], with_failure_shown(report))
+                    infos[info.cid][peer] = info
+                    if info.status is TrackerStatus.CLUSTER_ERROR or is_without_ipfs(info):
+                        risks.failures[peer] = info.error or "it cannot tell which pins it has"
 
-        with single_error():
-            async with trio.open_nursery() as nursery:
-                for pin in pins:
-                    nursery.start_soon(ask, pin.cid)
-        return [risk for pin in pins if (risk := found[pin.cid])]
+        asked = [peer for peer in self._consensus.peers() if peer not in risks.failures]
+        for peer, error in (await ask_all(asked, ask)).items():
+            if error is not None:
+                risks.failures[peer] = reason_of(error) or type(error).__name__
+        return [risk for cid, pin in pins.items() if (risk := self._risk_of(pin, infos[cid]))]
 
     async def _settle(self, risks: _Risks, until: float) -> None:
         """Wait while the ``risks`` get fewer."""
-        pause_s, progress_at = _FIRST_PAUSE_S, trio.current_time()
+        pauses, progress_at = iter(_PAUSES), trio.current_time()
         while risks.by_cid and trio.current_time() < min(until, progress_at + SETTLE_S):
-            await trio.sleep(pause_s)
-            pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
-            pins, left = [risk.pin for risk in risks.by_cid.values()], []
-            for start in range(0, len(pins), _BATCH_PINS):
-                left += await self._ask(pins[start : start + _BATCH_PINS], risks)
-            if len(left) < len(pins):
+            await trio.sleep(next(pauses))
+            cids, left = list(risks.by_cid), []
+            for start in range(0, len(cids), _BATCH_PINS):
+                left += await self._ask(cids[start : start + _BATCH_PINS], risks)
+            if len(left) < len(cids):
                 progress_at = trio.current_time()
             risks.by_cid = {risk.pin.cid: risk for risk in left}
 

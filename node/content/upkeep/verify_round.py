@@ -27,6 +27,7 @@ from node.content.status.shards import needed_parts
 from node.errors import IPFSError
 from node.pinset.holders import is_holder
 from node.pinset.stored_state import look_up, pages_of
+from node.rpc.asking import all_or_raise, ask_all
 from node.rpc.errors import CALL_FAILED, reason_of
 from node.rpc.verify import MAX_VERIFY_PINS
 from node.tracker.interface import PinInfo, TrackerStatus
@@ -244,34 +245,36 @@ class VerifyRound:
                 result.end(peer, Condition.HEALED if is_healed else Condition.WHOLE)
             elif finding is Finding.DAMAGED:
                 result.end(peer, Condition.DAMAGED, reason)
-        unclear = [(by_cid[cid], each) for cid, each in found.items() if each.finding in _UNCLEAR]
-        return await self._explain_each(peer, unclear)
+        unclear = {cid: (by_cid[cid], v) for cid, v in found.items() if v.finding in _UNCLEAR}
+        try:
+            await self._explain_each(peer, unclear)
+        except CALL_FAILED as error:
+            if not has_no_tracker(error):
+                return _reason_of(error)
+            self._without_ipfs.add(peer)
+        return ""
 
     async def _explain_each(
-        self, peer: PeerID, unclear: list[tuple[PinResult, Verification]]
-    ) -> str:
-        failure, shared = "", iter(unclear)
+        self, peer: PeerID, unclear: dict[bytes, tuple[PinResult, Verification]]
+    ) -> None:
+        infos: dict[bytes, PinInfo] = {}
 
-        async def explain() -> None:
-            nonlocal failure
-            try:
-                while not failure and (each := next(shared, None)):
-                    await self._explain(peer, *each)
-            except CALL_FAILED as error:
-                if has_no_tracker(error):
-                    self._without_ipfs.add(peer)
-                else:
-                    failure = _reason_of(error)
+        async def explain(cid: bytes) -> None:
+            await self._explain(peer, *unclear[cid], infos.pop(cid))
 
-        async with trio.open_nursery() as nursery:
-            for _ in unclear[: limits.MAX_CONCURRENT_STATUSES]:
-                nursery.start_soon(explain)
-        return failure
+        asking = self._trackers.status_pages(peer, list(unclear), timeout_s=limits.STATUS_S)
+        async with aclosing(asking) as pages:
+            async for page in pages:
+                infos |= {info.cid: info for info in page}
+                while few := list(infos)[: limits.MAX_CONCURRENT_STATUSES]:
+                    all_or_raise(await ask_all(few, explain))  # Each lost pin needs a call.
 
-    async def _explain(self, peer: PeerID, result: PinResult, verification: Verification) -> None:
+    async def _explain(
+        self, peer: PeerID, result: PinResult, verification: Verification, report: PinInfo
+    ) -> None:
         """Tell by its status whether a copy that was not verified is missing. Wait if it is fetched."""
         pin, now = result.pin, trio.current_time()
-        info = as_holder_of(pin, await self._trackers.status(peer, pin.cid))
+        info = as_holder_of(pin, report)
         is_first = peer not in result.lacked_at
         lacked_at = result.lacked_at.setdefault(peer, now)
         is_late = now - lacked_at >= FETCH_WAIT_S

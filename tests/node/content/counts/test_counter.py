@@ -15,6 +15,7 @@ from node.content.counts.counter import PAUSE_FACTOR, CopyCounter
 from node.content.members.go_services import ContentServices
 from node.content.members.member_trackers import MemberTrackers
 from node.content.status.survey_result import status_without_asking
+from node.pinset.completion import Completion
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID, encode_bytes
@@ -22,7 +23,7 @@ from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
-from raft_over_libp2p.errors import MalformedMessage
+from raft_over_libp2p.errors import MalformedMessage, StorageError
 from tests.node.cluster_fakes import THIRD
 from tests.node.world import PEERS, World, three_peers
 
@@ -310,7 +311,7 @@ async def test_pin_that_a_go_member_finishes_during_its_listing_is_complete(auto
 async def test_direct_pins_of_a_go_member_are_not_counted_as_lost(
     autojump_clock, monkeypatch
 ) -> None:
-    monkeypatch.setattr("node.content.counts.missing_copies.MAX_RECHECKED_PINS", 0)
+    monkeypatch.setattr("node.content.status.probe.MAX_RECHECKED_PINS", 0)
     monkeypatch.setattr("node.content.counts.missing_copies._BATCH_PINS", 1)
     async with counting() as cluster:
         for name in "12":
@@ -346,3 +347,25 @@ async def test_holders_on_one_ipfs_daemon_are_one_copy(autojump_clock) -> None:
         cluster.trackers[0].ipfs_id = cluster.trackers[1].ipfs_id = str(THIRD)
 
         assert {"complete": 2, "too_few": 1} == await cluster.count()
+
+
+async def test_building_the_indexes_is_a_failure_only_if_it_has_stopped(
+    autojump_clock, monkeypatch
+) -> None:
+    async with counting(go_members=2) as cluster:
+        build, index = Completion(), type(cluster.world.leader.index)
+        monkeypatch.setattr(index, "check_complete", build.check)
+        monkeypatch.setattr(index, "wait_until_complete", build.wait)
+        [task] = cluster.censuses[0].tasks
+        build.begin()
+        await trio.sleep(3)
+        assert (None, 0) == (cluster.censuses[0].counts, task.total_failures)
+
+        build.fail(StorageError("no space left"))
+        await trio.sleep(2)
+        assert "no space left" in task.last_error
+
+        build.end()
+        await trio.sleep(2)
+        assert cluster.censuses[0].counts
+        assert 0 == task.consecutive_failures

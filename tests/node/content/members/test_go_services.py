@@ -82,7 +82,7 @@ class _CollectionWithoutPins(GarbageCollection):
 
 def _streams(content: FakeContent) -> dict[str, object]:
     consensus = SimpleNamespace(peer_id=PeerID.parse(content.descriptions[0].id))
-    collection = _CollectionWithoutPins(consensus, content, None, content, None, None, None)
+    collection = _CollectionWithoutPins(consensus, content, None, content, None, None)
     return content.services().streams() | collection.streams()
 
 

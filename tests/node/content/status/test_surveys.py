@@ -328,7 +328,7 @@ async def test_pinned_is_never_false_while_pins_change_and_members_lag(
             for tracker in cluster.trackers:
                 tracker.busy_s, tracker.fetch_s = draw.random(), draw.random() * 2
             began = trio.current_time()
-            for info in [info async for info in draw.choice(cluster.pins).status_all()]:
+            for info in [info async for info in draw.choice(cluster.parts).status.status_all()]:
                 for peer in (peer for peer, one in info.peers.items() if one.status is PINNED):
                     assert trackers[peer].has_held(info.cid, began)
                     claims += 1

@@ -6,6 +6,7 @@ import json
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -260,3 +261,13 @@ async def test_route_verifies_no_outdated_pinset(tmp_path: Path) -> None:
     member.consensus.error = NoLeader(1)
 
     assert 503 == (await ask(member, tmp_path, "POST"))[0]
+
+
+async def test_holder_explains_many_unverified_copies_in_one_call(autojump_clock) -> None:
+    cids = [raw_sha256_cid(b"%d" % number) for number in range(40)]
+    member = member_with(*(pin_on(OTHER, cid=cid) for cid in cids))
+    member.findings = {(OTHER, cid): Finding.UNSUPPORTED for cid in cids}
+    call = member.client.call = AsyncMock(side_effect=member.client.call)
+
+    assert {"not_checked": 40} == (await verify(member))[0]
+    assert ["Verify", "Statuses"] == [each.args[1].method for each in call.call_args_list]
