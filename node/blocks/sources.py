@@ -1,14 +1,22 @@
-"""Hands blocks to other members, and gets blocks from them (``node.rpc.blocks``).
+"""Asks the members for blocks. Reads use this search, and so do *repairs*: pulls and healings.
 
-A member hands out each intact block that its IPFS daemon has, whatever the status of its own copy.
+Invariants:
+
+1. This peer has checked the hash of each block that is yielded.
+2. A member that was slow or silent in any search is asked last. A new search never leaves it out.
+3. Slow replies reduce the concurrent calls to their member, down to one for reads and one for repairs.
+4. Reads and repairs do not wait for each other's calls. The wait for a turn is no part of a call's timeout.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncGenerator, Callable, Sequence
+import math
+from collections import Counter, defaultdict
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing, suppress
-from typing import Final
+from enum import Enum, StrEnum, auto
+from typing import Final, NamedTuple
 
 import trio
 
@@ -35,7 +43,17 @@ logger = logging.getLogger(__name__)
 _SERVED_AT_ONCE: Final = 8
 _FULL_REPLY_S: Final = 2.0
 """A reply ends with the block that is read after this time."""
-CALL_S: Final = 15.0
+_FIRST_TRY_S: Final = 3.0
+"""A member has this long to reply. It gets a second try of ``_LAST_TRY_S`` if no other has the block."""
+_LAST_TRY_S: Final = 15.0
+_DOUBTED_S: Final = 30.0
+"""How long a failure moves a member back in the order."""
+_MAX_CALLS: Final = 6
+"""The most concurrent calls to one member for each ``Purpose``."""
+_PROMPT_S: Final = 0.5
+"""A slower reply halves the calls to its member. A member of 0.4 queues Raft's messages behind the blocks."""
+_MAX_MISSES: Final = 2
+"""After so many replies in a row without the first block, a search asks the member after the others."""
 
 
 def block_methods(ipfs: IPFSDaemon) -> dict[str, Method]:
@@ -79,37 +97,143 @@ async def read_own(ipfs: IPFSDaemon, request: BlocksRequest) -> BlocksReply:
     return BlocksReply(blocks)
 
 
+class Purpose(Enum):
+    """Why blocks are wanted."""
+
+    READ = auto()
+    REPAIR = auto()
+
+
+class Miss(StrEnum):
+    """Why a member has not sent a block."""
+
+    LACKS = "lacks it, or has it with a wrong hash"
+    UNREADABLE = "cannot read it"
+    UNABLE = "hands out no blocks"
+    SILENT = "does not answer"
+
+
+class Reply(NamedTuple):
+    """The answers of a member for at least the first of the wanted CIDs."""
+
+    member: PeerID
+    answers: list[bytes | Miss]
+    error: str = ""
+
+
+class _Source:
+    """What all searches know about one member."""
+
+    def __init__(self) -> None:
+        self.calls = {purpose: trio.CapacityLimiter(2) for purpose in Purpose}
+        self.slow_at = -math.inf
+        self.failed_at: dict[Purpose, float] = {}
+        """When a last try failed, unless the member has answered since."""
+        self.hands_out = False
+
+    def pace(self, took_s: float) -> None:
+        self.slow_at = trio.current_time() if took_s > _FIRST_TRY_S else -math.inf
+        for calls in self.calls.values():
+            count, is_prompt = int(calls.total_tokens), took_s < _PROMPT_S
+            calls.total_tokens = min(count + 1, _MAX_CALLS) if is_prompt else max(1, count // 2)
+
+
 class BlockSources:
-    """The other members."""
+    """The members, as all searches of one peer see them."""
 
     def __init__(
         self, own: PeerID, members: Callable[[], Sequence[PeerID]], rpc: RpcClient
     ) -> None:
         self.own = own
-        self.silent: set[PeerID] = set()
-        """The members that did not answer the latest call of a ``BlockSearch``. They are asked last."""
         self._members = members
         self._rpc = rpc
+        self._known: defaultdict[PeerID, _Source] = defaultdict(_Source)
 
-    def in_order(self, pin: Pin | None) -> dict[PeerID, bool]:
-        """Return the members, and whether each is a holder of ``pin``. The holders come first."""
-        holds = {
-            member: bool(pin and is_holder(member, pin))
-            for member in self._members()
-            if member != self.own
-        }
+    def in_order(self, pins: Sequence[Pin]) -> dict[PeerID, bool]:
+        """Return this peer and the members, and whether each holds one of ``pins``. Holders come first.
+
+        The others may have the blocks of a new upload, or of a moved pin.
+        """
+        holds = {m: any(is_holder(m, pin) for pin in pins) for m in (self.own, *self._members())}
+        for removed in self._known.keys() - holds.keys():
+            del self._known[removed]
         return dict(sorted(holds.items(), key=lambda item: not item[1]))
 
-    async def read(
-        self, member: PeerID, cids: Sequence[bytes], *, is_streamed: bool = False
-    ) -> list[bytes | bool]:
-        """Return ``BlocksReply.blocks``. Raises ``RpcError``."""
-        request = BlocksRequest(list(cids[:MAX_READ_BLOCKS]), is_streamed)
-        return (await READ_BLOCKS.call(self._rpc, member, request, timeout_s=CALL_S)).blocks
+    def hands_out(self, member: PeerID) -> bool:
+        """Tell whether the latest answer of ``member`` came from an IPFS daemon."""
+        return self._known[member].hands_out
+
+    async def replies(
+        self,
+        wanted: Mapping[PeerID, Sequence[bytes]],
+        purpose: Purpose,
+        ipfs: IPFSDaemon,
+        misses: Counter[PeerID],
+    ) -> AsyncGenerator[Reply]:
+        """Ask the most promising member, again and again, until no CID is ``wanted`` from any.
+
+        The caller reduces ``wanted`` after each reply, and keeps ``misses`` for its whole search.
+        """
+
+        def rank(member: PeerID) -> tuple[bool, bool, bool]:
+            source = self._known[member]
+            has_failed = any(map(_is_recent, source.failed_at.values()))
+            return has_failed, misses[member] >= _MAX_MISSES, _is_recent(source.slow_at)
+
+        began_at, retried = trio.current_time(), set[PeerID]()
+        while left := [member for member, cids in wanted.items() if cids]:
+            member = min(left, key=rank)
+            source, reply = self._known[member], Reply(member, [Miss.SILENT])
+            request = BlocksRequest(list(wanted[member][:MAX_READ_BLOCKS]), purpose is Purpose.READ)
+            async with source.calls[purpose]:
+                if member != min(left, key=rank):  # It has failed during the wait.
+                    continue
+                is_last_try = member in retried or _is_recent(source.slow_at)
+                # The searches that have waited behind a failed call do not each repeat it.
+                if source.failed_at.get(purpose, -math.inf) <= began_at:
+                    reply = await self._ask(member, request, ipfs, is_last_try=is_last_try)
+                    if reply.answers[0] is Miss.SILENT:
+                        if not is_last_try:
+                            retried.add(member)
+                            continue
+                        source.failed_at[purpose] = trio.current_time()
+            if isinstance(reply.answers[0], bytes):
+                misses[member] = 0
+            misses[member] += reply.answers[0] in (Miss.LACKS, Miss.UNABLE)
+            yield reply
+
+    async def _ask(
+        self, member: PeerID, request: BlocksRequest, ipfs: IPFSDaemon, *, is_last_try: bool
+    ) -> Reply:
+        source, asked_at = self._known[member], trio.current_time()
+        try:
+            with trio.fail_after(_LAST_TRY_S if is_last_try else _FIRST_TRY_S):
+                if member == self.own:
+                    sent = await read_own(ipfs, request)
+                else:
+                    sent = await READ_BLOCKS.call(self._rpc, member, request, timeout_s=_LAST_TRY_S)
+        except MethodMissing:
+            source.hands_out = False
+            return Reply(member, [Miss.UNABLE])
+        except (RpcError, IPFSError, trio.TooSlowError) as error:
+            logger.debug("%s has sent no blocks: %r", member, error)
+            source.pace(math.inf)
+            return Reply(member, [Miss.SILENT], str(error)[:200])
+        source.pace(trio.current_time() - asked_at)
+        source.hands_out, source.failed_at = True, {}
+        # Only a streamed reply is unchecked. In another one, wrong data says nothing about the copy.
+        wrong = Miss.LACKS if request.is_streamed else Miss.UNREADABLE
+        answers: list[bytes | Miss] = []
+        for cid, data in zip(request.cids, sent.blocks, strict=False):
+            if isinstance(data, bytes):
+                answers.append(data if await ipfs.is_intact(cid, data) else wrong)
+            else:
+                answers.append(Miss.UNREADABLE if data else Miss.LACKS)
+        return Reply(member, answers)
 
 
 class BlockSearch:
-    """Looks for blocks of one pin. A member that fails once is not asked again."""
+    """The search of one repair, which takes any blocks. It does not ask a silent or unable member again."""
 
     def __init__(self, sources: BlockSources | None, ipfs: IPFSDaemon, pin: Pin | None) -> None:
         self.unsure: set[PeerID] = set()
@@ -118,40 +242,35 @@ class BlockSearch:
         """The members that hand out no blocks: Go peers, releases before 0.4, and stores."""
         self._sources = sources
         self._ipfs = ipfs
-        members, silent = (sources.in_order(pin), sources.silent) if sources else ({}, set())
-        silent.intersection_update(members)
-        self._members = dict(sorted(members.items(), key=lambda item: item[0] in silent))
+        self._misses: Counter[PeerID] = Counter()
+        self._members: dict[PeerID, bool] = {}
+        if sources:
+            self._members = sources.in_order([pin] if pin else [])
+            del self._members[sources.own]
         self.holders = {member for member, holds in self._members.items() if holds}
 
     async def find(self, cids: Sequence[bytes]) -> AsyncGenerator[list[Block]]:
-        """Yield those of ``cids`` that a member has, a few at a time. Their hashes are checked."""
-        wanted = dict.fromkeys(cids)
-        for member in list(self._members):
-            async with aclosing(self._ask(member, list(wanted))) as replies:
-                async for blocks in replies:
-                    for block in blocks:
-                        del wanted[block.cid]
-                    yield blocks
+        """Yield those of ``cids`` that a member has, a few at a time."""
+        if self._sources is None:
+            return
+        wanted = dict.fromkeys(self._members, cids)
+        replies = self._sources.replies(wanted, Purpose.REPAIR, self._ipfs, self._misses)
+        async with aclosing(replies):
+            async for member, answers, _ in replies:
+                found = {}
+                for cid, answer in zip(wanted[member], answers, strict=False):
+                    if isinstance(answer, bytes):
+                        found[cid] = Block(cid, answer)
+                    elif answer is not Miss.LACKS:
+                        (self.unable if answer is Miss.UNABLE else self.unsure).add(member)
+                if answers[0] in (Miss.SILENT, Miss.UNABLE):
+                    del wanted[member], self._members[member]
+                    continue
+                wanted[member] = wanted[member][len(answers) :]
+                for each, rest in wanted.items():
+                    wanted[each] = [cid for cid in rest if cid not in found]
+                yield list(found.values())
 
-    async def _ask(self, member: PeerID, cids: list[bytes]) -> AsyncGenerator[list[Block]]:
-        while cids and self._sources:
-            try:
-                answers = await self._sources.read(member, cids)
-            except trio.Cancelled:
-                self._sources.silent.add(member)
-                raise
-            except RpcError as error:
-                self._sources.silent.add(member)
-                logger.debug("%s hands out no blocks: %s", member, error)
-                (self.unable if isinstance(error, MethodMissing) else self.unsure).add(member)
-                del self._members[member]
-                return
-            self._sources.silent.discard(member)
-            blocks = []
-            for cid, data in zip(cids, answers, strict=False):
-                if isinstance(data, bytes) and await self._ipfs.is_intact(cid, data):
-                    blocks.append(Block(cid, data))
-                elif data is not False:
-                    self.unsure.add(member)
-            cids = cids[len(answers) :]
-            yield blocks
+
+def _is_recent(moment: float) -> bool:
+    return trio.current_time() - moment < _DOUBTED_S

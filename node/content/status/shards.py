@@ -71,7 +71,19 @@ async def needed_parts(meta_pin: Pin, state: PinState, ipfs: IPFSDaemon) -> list
     dag = state.get(meta_pin.reference or b"")
     if dag is None:
         return [meta_pin.reference or meta_pin.cid]
-    return [*await _linked_shards(dag, state, ipfs), dag.cid]
+    return [*await list_shards(dag, state.get, partial(_links_of, ipfs, dag)), dag.cid]
+
+
+async def list_shards(
+    dag: Pin,
+    find_pin: Callable[[bytes], Pin | None],
+    read_links: Callable[[bytes], Awaitable[list[bytes]]],
+) -> list[bytes]:
+    """Return the CIDs of the shards in the cluster DAG ``dag``. ``read_links`` reads one of its blocks."""
+    links = await read_links(dag.cid)
+    if any(map(find_pin, links)):
+        return links
+    return [cid for link in links for cid in await read_links(link)]
 
 
 async def _cluster_dags(index: PinIndex) -> AsyncGenerator[Pin]:
@@ -113,28 +125,24 @@ def _place_of(shard: Pin) -> tuple[str, int]:
 async def _shards_of(
     dag: Pin, state: PinState, index: PinIndex, ipfs: IPFSDaemon
 ) -> dict[bytes, Pin]:
-    cids = await _linked_shards(dag, state, ipfs, partial(_is_known_indirect, dag, index))
+    is_indirect: bool | None = None
+
+    async def read_links(cid: bytes) -> list[bytes]:
+        nonlocal is_indirect
+        if cid == dag.cid:
+            return await _links_of(ipfs, dag, cid)
+        # Either the DAG is indirect, or all its shards were removed, and their blocks may be gone.
+        if is_indirect is None:
+            is_indirect = await _is_known_indirect(dag, index)
+        return await _links_of(ipfs, dag, cid, is_needed=is_indirect)
+
+    cids = await list_shards(dag, state.get, read_links)
     return {pin.cid: pin for pin in map(state.get, cids) if pin and pin.type == PinType.SHARD}
 
 
-async def _linked_shards(
-    dag: Pin,
-    state: PinState,
-    ipfs: IPFSDaemon,
-    is_indirect: Callable[[], Awaitable[bool]] | None = None,
+async def _links_of(
+    ipfs: IPFSDaemon, dag: Pin, cid: bytes, *, is_needed: bool = True
 ) -> list[bytes]:
-    """Return the CIDs of the shards. Without ``is_indirect``, any cluster DAG may be indirect."""
-    links = await _links_of(dag.cid, dag, ipfs, is_needed=True)
-    if any(link in state for link in links):
-        return links
-    # Either the DAG is indirect, or all its shards were removed, and their blocks may be gone.
-    may_be_indirect = is_indirect is None or await is_indirect()
-    return [
-        cid for link in links for cid in await _links_of(link, dag, ipfs, is_needed=may_be_indirect)
-    ]
-
-
-async def _links_of(cid: bytes, dag: Pin, ipfs: IPFSDaemon, *, is_needed: bool) -> list[bytes]:
     """Return the links of a block of ``dag``. Only a needed block is fetched from other peers."""
     file = cid_text(dag.reference or dag.cid)
     problem = f"cannot read block {cid_text(cid)}, which lists the shards of {file}"

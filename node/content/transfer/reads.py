@@ -16,11 +16,12 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from keys.peer_id import PeerID
-from node.blocks.read_search import HolderSearch, Sources
+from node.blocks.read_search import ReadSearch
 from node.blocks.sources import BlockSources
 from node.consensus.interface import pinset_of
 from node.content.cluster_pins import NotPinned
 from node.content.members.member_trackers import MemberTrackers
+from node.content.status.shards import list_shards
 from node.content.transfer.read_ahead import ALL_READS_BYTES, Budget, ReadAhead
 from node.content.transfer.read_repair import ReadRepair
 from node.errors import IPFSError, IPFSUnavailable
@@ -41,6 +42,7 @@ _MAX_READS: Final = 128
 _TURN_S: Final = 60.0
 """A further read waits this long for another one to end."""
 _SYNC_S: Final = 5.0
+_MAX_NETWORK_SEARCHES: Final = 32
 
 
 class NotCovered(NotPinned):
@@ -58,7 +60,7 @@ class HeldBlocks:
         self,
         consensus: Consensus,
         ipfs: IPFSDaemon,
-        members: BlockSources,
+        sources: BlockSources,
         trackers: MemberTrackers,
         name_of: Callable[[PeerID], str],
     ) -> None:
@@ -66,7 +68,10 @@ class HeldBlocks:
         self._consensus = consensus
         self._repair = ReadRepair(trackers)
         self.tasks = self._repair.tasks
-        self._sources = Sources(members, ipfs, name_of, self._report)
+        self._sources = sources
+        self._ipfs = ipfs
+        self._name_of = name_of
+        self._searches = trio.CapacityLimiter(_MAX_NETWORK_SEARCHES)
         self._places = trio.Semaphore(_MAX_READS)
         self._is_running = trio.Event()
         self._nursery: trio.Nursery
@@ -112,12 +117,14 @@ class HeldBlocks:
     def _reading(
         self, pins: Sequence[Pin], check: Callable[[bytes], None] = lambda _cid: None
     ) -> Iterator[Blocks]:
-        fetch = HolderSearch(self._sources, pins).fetch
-        with closing(ReadAhead(fetch, check, self._nursery, self.budget)) as blocks:
+        search = ReadSearch(
+            self._sources, self._ipfs, pins, self._searches, self._name_of, self._report
+        )
+        with closing(ReadAhead(search.fetch, check, self._nursery, self.budget)) as blocks:
             yield blocks
 
     def _report(self, holder: PeerID, cid: bytes) -> None:
-        pin = pinset_of(self._consensus).get(cid)
+        pin = self._get(cid)
         if pin is not None and pin.type != PinType.META:
             self._repair.add(holder, cid)
 
@@ -137,19 +144,23 @@ class HeldBlocks:
                 raise NotPinned
         return pins
 
+    def _get(self, cid: bytes) -> Pin | None:
+        return pinset_of(self._consensus).get(cid)
+
     def _find(self, root: bytes) -> list[Pin]:
-        return list(filter(None, map(pinset_of(self._consensus).get, cid_versions(root))))
+        return list(filter(None, map(self._get, cid_versions(root))))
 
     async def _shards_of(self, meta: Pin) -> list[Pin]:
         """Return the pins that hold a sharded file. If they are unknown, any member may hold a block."""
-        find, shards = pinset_of(self._consensus).get, list[Pin]()
-        if dag := find(meta.reference or b""):
+
+        async def read_links(cid: bytes) -> list[bytes]:
+            return list(links_of(cid, await blocks.get(cid)))
+
+        shards: list[Pin] = []
+        if dag := self._get(meta.reference or b""):
             with suppress(IPFSError), self._reading([dag]) as blocks:
-                links = list(links_of(dag.cid, await blocks.get(dag.cid)))
-                if not any(map(find, links)):  # The cluster DAG is indirect.
-                    links = [c for link in links for c in links_of(link, await blocks.get(link))]
-                find = pinset_of(self._consensus).get
-                shards = list(filter(None, map(find, links)))
+                cids = await list_shards(dag, self._get, read_links)
+                shards = list(filter(None, map(self._get, cids)))
         return shards or [meta.replace(type=PinType.SHARD, replication_factor_min=-1)]
 
 

@@ -14,12 +14,12 @@ import pytest
 import trio
 
 from keys.identity import Identity
-from node.blocks import read_search
 from node.blocks.sources import BlockSources
 from node.content.cluster_pins import NotPinned
 from node.content.transfer.read_ahead import ALL_READS_BYTES
 from node.content.transfer.reads import HeldBlocks
 from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs import hashes
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.hashes import is_intact
 from node.rpc.blocks import BlocksReply, decode_blocks_request, encode_blocks
@@ -55,6 +55,7 @@ class World:
         self.finding = Finding.WHOLE
         self.verified = Counter()
         self.searched = []
+        self.sources = BlockSources(OWN, lambda: OTHERS, self)
 
     def state(self) -> PinState:
         return PinState(self.pins)
@@ -93,9 +94,9 @@ class World:
     @asynccontextmanager
     async def running(self, *, has_kubo: bool = False) -> AsyncIterator[HeldBlocks]:
         config = fake_ipfs.CONFIG if has_kubo else replace(fake_ipfs.CONFIG, node_multiaddr="")
-        ipfs = IPFSDaemon(KuboClient(KuboModel(0, lambda: 0.001)), config)
+        ipfs = self.ipfs = IPFSDaemon(KuboClient(KuboModel(0, lambda: 0.001)), config)
         ipfs.find_block = self.find_block
-        held = HeldBlocks(self, ipfs, BlockSources(OWN, lambda: OTHERS, self), self, str)
+        held = HeldBlocks(self, ipfs, self.sources, self, str)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(held.run)
             yield held
@@ -140,7 +141,7 @@ async def test_reads_succeed_while_one_holder_is_whole(seed, autojump_clock) -> 
 
 
 async def test_simulation_notices_reader_that_checks_no_hash(monkeypatch, autojump_clock) -> None:
-    monkeypatch.setattr(read_search, "is_intact", lambda _cid, _data: True)
+    monkeypatch.setattr(hashes, "is_intact", lambda _cid, _data: True)
     assert not all([await simulate(seed) for seed in range(4)])
 
 
