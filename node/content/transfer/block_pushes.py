@@ -257,13 +257,7 @@ class BlockPushes:
                 source = self._ipfs if pin.max_depth else _Root(self._ipfs)
                 content = UploadContent(cid, self._ipfs, source)
                 delivery = Delivery(
-                    content,
-                    self._own,
-                    self._pins,
-                    self._trackers,
-                    self._ipfs,
-                    self._client,
-                    self._directory,
+                    content, self._own, self._trackers, self._ipfs, self._client, self._directory
                 )
                 await delivery.send([peer], 1, is_pinned=False)
                 holder.pushed_at, lack.is_sent = trio.current_time(), True

@@ -29,7 +29,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
 from functools import partial
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
 import trio
 
@@ -40,6 +40,7 @@ from node.content.members.member_trackers import MemberTrackers
 from node.content.moves import Moves
 from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
 from node.content.placement.copy_rules import is_version_of
+from node.content.transfer.confirmation import Confirmation
 from node.content.transfer.delivery import Delivery, TooFewCopies
 from node.errors import IPFSError
 from node.pinset.holders import is_holder
@@ -65,6 +66,14 @@ _RELEASE_S: Final = 5.0
 _FAILED: Final = (CannotAllocate, PinConflict, TooFewCopies, IPFSError, RaftError)
 
 _log = logging.getLogger(__name__)
+
+
+class _Upload(NamedTuple):
+    """The upload of one root."""
+
+    content: UploadContent
+    delivery: Delivery
+    confirmation: Confirmation
 
 
 class Uploads:
@@ -124,57 +133,52 @@ class Uploads:
         source = self._ipfs if is_pinned else unpinned_blocks or self._ipfs
         unread = deque(dict.fromkeys(roots))
         holders: dict[bytes, list[PeerID]] = {}
-        failures: list[tuple[Delivery, Exception]] = []
+        failures: list[tuple[_Upload, Exception]] = []
 
-        async def store_one(delivery: Delivery) -> None:
-            pin = options.replace(cid=delivery.content.cid)
+        async def store_one(upload: _Upload) -> None:
+            pin = options.replace(cid=upload.content.cid)
             try:
                 if is_pinned:
-                    pin = await self._pin(pin, delivery, is_local=is_local, timeout_s=timeout_s)
+                    pin = await self._pin(pin, upload, is_local=is_local, timeout_s=timeout_s)
                 else:
-                    pin = await self._send(pin, delivery, is_local=is_local, is_pinned=False)
+                    pin = await self._send(pin, upload, is_local=is_local, is_pinned=False)
                 holders[pin.cid] = self._holders_of(pin)
             except _FAILED as error:
-                failures.append((delivery, error))
+                failures.append((upload, error))
 
         while unread and not failures:
-            page: list[Delivery] = []
+            page: list[_Upload] = []
             while unread and not (failures or _is_full(page)):
-                page.append(self._delivery_of(unread.popleft(), source))
+                page.append(self._upload_of(unread.popleft(), source))
                 try:
                     note_blocks(await self._read(page[-1], is_local=is_local))
                 except _FAILED as error:
                     failures.append((page[-1], error))
             with single_error():
                 async with trio.open_nursery() as nursery:
-                    for delivery in () if failures else page:
-                        nursery.start_soon(store_one, delivery)
+                    for upload in () if failures else page:
+                        nursery.start_soon(store_one, upload)
         if failures:
             stored = sum(root in holders for root in roots) if is_pinned else 0
             await self._fail(failures, stored, len(roots))
         return [holders[root] for root in roots]
 
-    def _delivery_of(self, root: bytes, source: BlockSource) -> Delivery:
+    def _upload_of(self, root: bytes, source: BlockSource) -> _Upload:
         content, own = UploadContent(root, self._ipfs, source), self._consensus.peer_id
-        return Delivery(
-            content,
-            own,
-            self._pins,
-            self._trackers,
-            self._ipfs,
-            self._client,
-            self._directory,
-            self._groups,
+        delivery = Delivery(
+            content, own, self._trackers, self._ipfs, self._client, self._directory, self._groups
         )
+        confirmation = Confirmation(delivery, own, self._pins, self._trackers, self._groups)
+        return _Upload(content, delivery, confirmation)
 
     async def _fail(
-        self, failures: Sequence[tuple[Delivery, Exception]], stored: int, total: int
+        self, failures: Sequence[tuple[_Upload, Exception]], stored: int, total: int
     ) -> NoReturn:
         """Raise the error of a request, of whose ``total`` roots ``stored`` are safe."""
         # If any pin may be committed, the outcome of the whole request is unknown.
         failures = sorted(failures, key=lambda failure: not isinstance(failure[1], OutcomeUnknown))
-        delivery, cause = failures[0]
-        _log.warning("the upload of %s failed: %s", cid_text(delivery.content.cid), cause)
+        upload, cause = failures[0]
+        _log.warning("the upload of %s failed: %s", cid_text(upload.content.cid), cause)
         error, *_ = [await self._after_failure(*failure) for failure in failures]
         if stored:
             raise OutcomeUnknown(f"only {stored} of {total} files are stored: {error}") from cause
@@ -182,25 +186,27 @@ class Uploads:
             raise cause
         raise error from cause
 
-    async def _read(self, delivery: Delivery, *, is_local: bool) -> int:
+    async def _read(self, upload: _Upload, *, is_local: bool) -> int:
         """Return the number of blocks. If this peer has a damaged pin of them, heal that first."""
-        content = delivery.content
+        content = upload.content
         is_only_copy = is_local or len(self._consensus.peers()) == 1
         verifies = is_only_copy or self._pins.find(content.cid) is not None
         try:
             return await content.read(verifies=verifies)
         except (MissingBlocks, AlteredBlock):
-            if not await delivery.verify([self._consensus.peer_id]):
+            if not await upload.confirmation.verify([self._consensus.peer_id]):
                 raise
         return await content.read(verifies=verifies)
 
-    async def _after_failure(self, delivery: Delivery, error: Exception) -> Exception:
+    async def _after_failure(self, upload: _Upload, error: Exception) -> Exception:
         """Remove or report altered blocks of this peer's IPFS daemon. Return the error for the client."""
-        content = delivery.content
+        content = upload.content
         if content.altered is None:
             return error
         if isinstance(error, OutcomeUnknown):
-            await delivery.verify([self._consensus.peer_id])  # The status must tell of the damage.
+            await upload.confirmation.verify(
+                [self._consensus.peer_id]
+            )  # The status must tell of the damage.
             return error
         if self._owned_pins and not self._pins.find(content.cid):
             with trio.move_on_after(_RELEASE_S):  # Kubo removes no block of the temporary pin.
@@ -210,25 +216,27 @@ class Uploads:
             return AlteredBlock(content.altered, "it is removed now, so repeat the upload")
         return error
 
-    async def _pin(self, pin: Pin, delivery: Delivery, *, is_local: bool, timeout_s: float) -> Pin:
+    async def _pin(self, pin: Pin, upload: _Upload, *, is_local: bool, timeout_s: float) -> Pin:
         is_safe_here = is_local and self._owned_pins is not None
         async with AsyncExitStack() as kept:
-            pin = await self._keep_and_send(kept, pin, delivery, is_local=is_local)
+            pin = await self._keep_and_send(kept, pin, upload, is_local=is_local)
             stored = self._pins.find(pin.cid)
             pin = await self._pins.pin(pin, timeout_s=timeout_s)
             try:
                 found = self._pins.find(pin.cid)
                 if found is None or not (found.timestamp and is_version_of(found, pin)):
                     await self._pins.latest_state(timeout_s=timeout_s)
-                pin = self._current(pin) if is_safe_here else await self._confirm(pin, delivery)
+                pin = self._current(pin) if is_safe_here else await self._confirm(pin, upload)
             except _FAILED as error:
                 raise OutcomeUnknown(f"the upload was pinned, but is not safe: {error}") from error
             if stored:  # Holders that were not needed heal, too, while this peer has the blocks.
-                await delivery.verify(p for p in self._holders_of(pin) if is_holder(p, stored))
+                await upload.confirmation.verify(
+                    p for p in self._holders_of(pin) if is_holder(p, stored)
+                )
             return pin
 
     async def _keep_and_send(
-        self, kept: AsyncExitStack, pin: Pin, delivery: Delivery, *, is_local: bool
+        self, kept: AsyncExitStack, pin: Pin, upload: _Upload, *, is_local: bool
     ) -> Pin:
         """Pin the content here until ``kept`` closes, and do as :meth:`_send`.
 
@@ -238,9 +246,9 @@ class Uploads:
         keeping: AbstractAsyncContextManager[None] = nullcontext()
         if owned_pins := self._owned_pins:
             together = partial(self._groups.join, "keep", owned_pins.pin_uploads)
-            keeping = owned_pins.keep(pin.cid, together if delivery.content.is_tiny else None)
-        send = partial(self._send, pin, delivery, is_local=is_local, is_pinned=True)
-        if is_local or not (delivery.content.small and self._consensus.raft.is_in_sync):
+            keeping = owned_pins.keep(pin.cid, together if upload.content.is_tiny else None)
+        send = partial(self._send, pin, upload, is_local=is_local, is_pinned=True)
+        if is_local or not (upload.content.small and self._consensus.raft.is_in_sync):
             await kept.enter_async_context(keeping)
             return await send()
         sent: list[Pin | Exception] = []
@@ -259,7 +267,7 @@ class Uploads:
             raise sent[0]
         return sent[0]
 
-    async def _send(self, pin: Pin, delivery: Delivery, *, is_local: bool, is_pinned: bool) -> Pin:
+    async def _send(self, pin: Pin, upload: _Upload, *, is_local: bool, is_pinned: bool) -> Pin:
         """Choose the holders and send them the blocks. Replace holders that fail, if that is needed."""
         pin = self._allocate(pin, is_local=is_local)
         if is_local:
@@ -269,7 +277,7 @@ class Uploads:
         failed: set[bytes] = set()
         while True:
             try:
-                await delivery.send(self._holders_of(pin), needed, is_pinned=is_pinned)
+                await upload.delivery.send(self._holders_of(pin), needed, is_pinned=is_pinned)
             except TooFewCopies as error:
                 if pin.is_everywhere or failed >= error.failed:
                     raise
@@ -295,20 +303,20 @@ class Uploads:
         named = tuple(peer for peer in pin.user_allocations or () if peer not in excluded)
         return pin.replace(allocations=chosen, user_allocations=named)
 
-    async def _confirm(self, pin: Pin, delivery: Delivery) -> Pin:
+    async def _confirm(self, pin: Pin, upload: _Upload) -> Pin:
         """Wait until ``pin`` has its copies, and return it with its current holders."""
         for _ in range(MAX_MOVES):
             current = self._current(pin)
             try:
-                copies = await delivery.confirm(
+                copies = await upload.confirmation.confirm(
                     current, self._holders_of(current), pin.replication_factor_min
                 )
             except TooFewCopies:
                 if self._current(pin).allocations == current.allocations:
                     raise
             else:
-                if copies == [self._consensus.peer_id] and not delivery.content.is_verified:
-                    await delivery.content.read(verifies=True)
+                if copies == [self._consensus.peer_id] and not upload.content.is_verified:
+                    await upload.content.read(verifies=True)
                 return current
         raise PinConflict(f"its holders were changed {MAX_MOVES} times meanwhile")
 
@@ -324,9 +332,9 @@ class Uploads:
         return sorted(holders, key=lambda peer: order.get(peer.multihash, 0))
 
 
-def _is_full(page: Sequence[Delivery]) -> bool:
+def _is_full(page: Sequence[_Upload]) -> bool:
     """Tell whether no further root may be stored together with ``page``. Large content ends a page."""
     if page and not page[-1].content.small:
         return True
-    size_bytes = sum(delivery.content.small_bytes for delivery in page)
+    size_bytes = sum(upload.content.small_bytes for upload in page)
     return len(page) >= MAX_GROUP_ITEMS or size_bytes >= PAGE_BYTES
