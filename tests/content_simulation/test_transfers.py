@@ -10,9 +10,11 @@ import trio
 
 from node.blocks import dag_repair
 from node.consensus import Consensus
+from node.content.members.member_trackers import MemberTrackers
 from node.content.transfer.delivery import Delivery
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
+from node.ipfs.store import TAKES_NO_BLOCKS
 from node.peers.directory import Directory
 from node.rpc.peer_description import IPFSDescription
 from raft_over_libp2p.errors import InconsistentState
@@ -194,3 +196,41 @@ async def test_members_outlive_a_pinset_that_is_unreadable_for_a_while(cluster: 
     await trio.sleep(100)
 
     assert has(new, file)
+
+
+def failing_tasks(machine: Machine) -> dict[str, str]:
+    tasks = machine.process.member._content.pushes.tasks
+    return {task.name: task.last_error for task in tasks if task.is_failing}
+
+
+@pytest.mark.parametrize(
+    ("owner", "method", "task"),
+    [(IPFSDaemon, "put_blocks", "block-pushes"), (MemberTrackers, "repo_stat", "push-checks")],
+)
+@scenario(has_transfers=True, has_go_holder=True)
+async def test_pushes_show_as_failing_unless_the_holder_is_down(
+    cluster: Cluster, owner: type, method: str, task: str
+) -> None:
+    old, go = cluster.machines
+    [file] = await stored_on(old, 1)
+
+    with patch.object(owner, method, side_effect=IPFSError("seeded")):
+        await pin(old, file.cid, go)
+        await trio.sleep(250)
+        assert "seeded" in failing_tasks(old)[task]
+
+        go.crash(math.inf)
+        await trio.sleep(200)
+        assert not failing_tasks(old)
+
+
+@scenario(has_transfers=True, size=3, has_go_holder=True)
+async def test_store_that_takes_no_blocks_fails_no_task(cluster: Cluster) -> None:
+    old, _, store = cluster.machines
+    [file] = await stored_on(old, 1)
+
+    with patch.object(IPFSDaemon, "put_blocks", side_effect=IPFSError(TAKES_NO_BLOCKS)) as put:
+        await pin(old, file.cid, store)
+        await trio.sleep(250)
+
+    assert (True, {}) == (put.called, failing_tasks(old))

@@ -10,6 +10,8 @@ Invariants:
    still sends the same blocks if the holder's pin goes on waiting.
 4. A push changes no pin. All work follows from the holder's statuses, so a restart loses none.
 5. A holder is not asked while the counts of copies are current, and say that it lacks nothing.
+6. A failed push is repeated while the holder lacks the pin. No task fails because a member or its IPFS
+   daemon is known to be down, or because a store takes no blocks.
 """
 
 from __future__ import annotations
@@ -32,12 +34,15 @@ from node.content.members.member_trackers import MemberTrackers, silence_s
 from node.content.placement.allocation import nearest_peers
 from node.content.transfer.delivery import Delivery, TooFewCopies
 from node.errors import IPFSError
-from node.rpc.errors import CALL_FAILED
+from node.ipfs.store import TAKES_NO_BLOCKS
+from node.rpc.errors import CALL_FAILED, MethodMissing, reason_of
 from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.owned_pins import covers
 from node.work.backoff import Backoff
 from node.work.queue import LongJobs, WorkQueue
+from node.work.task import TaskFailed, run_all
+from node.work.worker import Worker
 from pinstate.cid import cid_text
 from raft_over_libp2p.errors import RaftError
 
@@ -52,6 +57,8 @@ logger = logging.getLogger(__name__)
 
 _UNSTORED: Final = TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING | TrackerStatus.PIN_ERROR
 _MAX_PUSHES: Final = 4096
+_MAX_LOOKS: Final = 256
+_RETRY: Final = Backoff(2.0, 60.0)
 _GO_LOOK_S: Final = 2.0
 """The pause between two listings of the pins that a Go member lacks."""
 _PYTHON_LOOK_S: Final = 30.0
@@ -76,7 +83,6 @@ class _Lack:
 @dataclass(slots=True)
 class _Holder:
     looked_at: float
-    is_looking: bool = False
     lacks: dict[bytes, _Lack] = field(default_factory=dict)
     size_bytes: float = math.inf
     grew_at: float = -math.inf
@@ -125,37 +131,49 @@ class BlockPushes:
         self._version = version
         self._counts = counts
         self._holders: dict[PeerID, _Holder] = {}
-        self._transfers = WorkQueue(
+        self._pushes = WorkQueue(
             "block-pushes",
             self._push,
             logger=logger,
+            errors=(RaftError,),
             max_keys=_MAX_PUSHES,
-            retry=Backoff(2.0, 60.0),
+            retry=_RETRY,
             rest_factor=3,
             at_once=8,
             long_jobs=LongJobs(after_s=5.0, at_once=4),
         )
-        self.tasks = (self._transfers,)
+        self._looks = WorkQueue(
+            "push-checks",
+            self._look,
+            logger=logger,
+            errors=(RaftError,),
+            max_keys=_MAX_LOOKS,
+            retry=_RETRY,
+            rest_factor=3,
+            at_once=_MAX_LOOKS,
+        )
+        schedule = Worker(
+            "push-schedule",
+            self._queue_looks,
+            logger=logger,
+            errors=(RaftError,),
+            interval_s=_GO_LOOK_S,
+            delay_s=_GO_LOOK_S,
+        )
+        self.tasks = (schedule, self._looks, self._pushes)
 
     async def run(self) -> None:
-        """Look and push until cancelled. A store has no blocks to send."""
-        if self._ipfs.is_store or not self._ipfs.is_configured:
-            return
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._transfers.run)
-            while True:
-                await trio.sleep(_GO_LOOK_S)
-                with suppress(RaftError):  # The pinset may be unreadable for a while.
-                    self._begin_looks(nursery)
+        """Run ``tasks`` until cancelled. A store has no blocks to send."""
+        if self._ipfs.is_configured and not self._ipfs.is_store:
+            await run_all(self.tasks)
 
-    def _begin_looks(self, nursery: trio.Nursery) -> None:
+    async def _queue_looks(self) -> None:
         now, known = trio.current_time(), self._holders
         others = (peer for peer in self._consensus.peers() if peer != self._own)
         self._holders = {peer: known.get(peer) or _Holder(now) for peer in others}
         for peer, holder in self._holders.items():
-            if not holder.is_looking and now >= holder.looked_at + self._pause_s(peer, holder):
-                holder.is_looking = True
-                nursery.start_soon(self._look, peer, holder)
+            if peer not in self._looks and now >= holder.looked_at + self._pause_s(peer, holder):
+                self._looks.add(peer)
 
     def _pause_s(self, peer: PeerID, holder: _Holder) -> float:
         is_python = self._directory.latest(peer).version == self._version
@@ -183,20 +201,31 @@ class BlockPushes:
             return daemon not in map(str, await self._ipfs.swarm_peers())
         return True
 
-    async def _look(self, peer: PeerID, holder: _Holder) -> None:
+    def _fail_unless_normal(self, peer: PeerID, what: str, error: Exception) -> None:
+        are_up = all(self._directory.latest(each).ipfs.id for each in (self._own, peer))
+        if are_up and not isinstance(error, MethodMissing) and TAKES_NO_BLOCKS not in str(error):
+            raise TaskFailed(
+                f"{self._directory.name_of(peer)} {what}: {reason_of(error)}"
+            ) from error
+        logger.debug("%s %s: %s", peer, what, error)
+
+    async def _look(self, peers: list[PeerID]) -> None:
+        [peer] = peers
+        if (holder := self._holders.get(peer)) is None:
+            return
         try:
             is_watched = self._may_lack(peer) and await self._is_apart(peer)
             lacks = await self._lacks(peer, holder) if is_watched else {}
             for cid in holder.lacks:
                 if cid not in lacks:
-                    self._transfers.discard((peer, cid))
+                    self._pushes.discard((peer, cid))
             holder.lacks = lacks
             if lacks:
                 await self._note_size(peer, holder)
                 self._request(peer, holder)
         except CALL_FAILED as error:
-            logger.debug("%s did not tell which pins it lacks: %s", peer, error)
-        holder.is_looking, holder.looked_at = False, trio.current_time()
+            self._fail_unless_normal(peer, "did not tell which pins it lacks", error)
+        holder.looked_at = trio.current_time()
 
     async def _lacks(self, peer: PeerID, holder: _Holder) -> dict[bytes, _Lack]:
         lacks: dict[bytes, _Lack] = {}
@@ -235,10 +264,10 @@ class BlockPushes:
         is_cut_off = holder.pushes or now - holder.pushed_at < _CUT_OFF_S
         is_stalled = is_cut_off or holder.grew_at <= stalled_at
         for cid, lack in holder.lacks.items():
-            if (peer, cid) in self._transfers:
+            if (peer, cid) in self._pushes:
                 continue
             if lack.since <= stalled_at and (lack.has_failed or (is_stalled and not lack.is_sent)):
-                self._transfers.add((peer, cid))
+                self._pushes.add((peer, cid))
 
     async def _push(self, keys: list[tuple[PeerID, bytes]]) -> None:
         """Send the blocks, and have the pin retried. If it has failed since the last push, only retry it.
@@ -251,7 +280,7 @@ class BlockPushes:
             return
         holder.pushes += 1
         try:
-            if (pin := self._pins.find(cid)) is None:
+            if (pin := self._pins.find(cid)) is None or (lack.is_sent and not lack.has_failed):
                 return
             if is_sent_now := not lack.is_sent:
                 source = self._ipfs if pin.max_depth else _Root(self._ipfs)
@@ -264,7 +293,7 @@ class BlockPushes:
             await self._trackers.recover(peer, cid)
             lack.is_sent, lack.has_failed = is_sent_now, False
         except (TooFewCopies, *CALL_FAILED) as error:
-            logger.debug("the blocks of %s did not reach %s: %s", cid_text(cid), peer, error)
+            self._fail_unless_normal(peer, f"did not get {cid_text(cid)}", error)
         finally:
             holder.pushes -= 1
-        self._transfers.pause((peer, cid))
+        self._pushes.pause((peer, cid))
