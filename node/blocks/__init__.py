@@ -1,0 +1,17 @@
+"""Moves blocks between members over the cluster's connections, so their IPFS daemons need not be connected.
+
+- ``sources`` asks the members for blocks. It keeps their order, their failures and the pace of the calls.
+  Its ``BlockSearch`` takes any blocks, for a pull or a healing.
+- ``read_search`` takes the blocks in order, for a read.
+- ``dag_repair`` walks through a DAG, and searches for its missing and altered blocks.
+- ``upload_content`` reads the blocks of an upload. ``fan_out`` shares that read between the holders, and
+  ``sending`` sends a batch to one of them.
+- ``receiving`` stores the blocks that a member sends.
+
+Invariants:
+
+1. This peer checks the hash of each block that it has asked for, and of each that it sends unasked.
+2. A member that is silent, or that hands out no blocks, never counts as one that lacks a block.
+3. Nothing here makes or removes a pin.
+4. Only a few batches of a DAG's data are in memory at a time.
+"""
