@@ -10,7 +10,8 @@ import trio
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.api.allocator import Allocator
-from node.blocks.sources import BlockSources, block_methods
+from node.blocks.serving import block_methods
+from node.blocks.sources import BlockSources
 from node.config import NodeConfig
 from node.consensus import Consensus
 from node.consensus.digests import digests_method

@@ -6,7 +6,7 @@
 - ``dag_repair`` walks through a DAG, and searches for its missing and altered blocks.
 - ``upload_content`` reads the blocks of an upload. ``fan_out`` shares that read between the holders, and
   ``sending`` sends a batch to one of them.
-- ``receiving`` stores the blocks that a member sends.
+- ``receiving`` stores the blocks that a member sends. ``serving`` hands out those that a member asks for.
 
 Invariants:
 

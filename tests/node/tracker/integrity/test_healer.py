@@ -12,7 +12,8 @@ import trio
 
 from keys.identity import Identity
 from keys.peer_id import PeerID
-from node.blocks.sources import BlockSources, block_methods
+from node.blocks.serving import block_methods
+from node.blocks.sources import BlockSources
 from node.ipfs.daemon import IPFSDaemon
 from node.rpc.blocks import READ_BLOCKS, BlocksReply, decode_blocks_request, encode_blocks
 from node.rpc.client import CallNotSent, RemoteError

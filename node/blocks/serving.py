@@ -1,0 +1,68 @@
+"""Serves ``IPFSConnector.ReadBlocks``: hands out blocks to another member.
+
+A member hands out each intact block that its IPFS daemon has, whatever the status of its own copy.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from keys.peer_id import PeerID
+from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.daemon import IPFSDaemon
+from node.rpc.blocks import (
+    FULL_REPLY_BYTES,
+    READ_BLOCKS,
+    BlocksReply,
+    BlocksRequest,
+)
+from node.rpc.limits import SERVED_S
+from node.rpc.remote_method import Method
+
+_SERVED_AT_ONCE: Final = 8
+_FULL_REPLY_S: Final = 2.0
+"""A reply ends with the block that is read after this time."""
+
+
+def block_methods(ipfs: IPFSDaemon) -> dict[str, Method]:
+    """Return ``ReadBlocks`` by its name. A store without an IPFS daemon does not serve it."""
+    places = trio.Semaphore(_SERVED_AT_ONCE)
+
+    async def serve(_caller: PeerID, request: BlocksRequest) -> BlocksReply:
+        if not ipfs.is_configured:
+            return BlocksReply([False] * len(request.cids))
+        with trio.move_on_after(SERVED_S):
+            async with places:
+                return await read_own(ipfs, request)
+        raise IPFSUnavailable("the IPFS daemon does not answer in time")
+
+    return {} if ipfs.is_store and not ipfs.has_daemon else READ_BLOCKS.handler(serve)
+
+
+async def read_own(ipfs: IPFSDaemon, request: BlocksRequest) -> BlocksReply:
+    """Answer ``request`` with the blocks of ``ipfs``. Raises ``IPFSUnavailable``."""
+    cids = request.cids
+    if request.is_streamed and len(cids) > 1:
+        # A proxy may refuse pipelined requests. The loop below also finds the reason of an error.
+        with suppress(IPFSError), trio.move_on_after(_FULL_REPLY_S):
+            if found := await ipfs.get_blocks(cids, max_bytes=2 * FULL_REPLY_BYTES):
+                return BlocksReply([*found])
+    blocks: list[bytes | bool] = []
+    size_bytes, until = 0, trio.current_time() + _FULL_REPLY_S
+    for cid in cids:
+        try:
+            data = await ipfs.read_checked(cid)
+        except IPFSUnavailable:
+            raise
+        except IPFSError:
+            blocks.append(True)
+        else:
+            # A store may have a block that the daemon beside it lacks.
+            blocks.append(data if isinstance(data, bytes) else ipfs.is_store)
+            size_bytes += len(data)
+        if size_bytes >= FULL_REPLY_BYTES or trio.current_time() > until:
+            break
+    return BlocksReply(blocks)
