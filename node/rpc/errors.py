@@ -6,7 +6,6 @@ from typing import Final
 
 import trio
 
-from node import limits
 from node.errors import IPFSError
 from node.rpc.wire import ErrorType
 from raft_over_libp2p.errors import RaftError
@@ -55,5 +54,5 @@ def reason_of(error: Exception) -> str:
     if isinstance(error, RemoteError) and error.error_type is ErrorType.AUTHORISATION:
         return "it does not accept this peer as a member"
     if isinstance(error, trio.TooSlowError):
-        return f"it did not answer within {limits.SURVEY_S:g} s"
+        return "it did not answer in time"
     return str(error)

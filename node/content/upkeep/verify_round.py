@@ -237,7 +237,7 @@ class VerifyRound:
         try:
             found = await self._trackers.verify(peer, began, heals=self._heals)
         except CALL_FAILED as error:
-            return _reason_of(error)
+            return reason_of(error)
         for cid, (finding, reason) in found.items():
             result = by_cid[cid]
             if finding.is_whole:
@@ -250,7 +250,7 @@ class VerifyRound:
             await self._explain_each(peer, unclear)
         except CALL_FAILED as error:
             if not has_no_tracker(error):
-                return _reason_of(error)
+                return reason_of(error)
             self._without_ipfs.add(peer)
         return ""
 
@@ -310,10 +310,6 @@ def _lack(info: PinInfo) -> str:
     if info.status is TrackerStatus.UNEXPECTEDLY_UNPINNED:
         return "its IPFS daemon has lost the pin"
     return info.error or f"its status is {str(info.status.name).lower()}"
-
-
-def _reason_of(error: Exception) -> str:
-    return "it did not answer in time" if isinstance(error, trio.TooSlowError) else reason_of(error)
 
 
 async def _each_cid(state: PinState, named: Iterable[bytes] | None) -> AsyncIterator[bytes]:
