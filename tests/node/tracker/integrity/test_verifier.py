@@ -195,3 +195,14 @@ async def test_nobody_waits_for_a_peer_that_was_never_in_sync(tmp_path, autojump
         peer.consensus.is_ready = trio.Event()
         await trio.sleep(1)
         assert Finding.NOT_CHECKED == await finding(peer, "a", wait_s=1)
+
+
+async def test_suspect_copy_counts_if_its_store_turns_out_unable_to_verify(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, pin("a")) as peer:
+        await peer.until_idle()
+        await peer.tracker.owned_pins.note_lost([cid("a")])
+        peer.tracker._ipfs.can_verify = False
+        await trio.sleep(5)
+        assert (TrackerStatus.PINNED, 0) == (await peer.status("a"), exports(peer))
