@@ -17,6 +17,7 @@ from docgen.openapi import ITEM_SCHEMA, Node, OpenAPI
 from docgen.pages import REFERENCE
 from node.monitoring.overview_body import MemberView, OverviewBody
 from node.monitoring.status_body import MemberStatus, StatusBody
+from node.monitoring.task_status import TaskStatus
 from node.monitoring.write_history import HistoryBody
 
 REST: Final = REFERENCE / "openapi.yaml"
@@ -27,6 +28,7 @@ TYPED_BODIES: Final = {
     "MemberOverview": MemberView,
     "RaftStatus": StatusBody,
     "RaftMember": MemberStatus,
+    "BackgroundTask": TaskStatus,
     "History": HistoryBody,
 }
 """The objects for which the code has a ``TypedDict``. Many of their fields are usually null."""
