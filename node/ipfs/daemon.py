@@ -62,6 +62,8 @@ _USUAL_CID: Final = re.compile(r"baf(?:kr|yb)ei[a-h][a-z2-7]{51}")
 """Raw or dag-pb, with sha2-256."""
 LIST_PAGE_PINS: Final = 256
 """Pins in one page of a list."""
+_LISTED_PER_QUESTION: Final = 20
+"""The daemon lists about this many pins in the time in which it answers a question about one."""
 _SMALL_DAG_BLOCKS: Final = 16
 """The maximum number of blocks of a DAG in a shared fetch.
 A larger DAG would gain little, and would delay the DAGs after it."""
@@ -120,6 +122,8 @@ class IPFSDaemon(IntegrityCommands):
         """False if :meth:`identity` found a daemon that is too old for the names of pins."""
         self._release = math.inf
         """Kubo's minor version, such as 42 for 0.42.0, as :meth:`identity` last found it."""
+        self._pin_counts = dict.fromkeys(PinMode, math.inf)
+        """About how many pins the daemon has. This decides only how it is asked."""
 
     # -- pins
 
@@ -166,6 +170,7 @@ class IPFSDaemon(IntegrityCommands):
                 else:
                     with self.activity.pinning(mode):
                         await self._add_pin(cid, query | {"progress": "true"}, progress)
+                    self._pin_counts[mode] += 1
             except IPFSError as error:
                 failure = error
             nursery.cancel_scope.cancel()
@@ -231,6 +236,7 @@ class IPFSDaemon(IntegrityCommands):
             self.activity.pinned_at_once(next(places, 0))
             raise
         self.activity.pinned_at_once(len(named))
+        self._pin_counts[PinMode.RECURSIVE] += len(named)
         return [cid for text, cid in texts.items() if text in named]
 
     async def fetch_small(self, roots: Sequence[bytes], whole: Callable[[bytes], None]) -> None:
@@ -345,16 +351,26 @@ class IPFSDaemon(IntegrityCommands):
         """Return the modes of those of ``cids`` that are pinned now.
 
         No cheap command tells that for many CIDs. ``pin/ls`` stops at the first one that is not pinned,
-        except with the type "all", which reads every pinned block. So this sends one question for each
-        CID and mode, all at once.
+        except with the type "all", which reads every pinned block. So this reads the whole list of a
+        mode while it is short, and otherwise sends one question for each CID, all at once.
         """
         texts = dict(zip(cid_texts(cids), cids, strict=True))
         held: dict[bytes, PinMode] = {}
         # A direct pin can become recursive between the two questions, but not the other way round.
         for mode in (PinMode.DIRECT, PinMode.RECURSIVE) if texts else ():
-            pinned = await self._ask_each(mode, list(texts))
+            is_short = self._pin_counts[mode] <= _LISTED_PER_QUESTION * len(texts)
+            pinned = await (
+                self._short_list(mode) if is_short else self._ask_each(mode, list(texts))
+            )
             held |= {cid: mode for text, cid in texts.items() if text in pinned}
         return held
+
+    async def _short_list(self, mode: PinMode) -> Collection[str]:
+        self._pin_counts[mode] = math.inf  # The list may have become too long for one answer.
+        query = {"type": mode.name.lower()}
+        pinned = await self._ask("pin/ls", query, lambda answer: (answer.get("Keys") or {}).keys())
+        self._pin_counts[mode] = len(pinned)
+        return pinned
 
     async def _ask_each(self, mode: PinMode, texts: Sequence[str]) -> Collection[str]:
         queries = [{"arg": text, "type": mode.name.lower()} for text in texts]
@@ -385,7 +401,7 @@ class IPFSDaemon(IntegrityCommands):
                         cids = _parse_cids([pin["Cid"] for pin in page])
                     yield [(cid, pin.get("Name", "")) for cid, pin in zip(cids, page, strict=True)]
                     await trio.lowlevel.checkpoint()
-        self.activity.pins[mode] = count
+        self._pin_counts[mode] = self.activity.pins[mode] = count
 
     # -- the daemon itself
 

@@ -37,6 +37,7 @@ _TINY_LIMITS = {
     "node.tracker.limits.BATCH_PINS": 2,
     "node.tracker.limits.FETCHED_TOGETHER_PINS": 2,
     "node.limits.RECORD_PAGE_PINS": 2,
+    "node.ipfs.daemon._LISTED_PER_QUESTION": 1,
 }
 
 

@@ -59,7 +59,6 @@ async def test_small_files_share_their_calls_and_leave_no_other_pin(cluster: Clu
 
     assert set(cids) == holder.kubo.pins.keys()
     assert 1 <= calls["refs"] <= calls["pin/add"] <= 8
-    assert calls.pop("pin/ls") <= 4 * len(cids)  # Both modes, before and after the fetch.
     assert calls.total() < len(cids)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from base64 import b32encode
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -412,10 +413,12 @@ async def test_small_dags_are_fetched_in_order_and_without_a_pin(
     assert {} == await near.daemon.pinned_among(roots)
 
 
-async def test_pins_among_many_cids_are_found(kubo: API, data: bytes) -> None:
+@pytest.mark.parametrize("pin_count", [0, math.inf], ids=["whole list", "questions"])
+async def test_pins_among_many_cids_are_found(kubo: API, data: bytes, pin_count: float) -> None:
     free, direct, recursive = [await kubo.add(data + bytes([n])) for n in range(3)]
     await kubo.ask("pin/add", direct, recursive="false")
     await kubo.ask("pin/add", recursive)
+    kubo.daemon._pin_counts = dict.fromkeys(PinMode, pin_count)
 
     held = await kubo.daemon.pinned_among([parse_cid(cid) for cid in (free, direct, recursive)])
 

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from node.errors import IPFSUnavailable
+from node.ipfs import daemon
 from node.tracker.interface import TrackerStatus
 from pinstate.pin import PinMode
 from tests.node.tracker_rig import cid, pin, running
@@ -26,7 +27,7 @@ async def test_pins_share_calls_and_are_removed_like_others(tmp_path, autojump_c
         await trio.sleep(1)
 
         assert [[p.cid_text for p in PINS]] == _added(peer)
-        assert 2 * len(PINS) == sum(command.startswith("pin/ls") for command in peer.ipfs.commands)
+        assert 2 == sum(command.startswith("pin/ls") for command in peer.ipfs.commands)
         peer.consensus.unpin(*PINS)
         await peer.until(lambda: not peer.ipfs.pinned)
 
@@ -44,9 +45,11 @@ async def test_pins_that_arrive_one_by_one_are_gathered(tmp_path, autojump_clock
         assert [1, 9] == [len(cids) for cids in _added(peer)]
 
 
+@pytest.mark.parametrize("listed_per_question", [0, 100], ids=["questions", "whole list"])
 async def test_batch_spares_what_the_operator_pinned_after_the_last_list(
-    tmp_path, autojump_clock
+    tmp_path, autojump_clock, monkeypatch, listed_per_question
 ) -> None:
+    monkeypatch.setattr(daemon, "_LISTED_PER_QUESTION", listed_per_question)
     async with running(tmp_path, pin("a"), pin("b", max_depth=0)) as peer:
         await peer.until_idle()
         peer.ipfs.pinned |= {cid(3): PinMode.RECURSIVE, cid(6): PinMode.DIRECT}
@@ -152,6 +155,7 @@ async def test_proxy_that_answers_one_request_of_many_is_no_outage(
     async def close_early(*_, **__) -> None:
         raise IPFSUnavailable("it closed the connection")
 
+    monkeypatch.setattr(daemon, "_LISTED_PER_QUESTION", 0)
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_idle()
         monkeypatch.setattr(peer.tracker._ipfs._http, "post_each", close_early)
