@@ -6,6 +6,7 @@ Invariants:
 2. A key does not run during its pause. Only ``skip_pauses``, ``end_pause`` and ``discard`` end a pause early.
 3. Of the due keys, the newest and the oldest take turns. So a long list buries no single request.
 4. With ``LongJobs``, a long job holds up a short one for at most ``after_s``.
+5. The successes of other keys do not hide a key that keeps failing.
 """
 
 from __future__ import annotations
@@ -122,6 +123,8 @@ class WorkQueue(BackgroundTask, Generic[K]):
         self._pauses: OrderedDict[K, _Pause] = OrderedDict()
         self._ends: WeakValueDictionary[K, trio.Event] = WeakValueDictionary()
         self._idle = trio.CancelScope()
+        self._first_failed: list[K] = []
+        """The key with which the latest series of failures began."""
 
     def __contains__(self, key: K) -> bool:
         return key in self._keys
@@ -265,8 +268,11 @@ class WorkQueue(BackgroundTask, Generic[K]):
             with job.scope:
                 if job.keys:
                     await self._job(list(job.keys))
-                    self._note_success()
+                    others_fail = any(k in self._keys and k not in keys for k in self._first_failed)
+                    self._note_success(ends_failures=not others_fail)
         except* self._errors as errors:
+            if not self.consecutive_failures:
+                self._first_failed = keys[:1]
             self._note_failure(errors)
             for key in job.keys:
                 self.retry(key)

@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 import trio
 
 FAILING_AFTER_S: Final = 120.0
-"""A task is *failing* if all its attempts have failed for this time. An election or a restart takes less."""
+"""A task is *failing* if the same work has failed for this time. An election or a restart takes less."""
 FAILING_ATTEMPTS: Final = 3
 """The minimum number of these attempts. Two rare attempts could each meet a short outage."""
 MAX_ERROR_CHARS: Final = 300
@@ -48,9 +48,10 @@ class BackgroundTask(ABC):
     async def run(self) -> None:
         """Work until cancelled."""
 
-    def _note_success(self) -> None:
+    def _note_success(self, *, ends_failures: bool = True) -> None:
         self.succeeded_at = trio.current_time()
-        self._end_failures()
+        if ends_failures:
+            self._end_failures()
 
     def _end_failures(self) -> None:
         if self.is_failing:

@@ -13,7 +13,7 @@ import trio
 
 from node.work.backoff import Backoff
 from node.work.queue import LongJobs, WorkQueue
-from node.work.task import TaskFailed
+from node.work.task import FAILING_AFTER_S, TaskFailed
 
 
 def started(nursery: trio.Nursery, job, keys=(), **options) -> WorkQueue:
@@ -198,3 +198,26 @@ async def test_work_queue_keeps_its_invariants_and_loses_no_key(
     await trio.sleep(200)
 
     assert ({}, 0) == (simulation.wanted_at, queue.queue_length)
+
+
+async def test_successes_of_other_keys_do_not_hide_a_failing_key(autojump_clock) -> None:
+    broken = {"bad"}
+
+    async def job(keys) -> None:
+        if broken.intersection(keys):
+            raise TaskFailed("broken")
+        queue.retry(*keys)
+
+    queue = WorkQueue(
+        "test", job, logger=logging.getLogger(__name__), max_keys=2, retry=Backoff(1, 5)
+    )
+    queue.add("good")
+    queue.add("bad")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(queue.run)
+        await trio.sleep(FAILING_AFTER_S + 10)
+        assert queue.is_failing
+        broken.clear()
+        await trio.sleep(10)
+        assert not queue.is_failing
+        nursery.cancel_scope.cancel()
