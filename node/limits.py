@@ -158,15 +158,15 @@ GARBAGE_COLLECTION_S: Final = 3600.0
 """For the IPFS daemon of another member to collect its garbage, unless ``repogc_timeout`` is longer."""
 LIVE_MEMBERS_CHECK_S: Final = 5.0
 """How often the members that respond are compared with the earlier ones. A ping expires after 30 s."""
-DUTIES_RETRY_S: Final = 30.0
+BACKGROUND_RETRY_S: Final = 30.0
 """Pause before a retry for pins that could not be removed or moved, for example without a leader."""
-DUTIES_BATCH_PINS: Final = 128
+BACKGROUND_BATCH_PINS: Final = 128
 """The number of pins that a background task removes or moves in one batch.
 One call asks a holder about the whole batch."""
-DUTIES_PAUSE_S: Final = 0.1
+BACKGROUND_PAUSE_S: Final = 0.1
 """The maximum pause between two batches of a background task, and the pause after a batch without
 progress."""
-DUTY_OPERATION_S: Final = 30.0
+BACKGROUND_OPERATION_S: Final = 30.0
 """Timeout to remove or move one pin."""
 FIRST_SWARM_CONNECT_PAUSE_S: Final = 1.0
 """Pause before this peer first connects its IPFS daemon to those of the other members. Each further pause is
@@ -216,14 +216,14 @@ TRACKER_SYNC_S: Final = 10.0
 """For one attempt of the tracker to get in sync."""
 UPLOAD_IN_DOUBT_S: Final = 300.0
 """How long an upload stays pinned if its commit has an unknown outcome."""
-FIRST_BACKLOG_PAUSE_S: Final = 0.25
+FIRST_RECHECK_PAUSE_S: Final = 0.25
 """Before holders are asked a second time whether they store a pin. Each pause is twice as long."""
-LONGEST_BACKLOG_PAUSE_S: Final = 30.0
+LONGEST_RECHECK_PAUSE_S: Final = 30.0
 CONFIRM_S: Final = 5.0
 """For a member to confirm that it stores a pin, or to tell its time."""
 QUICK_MOVE_S: Final = 1.0
 """For a request to drop the surplus holders of its pin. Otherwise the duties do it."""
-HANDOVER_TURN_S: Final = 0.5
+MOVE_TURN_S: Final = 0.5
 """From one member's first attempt to finish a move to that of the next one."""
 CLOCK_TOLERANCE_S: Final = 10.0
 """Clocks that differ by less agree. It exceeds ``CONFIRM_S``, which limits the error of a reading."""

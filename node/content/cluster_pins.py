@@ -366,7 +366,7 @@ class ClusterPins:
         """Return the pin of ``cid`` in this peer's own copy of the pinset."""
         return pinset_of(self._consensus).get(cid)
 
-    async def latest_state(self, *, timeout_s: float = limits.DUTY_OPERATION_S) -> PinState:
+    async def latest_state(self, *, timeout_s: float = limits.BACKGROUND_OPERATION_S) -> PinState:
         """Return a pinset with all acknowledged writes, under any leader. Raises ``RaftError``."""
         await self._sync(trio.current_time() + timeout_s)
         return pinset_of(self._consensus)

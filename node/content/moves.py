@@ -96,7 +96,9 @@ class Moves:
         """Replace or remove stored pins, and tell for each whether it was still unchanged."""
         if not changes:
             return []
-        return await self._consensus.log_if_unchanged(changes, timeout_s=limits.DUTY_OPERATION_S)
+        return await self._consensus.log_if_unchanged(
+            changes, timeout_s=limits.BACKGROUND_OPERATION_S
+        )
 
     async def finish(
         self,
@@ -140,8 +142,8 @@ def has_surplus(pin: Pin) -> bool:
 
 
 async def rest(began: float) -> None:
-    """Pause after a batch of background writes, for as long as it took or for ``DUTIES_PAUSE_S``.
+    """Pause after a batch of background writes, for as long as it took or for ``BACKGROUND_PAUSE_S``.
 
     That leaves the log to the writes of users. A starting Go daemon also waits for a moment without writes.
     """
-    await trio.sleep(min(trio.current_time() - began, limits.DUTIES_PAUSE_S))
+    await trio.sleep(min(trio.current_time() - began, limits.BACKGROUND_PAUSE_S))

@@ -105,11 +105,11 @@ class Sweeper:
         async with aclosing(self._consensus.index.find(search)) as pages:
             async for page in pages:
                 due = [hit.pin for hit in page if is_due(hit.pin)]
-                for start in range(0, len(due), limits.DUTIES_BATCH_PINS):
+                for start in range(0, len(due), limits.BACKGROUND_BATCH_PINS):
                     if self.live_members() != live:
                         return False  # Other pins are due now.
                     began = trio.current_time()
-                    results.update(await act(due[start : start + limits.DUTIES_BATCH_PINS]))
+                    results.update(await act(due[start : start + limits.BACKGROUND_BATCH_PINS]))
                     await rest(began)
         log_results(results)
         return NOT_DONE not in results
@@ -130,7 +130,7 @@ def polling_worker(
         errors=(RaftError, ValueError),
         interval_s=poll_s,
         delay_s=poll_s,
-        retry=Backoff(poll_s, min(sync_interval_s, limits.DUTIES_RETRY_S)),
+        retry=Backoff(poll_s, min(sync_interval_s, limits.BACKGROUND_RETRY_S)),
         queue_length=queue_length,
     )
 

@@ -129,7 +129,7 @@ class Watches:
             logger=logger,
             errors=CALL_FAILED,
             max_keys=MAX_FOLLOWED_PINS,
-            retry=Backoff(limits.FIRST_BACKLOG_PAUSE_S, limits.LONGEST_BACKLOG_PAUSE_S),
+            retry=Backoff(limits.FIRST_RECHECK_PAUSE_S, limits.LONGEST_RECHECK_PAUSE_S),
             batch_keys=limits.MAX_CONCURRENT_STATUSES,
         )
         self._search = Worker(

@@ -363,7 +363,7 @@ FAULTS = (
         "if is_damaged or not copies:",
         "if False:",
         "our garbage collection keeps the last block",
-        first_seed=1,
+        first_seed=2,
         world=_healing(
             "pin", "pin", "collect_garbage", faults=("partition_kubos",), files=40, faults_s=60
         ),

@@ -45,10 +45,7 @@ async def _join_until_ready(cluster: Cluster, new: Machine) -> None:
 
 @pytest.fixture(autouse=True)
 def _short_stalls():
-    with (
-        patch("node.content.replication.peer_restore.STALL_S", _STALL_S),
-        patch("node.content.replication.automatic_repair.STALL_S", _STALL_S),
-    ):
+    with patch("node.content.replication.peer_restore.STALL_S", _STALL_S):
         yield
 
 

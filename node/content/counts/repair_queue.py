@@ -88,7 +88,7 @@ class RepairQueue:
         self._failed_at = -math.inf
         self._consensus = consensus
         self._folder = folder
-        self._retry_s = max(repair_after_s, limits.DUTIES_RETRY_S)
+        self._retry_s = max(repair_after_s, limits.BACKGROUND_RETRY_S)
         self._answering: frozenset[bytes] = frozenset()
         self._counted_at = self._valid_until = self._search_at = -math.inf
         self._timers: ScratchTables | None = None
@@ -182,7 +182,7 @@ class RepairQueue:
                     await self._search(able())
                 if queue := self._queue:
                     query = "SELECT cid, is_overdue FROM queue ORDER BY copies LIMIT ?"
-                    rows = queue.read(query, limits.DUTIES_BATCH_PINS)
+                    rows = queue.read(query, limits.BACKGROUND_BATCH_PINS)
                     if not rows:
                         self._queue = None
                         continue

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-MAX_WATCHED_HANDOVERS: Final = 20_000
+MAX_WATCHED_MOVES: Final = 20_000
 """Unfinished moves that a member keeps in memory, at about 400 bytes each."""
 _ERRORS: Final = (RaftError, ValueError)
 
@@ -59,9 +59,9 @@ class UnfinishedMoves:
             self._finish_watched,
             logger=logger,
             errors=_ERRORS,
-            max_keys=MAX_WATCHED_HANDOVERS,
-            retry=Backoff(limits.FIRST_BACKLOG_PAUSE_S, limits.LONGEST_BACKLOG_PAUSE_S),
-            batch_keys=limits.DUTIES_BATCH_PINS,
+            max_keys=MAX_WATCHED_MOVES,
+            retry=Backoff(limits.FIRST_RECHECK_PAUSE_S, limits.LONGEST_RECHECK_PAUSE_S),
+            batch_keys=limits.BACKGROUND_BATCH_PINS,
         )
         poll_s = min(interval_s, limits.LIVE_MEMBERS_CHECK_S)
         search = Worker(
@@ -110,7 +110,7 @@ class UnfinishedMoves:
         members = {own, *(peer.multihash for peer in self._consensus.peers())}
         turn = 1 + nearest_peers(pin.cid, members).index(own)
         self._watched.discard(pin.cid)
-        if not self._watched.add(pin.cid, after_s=turn * limits.HANDOVER_TURN_S):
+        if not self._watched.add(pin.cid, after_s=turn * limits.MOVE_TURN_S):
             self._has_unwatched = True
             return False
         self._began[pin.cid] = began
@@ -136,7 +136,7 @@ class UnfinishedMoves:
                 began = self._began.get(cid, self._unwatched_since)
                 if may_be_open and not self._notice(decode_pin(value, cid), began):
                     unwatched.append(cid)
-                if len(unwatched) == limits.DUTIES_BATCH_PINS:
+                if len(unwatched) == limits.BACKGROUND_BATCH_PINS:
                     await self._finish(unwatched)
                     unwatched = []
             await trio.sleep(PAGE_PAUSE_S)
@@ -160,7 +160,7 @@ class UnfinishedMoves:
         if await self._reconciler.finish(pins, state, began):
             await rest(started)
         else:
-            await trio.sleep(limits.DUTIES_PAUSE_S)
+            await trio.sleep(limits.BACKGROUND_PAUSE_S)
 
 
 def _is_open(pin: Pin) -> bool:

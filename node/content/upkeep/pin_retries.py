@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from node import limits
 from node.consensus.interface import pinset_of
 from node.errors import IPFSError
 from node.tracker.interface import PinTracker
@@ -44,5 +45,5 @@ def pin_retries(consensus: Consensus, tracker: PinTracker, interval_s: float) ->
         logger=logger,
         errors=(IPFSError, RaftError),
         delay_s=interval_s,
-        retry=Backoff(interval_s, interval_s),
+        retry=Backoff(limits.BACKGROUND_RETRY_S, min(interval_s, limits.BACKGROUND_RETRY_S)),
     )

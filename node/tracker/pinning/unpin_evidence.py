@@ -104,7 +104,7 @@ class UnpinEvidence:
         self._release = release
         # A holder that does not answer must not delay removals.
         self._removed = _Waiting("removed-pins", operations, self._check, limits.RECORD_PAGE_PINS)
-        self._moved = _Waiting("moved-pins", operations, self._check, limits.DUTIES_BATCH_PINS)
+        self._moved = _Waiting("moved-pins", operations, self._check, limits.BACKGROUND_BATCH_PINS)
         self.tasks = (self._removed, self._moved)
 
     def put(self, operation: Operation, *, after_s: float = 0) -> None:
@@ -119,7 +119,7 @@ class UnpinEvidence:
         """Release those of ``cids`` that have their evidence. Rest if the holders have confirmed none."""
         operations = [operation for cid in cids if (operation := waiting.get(cid))]
         moved = [operation.moved for operation in operations if operation.moved]
-        pause_s = limits.DUTIES_PAUSE_S if moved else 0
+        pause_s = limits.BACKGROUND_PAUSE_S if moved else 0
         try:
             await self._owned_pins.histories.sync()
             await self._owned_pins.histories.join(*moved)
@@ -141,7 +141,7 @@ class UnpinEvidence:
         except RaftError as error:
             for operation in operations:
                 operation.error = str(error)
-            await trio.sleep(limits.DUTIES_PAUSE_S)  # The next batch would fail, too.
+            await trio.sleep(limits.BACKGROUND_PAUSE_S)  # The next batch would fail, too.
             raise
         await trio.sleep(pause_s)
 

@@ -148,7 +148,7 @@ async def test_pins_are_moved_again_after_an_unknown_outcome(autojump_clock, mon
 
 
 async def test_pins_stay_when_their_holder_returns_meanwhile(autojump_clock, monkeypatch) -> None:
-    monkeypatch.setattr("node.limits.DUTIES_BATCH_PINS", 4)
+    monkeypatch.setattr("node.limits.BACKGROUND_BATCH_PINS", 4)
     member = Member()
     member.consensus.commit_s = 1.0
     ours = nearest_to(OWN_ID)
@@ -205,7 +205,7 @@ async def test_moving_many_pins_leaves_pauses_for_other_writes(
 async def test_pins_expire_while_those_of_a_lost_member_are_moved(
     autojump_clock, monkeypatch
 ) -> None:
-    monkeypatch.setattr("node.limits.DUTIES_BATCH_PINS", 1)
+    monkeypatch.setattr("node.limits.BACKGROUND_BATCH_PINS", 1)
     member = Member()
     member.consensus.commit_s, member.monitor.silent = 60, {OTHER}
     expiring, *ours = nearest_to(OWN_ID)

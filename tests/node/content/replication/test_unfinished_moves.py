@@ -38,7 +38,7 @@ async def test_move_from_before_the_start_ends_when_the_new_holder_has_the_conte
 async def test_stuck_moves_do_not_hold_up_those_that_are_not_watched(
     autojump_clock, monkeypatch
 ) -> None:
-    monkeypatch.setattr("node.content.replication.unfinished_moves.MAX_WATCHED_HANDOVERS", 2)
+    monkeypatch.setattr("node.content.replication.unfinished_moves.MAX_WATCHED_MOVES", 2)
     cids = sorted(CIDS)
     member = Member(lacking={(OTHER, cid) for cid in cids[:3]})
     moving = [held_by(OTHER_ID, cid, allocations=(OTHER_ID, THIRD_ID)) for cid in cids]
@@ -114,7 +114,7 @@ async def test_nothing_is_handed_over_to_a_copy_that_is_not_whole(autojump_clock
 async def test_long_verification_runs_once_and_delays_no_other_move(
     autojump_clock, monkeypatch, watched: int
 ) -> None:
-    monkeypatch.setattr("node.content.replication.unfinished_moves.MAX_WATCHED_HANDOVERS", watched)
+    monkeypatch.setattr("node.content.replication.unfinished_moves.MAX_WATCHED_MOVES", watched)
     large, small = CIDS[:2]
     member = Member(verify_s={large: 100})
     moving = [held_by(OTHER_ID, cid, allocations=(OTHER_ID, THIRD_ID)) for cid in (large, small)]
