@@ -93,37 +93,67 @@ class Member:
     ) -> None:
         """``tracker`` stores the content; by default it is pinned on the daemon ``ipfs``."""
         self._swarm = swarm
-        self._consensus = consensus
         self._addresses = addresses
+        self._consensus = consensus
+        self._ipfs = ipfs
         self._config = config
         self._events = events
-        self._streams = streams = SwarmStreams(
+        self._workers: list[BackgroundTask] = []
+        """The tasks of the parts that have no ``run`` of their own."""
+        self._streams = SwarmStreams(
             swarm.host, swarm.dial, dial_timeout_s=config.consensus.dial_timeout_s
         )
-        self.client = RpcClient(streams)
+        self.client = RpcClient(self._streams)
+        self._relay = partial(relay_report, swarm)
         consensus.set_client(self.client)
-        relay = partial(relay_report, swarm)
-        consensus.set_relay_report(relay)
-        peername = config.cluster.peername
-        self._address_sync = AddressSync(consensus, addresses, self.client)
-        self._directory = Directory(
-            consensus, addresses, self.client, ipfs, peername=peername, version=VERSION
-        )
+        consensus.set_relay_report(self._relay)
+        self._build_peers()
         events.names = self._directory
-        self._raft_monitor = RaftMonitor(
-            events, heartbeat_timeout_s=config.consensus.raft.heartbeat_timeout_s
+        self.founders = self._founders() if config.founders else None
+        self._build_tracker(tracker)
+        self._build_placement(identity)
+        self._build_content(allocator)
+        self._build_monitoring()
+        self.backend = self._backend()
+        self._serve_rpc()
+
+    def _build_peers(self) -> None:
+        consensus, addresses, config = self._consensus, self._addresses, self._config.cluster
+        self._directory = Directory(
+            consensus, addresses, self.client, self._ipfs, peername=config.peername, version=VERSION
         )
-        self._placement = LeaderPlacement(
+        dht = DHT(self._swarm, self._streams, consensus.peers)
+        self._finder = MemberFinder(consensus, addresses, dht)
+        self._leader_placement = LeaderPlacement(
             consensus,
             self.client,
             silent_members=lambda: silent_members(consensus.status()),
             name_of=self._directory.name_of,
-            report=partial(events.add, "warning", "raft"),
-            relay=relay,
+            report=partial(self._events.add, "warning", "raft"),
+            relay=self._relay,
         )
-        self._finder = MemberFinder(consensus, addresses, DHT(swarm, streams, consensus.peers))
+        self._workers += AddressSync(
+            consensus,
+            addresses,
+            self.client,
+            is_explicit=bool(config.announce_multiaddrs),
+            report=partial(self._events.add, "info", "member"),
+        ).tasks
+
+    def _build_tracker(self, tracker: PinTracker | None) -> None:
+        consensus, ipfs, config = self._consensus, self._ipfs, self._config
+        record = config.folder.store_pins if ipfs.is_store else config.folder.ipfs_pins
+        self._tracker = tracker = tracker or IPFSTracker(
+            consensus, ipfs, config.tracker, peername=config.cluster.peername, record=record
+        )
+        self._trackers = MemberTrackers(consensus, tracker, self.client, ipfs)
+        self._owned_pins = owned = tracker.owned_pins if isinstance(tracker, IPFSTracker) else None
+        self._temporary_pins = TemporaryPins(consensus, owned, ipfs) if owned else None
+
+    def _build_placement(self, identity: Identity) -> None:
+        consensus, config = self._consensus, self._config
         self._floodsub = Floodsub(
-            streams,
+            self._streams,
             identity,
             TOPIC,
             consensus.peers,
@@ -132,23 +162,15 @@ class Member:
             overdue_s=4 / 3 * publishing_interval_s(config.metrics),
         )
         self._monitor = MetricStore(self._floodsub, consensus.peers, config.metrics)
-        record = config.folder.store_pins if ipfs.is_store else config.folder.ipfs_pins
-        self._tracker = tracker or IPFSTracker(
-            consensus, ipfs, config.tracker, peername=peername, record=record
-        )
-        trackers = MemberTrackers(consensus, self._tracker, self.client, ipfs)
-        owned_pins = self._tracker.owned_pins if isinstance(self._tracker, IPFSTracker) else None
-        sources = BlockSources(consensus.peer_id, consensus.peers, self.client)
-        self._temporary_pins = TemporaryPins(consensus, owned_pins, ipfs) if owned_pins else None
-        self._space = IPFSSpace(consensus.peer_id, trackers, ipfs)
+        self._space = IPFSSpace(consensus.peer_id, self._trackers, self._ipfs)
         informer = Informer(
             self._monitor,
             self._floodsub,
-            ipfs.recent,
+            self._ipfs.recent,
             lambda: self._tracker.queue_length,
             config.metrics,
             peer_id=consensus.peer_id,
-            peername=peername,
+            peername=config.cluster.peername,
             is_closed=self._is_closed_to_pins,
             on_measured=self._space.note,
         )
@@ -160,69 +182,82 @@ class Member:
             able=lambda: self._content.moves.candidates().able,
             lifetime_s=config.metrics.disk_metric_ttl_s,
         )
-        self._content = content = ContentParts(
+        self._workers += *informer.tasks, *self._space.tasks
+
+    def _build_content(self, allocator: Allocator | None) -> None:
+        consensus, config, name_of = self._consensus, self._config, self._directory.name_of
+        self._content: ContentParts = ContentParts(
             consensus,
             self._directory,
             self._monitor,
             self.client,
-            trackers,
-            ipfs,
+            self._trackers,
+            self._ipfs,
             self._cordon,
             config.cluster,
             allocate_by=config.metrics.allocate_by,
-            rank=allocator
-            and CustomAllocator(allocator, self._monitor, self._directory.name_of).rank,
+            rank=allocator and CustomAllocator(allocator, self._monitor, name_of).rank,
             scratch=config.folder.path,
-            owned_pins=owned_pins,
+            owned_pins=self._owned_pins,
             temporary_pins=self._temporary_pins,
         )
+        sources = BlockSources(consensus.peer_id, consensus.peers, self.client)
+        self._held_blocks = HeldBlocks(consensus, self._ipfs, sources, self._trackers, name_of)
         if isinstance(self._tracker, IPFSTracker):
-            self._tracker.rely_on(content.holders)
+            self._tracker.rely_on(self._content.holders)
             self._tracker.heal_from(sources)
+
+    def _build_monitoring(self) -> None:
+        consensus, config, events = self._consensus, self._config, self._events
         absence = AbsenceNote(RealFileSystem(), config.data_folder)
-        self._disk = DiskSpace(consensus, (config.folder.path, config.data_folder))
+        disk = DiskSpace(consensus, (config.folder.path, config.data_folder))
         digests = DigestCheck(consensus, self.client, events)
-        self._condition_monitor = ConditionMonitor(
+        self._history = WriteHistory(consensus)
+        self._raft_monitor = RaftMonitor(
+            events, heartbeat_timeout_s=config.consensus.raft.heartbeat_timeout_s
+        )
+        conditions = ConditionMonitor(
             consensus,
-            addresses,
+            self._addresses,
             events,
             is_removed=lambda: self._raft_monitor.is_removed,
             outage=lambda: self._tracker.outage,
             is_joining=lambda: absence.exists,
-            disk=self._disk.report,
+            disk=disk.report,
         )
-        history = WriteHistory(consensus)
-        overview = Overview(
+        content = ContentSources(
+            space=self._space,
+            counts=lambda: self._content.counter.counts,
+            leftovers=lambda: self._owned_pins.leftover_count if self._owned_pins else None,
+            is_draining=lambda: self._cordon.is_draining,
+            clock_offsets_s=lambda: self._content.clocks.offsets_s,
+            checks=self._checks,
+            ipfs_error=lambda: self._ipfs.recent.error,
+            refresh_counts=self._content.counter.refresh,
+            repair_after_s=None if config.cluster.follower_mode else config.cluster.repair_after_s,
+        )
+        self._overview = Overview(
             consensus,
             self._directory,
             self._tracker,
             self.client,
-            raft_monitor=self._raft_monitor,
-            events=events,
-            history=history,
-            member_tasks=self._tasks,
-            has_ipfs=ipfs.is_configured,
+            self._raft_monitor,
+            events,
+            self._history,
+            has_ipfs=self._ipfs.is_configured,
+            content=content,
+            disk=disk.report,
             is_joining=lambda: absence.exists,
-            disk=self._disk.report,
-            pinsets=digests.reports,
-            relay=relay,
             conflict=lambda: self.founders.conflict if self.founders else "",
-            content=ContentSources(
-                counts=lambda: content.counter.counts,
-                leftovers=lambda: owned_pins.leftover_count if owned_pins else None,
-                is_draining=lambda: self._cordon.is_draining,
-                clock_offsets_s=lambda: content.clocks.offsets_s,
-                space=self._space,
-                checks=self._checks,
-                ipfs_error=lambda: ipfs.recent.error,
-                refresh_space=self._space.refresh,
-                refresh_counts=content.counter.refresh,
-                repair_after_s=None
-                if config.cluster.follower_mode
-                else config.cluster.repair_after_s,
-            ),
+            pinsets=digests.reports,
+            relay=self._relay,
+            member_tasks=self._tasks,
         )
-        self.backend = Backend(
+        self._workers += *disk.tasks, *digests.tasks, *self._history.tasks, *conditions.tasks
+
+    def _backend(self) -> Backend:
+        consensus, content = self._consensus, self._content
+        return Backend(
             consensus=consensus,
             directory=self._directory,
             leadership=LeadershipTransfer(consensus, self.client),
@@ -237,24 +272,20 @@ class Member:
             repair=content.repair,
             repinning=content.repinning,
             restore=content.restore,
-            trackers=trackers,
+            trackers=self._trackers,
             tracker=self._tracker,
-            owned_pins=owned_pins,
+            owned_pins=self._owned_pins,
             cordon=self._cordon,
-            ipfs=ipfs,
-            held_blocks=HeldBlocks(consensus, ipfs, sources, trackers, self._directory.name_of),
+            ipfs=self._ipfs,
+            held_blocks=self._held_blocks,
             monitor=self._monitor,
-            overview=overview,
+            overview=self._overview,
             watches=Watches(consensus, content.status, self._directory),
-            history=history,
-            config=config.api,
-            scratch_folder=config.folder.path,
+            history=self._history,
+            config=self._config.api,
+            scratch_folder=self._config.folder.path,
             is_removed=lambda: self._raft_monitor.is_removed,
         )
-        self._workers = *informer.tasks, *history.tasks, *self._space.tasks, *digests.tasks
-        """The tasks of the parts that have no ``run`` of their own."""
-        self.founders = self._founders() if config.founders else None
-        self._serve_rpc()
 
     def _tasks(self) -> list[BackgroundTask]:
         """Return the background tasks of all parts, sorted by name."""
@@ -263,9 +294,7 @@ class Member:
             *(self._temporary_pins.tasks if self._temporary_pins else ()),
             *self._content.tasks,
             *self._monitor.tasks,
-            *self._disk.tasks,
-            *self._condition_monitor.tasks,
-            *self.backend.held_blocks.tasks,
+            *self._held_blocks.tasks,
             *self.backend.watches.tasks,
             *self._workers,
         ]
@@ -287,7 +316,7 @@ class Member:
         return False
 
     def _checks(self) -> ChecksReport | None:
-        tracker, ipfs = self._tracker, self.backend.ipfs
+        tracker, ipfs = self._tracker, self._ipfs
         if isinstance(tracker, IPFSTracker) and ipfs.is_configured and ipfs.can_verify:
             return checks_report(tracker.damage, tracker.scrub)
         return None
@@ -297,37 +326,31 @@ class Member:
         return is_full or self._cordon.is_draining
 
     def _serve_rpc(self) -> None:
-        backend = self.backend
-        content = ContentServices(backend.tracker, backend.ipfs, backend.directory)
+        consensus, tracker, describe = self._consensus, self._tracker, self._directory.describe_peer
+        content = ContentServices(tracker, self._ipfs, self._directory)
         methods = (
             member_methods(
-                backend.consensus,
-                self._swarm,
-                self._addresses,
-                backend.directory.describe_peer,
-                self._config.consensus,
+                consensus, self._swarm, self._addresses, describe, self._config.consensus
             )
             | self._directory.methods()
             | content.methods()
-            | block_methods(backend.ipfs)
-            | status_methods(backend.consensus, backend.tracker)
-            | verify_method(backend.tracker)
+            | block_methods(self._ipfs)
+            | status_methods(consensus, tracker)
+            | verify_method(tracker)
             | self._cordon.methods()
-            | backend.overview.methods()
+            | self._overview.methods()
             | self._content.counter.methods()
             | self._content.sizes.methods()
-            | digests_method(backend.consensus)
+            | digests_method(consensus)
             | (self.founders.methods() if self.founders else {})
         )
-        server = RpcServer(
-            methods,
-            policy_of(backend.consensus),
+        streams = (
             content.streams()
             | self._content.garbage.streams()
-            | unusual_stream(backend.consensus, backend.tracker)
-            | member_streams(backend.consensus),
+            | unusual_stream(consensus, tracker)
+            | member_streams(consensus)
         )
-        self._streams.serve(PROTOCOL_ID, server.handle)
+        self._streams.serve(PROTOCOL_ID, RpcServer(methods, policy_of(consensus), streams).handle)
 
     def serve_http(self, api: APIServer) -> None:
         """Serve ``api`` over libp2p, too."""
@@ -350,9 +373,9 @@ class Member:
             nursery.start_soon(self._finder.run)
             if self.founders:
                 nursery.start_soon(self.founders.run)
-                if self.founders.is_new and self.backend.ipfs.is_configured:
+                if self.founders.is_new and self._ipfs.is_configured:
                     nursery.start_soon(self._content.restore.run)
-            nursery.start_soon(self._placement.run)
+            nursery.start_soon(self._leader_placement.run)
             if self._config.cluster.mdns_interval_s:
                 listening = own_addresses((), map(str, self._swarm.listen_addrs))
                 nursery.start_soon(
@@ -364,16 +387,7 @@ class Member:
             if self._temporary_pins:
                 nursery.start_soon(self._temporary_pins.run)
             nursery.start_soon(run_all, self._workers)
-            nursery.start_soon(self.backend.held_blocks.run)
+            nursery.start_soon(self._held_blocks.run)
             nursery.start_soon(self.backend.watches.run)
-            nursery.start_soon(self._disk.run)
             nursery.start_soon(self._content.run)
             nursery.start_soon(self._raft_monitor.run, self._consensus.raft)
-            nursery.start_soon(self._condition_monitor.run)
-            nursery.start_soon(
-                partial(
-                    self._address_sync.run,
-                    is_explicit=bool(self._config.cluster.announce_multiaddrs),
-                    report=partial(self._events.add, "info", "member"),
-                )
-            )

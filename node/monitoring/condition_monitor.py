@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Literal
+from dataclasses import KW_ONLY, dataclass
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -12,7 +13,6 @@ from node.monitoring.disk_space import describe_low
 from node.monitoring.events import Events
 from node.monitoring.reachability import is_reachable
 from node.rpc.peer_report import DiskReport
-from node.work.task import run_all
 from node.work.worker import Worker
 from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.types import ServerID
@@ -31,28 +31,21 @@ _NO_LEADER_S: Final = 5.0
 IS_JOINING: Final = "this peer is no member yet, and asks to be added; see the output of its daemon"
 
 
+@dataclass(eq=False, repr=False)
 class ConditionMonitor:
     """Compares the status of this peer with the one before, and reports what began or ended."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        addresses: SwarmAddresses,
-        events: Events,
-        *,
-        is_removed: Callable[[], bool],
-        outage: Callable[[], str],
-        is_joining: Callable[[], bool] = lambda: False,
-        disk: Callable[[], DiskReport] = lambda: DiskReport(is_full=False),
-    ) -> None:
-        """``outage`` returns why no content can be pinned at the moment, or an empty text."""
-        self._consensus = consensus
-        self._addresses = addresses
-        self._events = events
-        self._is_removed = is_removed
-        self._outage = outage
-        self._is_joining = is_joining
-        self._disk = disk
+    _consensus: Consensus
+    _addresses: SwarmAddresses
+    _events: Events
+    _: KW_ONLY
+    is_removed: Callable[[], bool]
+    outage: Callable[[], str]
+    """Returns why no content can be pinned at the moment, or an empty text."""
+    is_joining: Callable[[], bool] = lambda: False
+    disk: Callable[[], DiskReport] = lambda: DiskReport(is_full=False)
+
+    def __post_init__(self) -> None:
         self._was_disk_full = self._was_disk_low = self._was_refusing = False
         self._had_lost_state = False
         self._had_ipfs = True
@@ -65,10 +58,6 @@ class ConditionMonitor:
             Worker("condition-log", self._check, logger=logger, interval_s=_CHECK_EVERY_S),
         )
 
-    async def run(self) -> None:
-        """Report changes until cancelled."""
-        await run_all(self.tasks)
-
     async def _check(self) -> None:
         status = self._consensus.status()
         self._check_disk(status)
@@ -76,12 +65,12 @@ class ConditionMonitor:
         if status.has_lost_state and not self._had_lost_state:
             self._events.add("error", "raft", status.obstacle)
         self._had_lost_state = status.has_lost_state
-        if not self._is_removed() and not status.has_lost_state:
+        if not self.is_removed() and not status.has_lost_state:
             self._check_members(status)
             self._check_leader(status)
 
     def _check_disk(self, status: RaftStatus) -> None:
-        disk = self._disk()
+        disk = self.disk()
         is_full = disk.is_full or status.is_disk_full
         if status.is_disk_full and not self._was_refusing:
             self._events.add(
@@ -101,7 +90,7 @@ class ConditionMonitor:
         self._was_refusing = status.is_disk_full
 
     def _check_ipfs(self) -> None:
-        outage = self._outage()
+        outage = self.outage()
         if self._had_ipfs and outage:
             self._events.add("warning", "ipfs", f"no content is pinned at the moment: {outage}")
         elif outage == "" and not self._had_ipfs:
@@ -121,16 +110,15 @@ class ConditionMonitor:
                 since = self._silent_since.pop(peer, now)
                 if peer in self._lost:
                     self._lost.discard(peer)
-                    self._report_member("info", peer, f"responds again after {now - since:.0f} s")
+                    self._events.add(
+                        "info", "member", f"{peer} responds again after {now - since:.0f} s"
+                    )
             elif (
                 now - self._silent_since.setdefault(peer, now) >= _LOST_S and peer not in self._lost
             ):
                 self._lost.add(peer)
                 reason = each.last_error or "it is connected, but sends no answers"
-                self._report_member("warning", peer, f"does not respond: {reason}")
-
-    def _report_member(self, level: Literal["info", "warning"], peer: ServerID, text: str) -> None:
-        self._events.add(level, "member", f"{peer} {text}")
+                self._events.add("warning", "member", f"{peer} does not respond: {reason}")
 
     def _check_leader(self, status: RaftStatus) -> None:
         """Report why there is no leader, and each new reason."""
@@ -151,7 +139,7 @@ class ConditionMonitor:
         if status.obstacle:
             return status.obstacle
         if not configuration.has(own):
-            if self._is_joining():
+            if self.is_joining():
                 return IS_JOINING
             address = next(iter(self._addresses.own_lines()), "MULTIADDR")
             state = (

@@ -19,22 +19,21 @@ from node.monitoring.block_checks import (
 )
 from node.monitoring.ipfs_space import IPFSSpace
 from node.monitoring.overview_body import CopiesView, MemberView, OverviewBody, Verdict
-from node.rpc.peer_report import ChecksReport, SpaceReport
+from node.rpc.peer_report import ChecksReport
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ContentSources:
-    """Where the overview and the metrics read facts about content. By default none is known."""
+    """Where the overview and the metrics read facts about content. The defaults know nothing."""
 
+    space: IPFSSpace
     counts: Callable[[], CopyCounts | None] = lambda: None
     leftovers: Callable[[], int | None] = lambda: None
     is_draining: Callable[[], bool] = lambda: False
     clock_offsets_s: Callable[[], Mapping[PeerID, float]] = dict
-    space: IPFSSpace | None = None
     checks: Callable[[], ChecksReport | None] = lambda: None
     repair_after_s: float | None = None
     ipfs_error: Callable[[], str] = str
-    refresh_space: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
     refresh_counts: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
 
     async def refresh(self) -> None:
@@ -43,16 +42,8 @@ class ContentSources:
         The refresh takes less than a second.
         """
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.refresh_space)
+            nursery.start_soon(self.space.refresh)
             nursery.start_soon(self.refresh_counts)
-
-    def why_full(self, peer: PeerID) -> str:
-        """Return why the IPFS daemon of ``peer`` is full; empty if it is not known to be."""
-        return self.space.why_full(peer) if self.space else ""
-
-    def space_of(self, peer: PeerID, *, is_store: bool = False) -> SpaceReport:
-        """Return the used and the free space of ``peer``, as this peer has measured them."""
-        return self.space.report(peer, is_store=is_store) if self.space else SpaceReport()
 
 
 def copies_view(

@@ -19,7 +19,7 @@ import trio
 
 from node.rpc.peer_report import DiskReport
 from node.work.backoff import Backoff
-from node.work.task import TaskFailed, run_all
+from node.work.task import TaskFailed
 from node.work.worker import Worker
 from raft_over_libp2p.limits import MIB, RESERVED_DISK_BYTES
 
@@ -62,10 +62,6 @@ class DiskSpace:
         if self._consensus.raft.is_disk_full or (database and database.is_disk_full):
             return replace(self._measured, is_full=True, is_low=True)  # for example at a quota
         return self._measured
-
-    async def run(self) -> None:
-        """Measure until cancelled."""
-        await run_all(self.tasks)
 
     async def _check(self) -> None:
         database, self._error = self._consensus.database, ""

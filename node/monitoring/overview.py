@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import KW_ONLY, dataclass
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
@@ -86,53 +87,34 @@ _ROLES: Final[Mapping[Suffrage, _Role]] = {
 }
 
 
+@dataclass(eq=False, repr=False)
 class Overview:
     """Gathers the overview, and answers the other members that do so."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        directory: Directory,
-        tracker: PinTracker,
-        client: RpcClient,
-        *,
-        raft_monitor: RaftMonitor,
-        events: Events,
-        history: WriteHistory,
-        has_ipfs: bool,
-        content: ContentSources | None = None,
-        is_joining: Callable[[], bool] = lambda: False,
-        disk: Callable[[], DiskReport] | None = None,
-        pinsets: Callable[[], Mapping[str, PinsetReport]] = dict,
-        conflict: Callable[[], str] = str,
-        relay: Callable[[], RelayReport] = RelayReport,
-        member_tasks: Callable[[], Sequence[BackgroundTask]] = tuple,
-    ) -> None:
-        """``is_joining`` tells whether this peer asks to be added. Without ``disk``, Raft alone tells.
-
-        ``conflict`` returns a problem if the list of founders leads to another cluster.
-        """
-        self._conflict = conflict
-        self._relay = relay
-        self.disk = disk or (lambda: DiskReport(is_full=consensus.status().is_disk_full))
-        self.pinsets = pinsets
-        self.member_tasks = member_tasks
-        self._is_joining = is_joining
-        self.content = content or ContentSources()
-        self._consensus = consensus
-        self._directory = directory
-        self._tracker = tracker
-        self._client = client
-        self._has_ipfs = has_ipfs
-        self._raft_monitor = raft_monitor
-        self._events = events
-        self._history = history
+    _consensus: Consensus
+    _directory: Directory
+    _tracker: PinTracker
+    _client: RpcClient
+    _raft_monitor: RaftMonitor
+    _events: Events
+    _history: WriteHistory
+    _: KW_ONLY
+    has_ipfs: bool
+    content: ContentSources
+    disk: Callable[[], DiskReport]
+    is_joining: Callable[[], bool] = lambda: False
+    """Tells whether this peer asks to be added."""
+    conflict: Callable[[], str] = str
+    """Returns a problem if the list of founders leads to another cluster."""
+    pinsets: Callable[[], Mapping[str, PinsetReport]] = dict
+    relay: Callable[[], RelayReport] = RelayReport
+    member_tasks: Callable[[], Sequence[BackgroundTask]] = tuple
 
     def methods(self) -> dict[str, Method]:
         """Return the RPC method that other peers call."""
 
         async def report(_caller: PeerID, _: None) -> PeerReport:
-            await self.content.refresh_space()
+            await self.content.space.refresh()
             return self._own_report()
 
         return PEER_REPORT.handler(report)
@@ -149,7 +131,7 @@ class Overview:
                 round_trip_s=longest_round_trip_s(status),
             )
         content = ContentReport(
-            why_full=self.content.why_full(self._consensus.peer_id),
+            why_full=self.content.space.why_full(self._consensus.peer_id),
             leftovers=self.content.leftovers(),
             is_draining=self.content.is_draining(),
             checks=self.content.checks(),
@@ -158,7 +140,7 @@ class Overview:
             ipfs_error=self.content.ipfs_error(),
         )
         return PeerReport(
-            has_ipfs=self._has_ipfs,
+            has_ipfs=self.has_ipfs,
             is_disk_full=status.is_disk_full,
             leader=leader,
             content=content,
@@ -167,7 +149,7 @@ class Overview:
             disk=self.disk(),
             pinsets=self.pinsets(),
             names=self._directory.names(),
-            relay=self._relay(),
+            relay=self.relay(),
             not_ready=why_not_ready(status.core),
             failing_tasks=failing_tasks(self.member_tasks()),
         )
@@ -257,12 +239,12 @@ class Overview:
             ]
         elif status.obstacle and core.last_index <= 1:
             body["problems"] = [status.obstacle]  # The other problems of a founder follow from it.
-        elif leader is None and not core.configuration.has(core.server_id) and self._is_joining():
+        elif leader is None and not core.configuration.has(core.server_id) and self.is_joining():
             body["problems"] = [IS_JOINING]
         elif status.obstacle:
             others = [each for each in body["problems"] if each != _ELECTING]
             body["problems"] = [*_with_names(status.obstacle, members).split(". "), *others]
-        body["problems"][:0] = filter(None, [self._conflict()])
+        body["problems"][:0] = filter(None, [self.conflict()])
         # Without a leader, use what this peer measured when it led.
         round_trip_s = led.round_trip_s if led else longest_round_trip_s(status)
         body["problems"] += timeout_advice(round_trip_s, status.config)
@@ -297,7 +279,7 @@ class Overview:
             if report:
                 self._directory.add_names(report.names)
             content = report.content if report else None
-            if self.content.space and not (content and content.space):
+            if not (content and content.space):
                 await self.content.space.check(peer, reads_errors=content is None)
 
         # Another task dials the members. To do it here, too, would delay every overview.
@@ -382,7 +364,7 @@ class Overview:
             return content.space
         # A store has the ID of its member. Before the member has described itself, it may be a store.
         is_store = self._directory.latest(peer).ipfs.id in {str(peer), ""}
-        return self.content.space_of(peer, is_store=is_store)
+        return self.content.space.report(peer, is_store=is_store)
 
     def _pin_name(self, cid: str) -> str:
         with suppress(RaftError):
@@ -397,12 +379,10 @@ class Overview:
         ipfs = self._directory.latest(peer).ipfs
         if report is not None and not report.has_ipfs:
             return "none", ""
-        if error := (report and report.content and report.content.ipfs_error) or ipfs.error:
+        content = report.content if report else None
+        if error := (content and content.ipfs_error) or ipfs.error:
             return "down", error
-        why_full = (
-            report.content.why_full if report and report.content else self.content.why_full(peer)
-        )
-        if why_full:
+        if why_full := content.why_full if content else self.content.space.why_full(peer):
             return "full", why_full
         # A Go member describes itself only after its IPFS daemon has answered.
         if report is None and "did not answer in time" in self._directory.latest(peer).error:
@@ -418,7 +398,7 @@ class Overview:
         return PinsView(
             total=total,
             # Without an IPFS daemon the pins wait forever, which is not a problem.
-            queued=self._tracker.queue_length if self._has_ipfs else 0,
+            queued=self._tracker.queue_length if self.has_ipfs else 0,
             failed=failed,
             error=error,
             pinning=[

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable, Sequence
+from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -16,11 +17,12 @@ from multiaddr import Multiaddr
 
 from node.consensus.member_addresses import learn_missing_addresses, log_address
 from node.rpc.client import RpcClient
-from node.rpc.errors import CALL_FAILED, MethodMissing
+from node.rpc.errors import CALL_FAILED, MethodMissing, RemoteError
 from node.rpc.methods import LOG_PEER_ADDRESS
 from node.swarm.addresses import is_loopback
+from node.work.backoff import Backoff
+from node.work.worker import Worker
 from pinstate.log_op import LogOp
-from raft_over_libp2p.errors import ProposalRefused
 
 if TYPE_CHECKING:
     from node.consensus import Consensus
@@ -36,49 +38,50 @@ _CALL_S: Final = 10.0
 """For the leader to log the address, after it has dialled this peer there."""
 
 
+@dataclass(eq=False, repr=False)
 class AddressSync:
-    """Announces this peer's address to the leader."""
+    """Announces this peer's address to the leader whenever the log has another one.
 
-    def __init__(self, consensus: Consensus, addresses: SwarmAddresses, client: RpcClient) -> None:
-        self._consensus = consensus
-        self._addresses = addresses
-        self._client = client
+    A leader that has answered is not asked again in its term. A Go leader does not support it, and a leader
+    that cannot connect to the address will probably not be able to a minute later.
+    """
 
-    async def run(self, *, is_explicit: bool, report: Callable[[str], None]) -> None:
-        """Announce this peer's address whenever the log has another one, until cancelled.
+    _consensus: Consensus
+    _addresses: SwarmAddresses
+    _client: RpcClient
+    _: KW_ONLY
+    is_explicit: bool
+    """Whether the operator configured the announced addresses."""
+    report: Callable[[str], None]
+    """Tells the operator that the address was logged."""
 
-        It tries once per leader and term. A Go leader does not support it, and a leader that
-        cannot connect to the address will probably not be able to a minute later.
+    def __post_init__(self) -> None:
+        self._answered: object = None
+        retry = Backoff(_CHECK_EVERY_S, _CHECK_EVERY_S)
+        worker = Worker("address-sync", self._sync, logger=logger, errors=CALL_FAILED, retry=retry)
+        self.tasks = (worker,)
 
-        Args:
-            is_explicit: whether the operator configured the announced addresses.
-            report: called with a text for the operator when the address was logged.
-
-        """
-        last_attempt: object = None
-        while True:
-            try:
-                await self._consensus.wait_for_sync(timeout_s=math.inf)
-                await trio.sleep(_SETTLE_S)
-                await learn_missing_addresses(
-                    self._consensus, self._addresses, self._client, logging.WARNING
-                )
-                address = address_to_log(
-                    self._addresses.logged_own,
-                    self._addresses.own,
-                    is_explicit=is_explicit,
-                    is_local=self._is_cluster_local(),
-                )
-                core = self._consensus.status().core
-                attempt = (address, core.leader, core.term)
-                if address is not None and attempt != last_attempt:
-                    last_attempt = attempt
-                    line = f"{address}/p2p/{self._consensus.peer_id}"
-                    await self._announce(line)
-                    report(f"the cluster knows this peer at {line}")
-            except CALL_FAILED as error:
-                logger.warning("the address of this peer was not logged: %s", error)
-            await trio.sleep(_CHECK_EVERY_S)
+    async def _sync(self) -> float:
+        consensus, addresses = self._consensus, self._addresses
+        await consensus.wait_for_sync(timeout_s=math.inf)
+        await trio.sleep(_SETTLE_S)
+        await learn_missing_addresses(consensus, addresses, self._client, logging.WARNING)
+        address = address_to_log(
+            addresses.logged_own,
+            addresses.own,
+            is_explicit=self.is_explicit,
+            is_local=self._is_cluster_local(),
+        )
+        core = consensus.status().core
+        attempt = (address, core.leader, core.term)
+        if address is not None and attempt != self._answered:
+            line = f"{address}/p2p/{consensus.peer_id}"
+            if refusal := await self._announce(line):  # This is normal behind NAT.
+                logger.warning("the address of this peer was not logged: %s", refusal)
+            else:
+                self.report(f"the cluster knows this peer at {line}")
+            self._answered = attempt
+        return _CHECK_EVERY_S
 
     def _is_cluster_local(self) -> bool:
         """Tell whether another member has a loopback address, so it runs on this machine."""
@@ -86,19 +89,21 @@ class AddressSync:
         known = (self._addresses.known(peer) for peer in self._consensus.peers() if peer != own)
         return any(is_loopback(str(Multiaddr(address))) for address in known if address)
 
-    async def _announce(self, line: str) -> None:
+    async def _announce(self, line: str) -> str:
+        """Have the leader log ``line``. Return its refusal, or an empty text."""
         op = LogOp.add_peer(line)
         leader = self._consensus.leader()
         if leader == self._consensus.peer_id:
             await log_address(self._consensus, op)
-            return
+            return ""
         try:
             timeout_s = self._addresses.dial_timeout_s + _CALL_S
             await LOG_PEER_ADDRESS.call(self._client, leader, op.multiaddr, timeout_s=timeout_s)
-        except MethodMissing as error:
-            raise ProposalRefused(
-                f"the leader {leader} is a Go peer, which does not log addresses"
-            ) from error
+        except MethodMissing:
+            return f"the leader {leader} is a Go peer, which does not log addresses"
+        except RemoteError as error:
+            return str(error)
+        return ""
 
 
 def address_to_log(

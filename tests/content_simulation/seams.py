@@ -42,7 +42,7 @@ _TINY_LIMITS = {
 
 
 class _Idle:
-    """Stands in for the parts that find members and their addresses, or that only log."""
+    """Stands in for the parts that find members."""
 
     def __init__(self, *_: object) -> None:
         pass
@@ -52,6 +52,10 @@ class _Idle:
 
     async def run(self, **_: object) -> None:
         pass
+
+
+async def _idle_step(_part: object) -> None:
+    await trio.sleep_forever()
 
 
 class _JournalHandler(logging.Handler):
@@ -117,10 +121,10 @@ def replaced(rng: Random, journal: Journal, *, has_tiny_limits: bool) -> Iterato
     stand_ins = {
         "node.member.SwarmStreams": lambda host, _dial, **_: host,
         "node.member.Floodsub": lambda host, *_, **__: host.floodsub,
-        "node.member.AddressSync": _Idle,
+        "node.peers.address_sync.AddressSync._sync": _idle_step,
         "node.member.MemberFinder": _Idle,
-        "node.monitoring.condition_monitor.ConditionMonitor.run": _Idle.run,
-        "node.monitoring.disk_space.DiskSpace.run": _Idle.run,
+        "node.monitoring.condition_monitor.ConditionMonitor._check": _idle_step,
+        "node.monitoring.disk_space.DiskSpace._check": _idle_step,
         "node.monitoring.digest_check.DigestCheck._report": _report_difference,
         "node.monitoring.digest_check.INTERVAL_S": 15,
         "node.content.moves.Moves.commit": commit_late,

@@ -34,12 +34,14 @@ from node.ipfs.daemon import RemovedBlock
 from node.ipfs.repo_info import PeerGarbage
 from node.monitoring.content_overview import ContentSources
 from node.monitoring.events import Events
+from node.monitoring.ipfs_space import IPFSSpace
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import Election
 from node.monitoring.write_history import WriteHistory
 from node.pinset.scanning import ScanningIndex
 from node.rpc.errors import CallNotSent
 from node.rpc.peer_description import IPFSDescription, PeerDescription
+from node.rpc.peer_report import DiskReport
 from node.rpc.pin_size import PinSize
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import parse_cid
@@ -560,24 +562,41 @@ class FakeRaftMonitor:
         return Election(since, "node-c transferred its leadership")
 
 
+class UnmeasuredSpace(IPFSSpace):
+    """Asks no IPFS daemon."""
+
+    def __init__(self) -> None:
+        super().__init__(None, None, None)  # type: ignore[arg-type]
+
+    async def check(self, *_: object, **__: object) -> None:
+        pass
+
+    refresh = check
+
+
 def fake_overview(
     consensus: FakeConsensus,
     directory: object,
     tracker: object,
     client: object = None,
+    *,
+    raft_monitor: object = None,
+    events: Events | None = None,
+    space: IPFSSpace | None = None,
     **content: object,
 ) -> Overview:
-    """Return the overview of a peer that won an election if it leads."""
+    """Return the overview of a peer. By default it has won an election if it leads."""
     return Overview(
         consensus,  # type: ignore[arg-type]
         directory,  # type: ignore[arg-type]
         tracker,  # type: ignore[arg-type]
         client or UnreachablePeers(),  # type: ignore[arg-type]
-        raft_monitor=FakeRaftMonitor(consensus),  # type: ignore[arg-type]
-        events=Events(),
-        history=WriteHistory(consensus),  # type: ignore[arg-type]
+        raft_monitor or FakeRaftMonitor(consensus),  # type: ignore[arg-type]
+        events or Events(),
+        WriteHistory(consensus),  # type: ignore[arg-type]
         has_ipfs=True,
-        content=ContentSources(**content),  # type: ignore[arg-type]
+        content=ContentSources(space=space or UnmeasuredSpace(), **content),  # type: ignore[arg-type]
+        disk=lambda: DiskReport(is_full=consensus.status().is_disk_full),
     )
 
 

@@ -261,7 +261,7 @@ def _content(content: ContentSources, own: PeerID) -> Iterator[Metric]:
         (
             "ipfs_is_full",
             "1 if this peer's IPFS daemon reached StorageMax, or has a full disk.",
-            bool(content.why_full(own)),
+            bool(content.space.why_full(own)),
         ),
         (
             "pins_leftover",

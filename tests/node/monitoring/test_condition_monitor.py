@@ -12,6 +12,7 @@ import trio
 
 from node.consensus import Consensus
 from node.monitoring.condition_monitor import ConditionMonitor
+from node.work.task import run_all
 from raft_over_libp2p.raft.status import RaftStatus
 from tests.node.monitoring.named_events import named_events
 from tests.node.world import PEERS, a_world, three_peers
@@ -46,7 +47,7 @@ async def a_monitor(peer: Peer) -> AsyncIterator[list[tuple[str, str, str]]]:
         outage=lambda: peer.outage,
     )
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(monitor.run)
+        nursery.start_soon(run_all, monitor.tasks)
         await trio.sleep(10)
         yield told
         nursery.cancel_scope.cancel()

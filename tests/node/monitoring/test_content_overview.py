@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -38,6 +39,7 @@ from tests.node.fakes import (
 )
 
 OWN, OTHER = PeerID.parse(A), PeerID.parse(B)
+NO_IPFS = SimpleNamespace(is_configured=False)
 SPACES = [
     (9, "no provider", ""),
     (10, "no provider", LIMIT_REACHED),
@@ -134,6 +136,7 @@ async def test_own_full_ipfs_daemon_is_shown(
 ) -> None:
     tracker = ListingTracker(failures=(2, "a later error"), infos=[_failed(error)])
     ipfs = FakeContent(stat=RepoStat(size_bytes=size_bytes, max_bytes=10))
+    ipfs.is_configured = True
     space = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), tracker, None, ipfs), ipfs)
     await space.check(OWN)
 
@@ -168,7 +171,7 @@ async def test_member_that_reports_no_space_is_asked_for_it(
         await _gather(
             client,
             space=IPFSSpace(
-                OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None), None
+                OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None), NO_IPFS
             ),
         )
     )["members"][1]
@@ -189,7 +192,7 @@ async def test_member_of_release_0_3_shows_its_space_until_the_measurement_is_ol
     )
     stat = RepoStat(size_bytes=4, max_bytes=10)
     client.replies[OTHER, "IPFSConnector.RepoStat"] = encode_repo_stat(stat)
-    space = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None), None)
+    space = IPFSSpace(OWN, MemberTrackers(FakeConsensus(peer_id=OWN), None, client, None), NO_IPFS)
 
     fresh = (await _gather(client, space=space))["members"][1]
     await trio.sleep(60)

@@ -16,7 +16,6 @@ from node.consensus.policy import policy_of
 from node.consensus.services import consensus_methods
 from node.monitoring.overview import Overview
 from node.monitoring.raft_monitor import RaftMonitor
-from node.monitoring.write_history import WriteHistory
 from node.rpc.client import RpcClient
 from node.rpc.errors import RemoteError
 from node.rpc.methods import PEER_REPORT
@@ -65,17 +64,15 @@ async def gathering(*, go_peers: bool = False, circuits: dict | None = None):
             events = named_events(NAMES)
             monitor = RaftMonitor(events, heartbeat_timeout_s=1.0)
             nursery.start_soon(monitor.run, consensus.raft)
-            overview = made[peer] = Overview(
+            overview = made[peer] = fake_overview(
                 consensus,
                 Directory(),
                 FakeTracker(),
                 RpcClient(host),
                 raft_monitor=monitor,
-                history=WriteHistory(consensus),
                 events=events,
-                has_ipfs=True,
-                relay=lambda peer=peer: relay_report_of(peer, circuits or {}),
             )
+            overview.relay = lambda peer=peer: relay_report_of(peer, circuits or {})
             methods = consensus_methods(consensus) | ({} if go_peers else overview.methods())
             host.serve(PROTOCOL_ID, RpcServer(methods, policy_of(consensus)).handle)
         await trio.testing.wait_all_tasks_blocked()
@@ -135,17 +132,15 @@ async def test_peer_outside_a_cluster_tells_whether_it_asks_to_be_added(
 ) -> None:
     async with a_world() as world, world.peer(PEERS[0], None) as consensus:
         events = named_events(NAMES)
-        overview = Overview(
+        overview = fake_overview(
             consensus,
             Directory(),
             FakeTracker(),
             RpcClient(world.swarm.host(PEERS[0])),
             raft_monitor=RaftMonitor(events, heartbeat_timeout_s=1.0),
-            history=WriteHistory(consensus),
             events=events,
-            has_ipfs=True,
-            is_joining=lambda: is_joining,
         )
+        overview.is_joining = lambda: is_joining
         problems = (await overview.gather())["problems"]
 
     assert is_joining == any("asks to be added" in problem for problem in problems)

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -23,11 +24,12 @@ from node.monitoring.raft_monitor import RaftMonitor
 from node.peers.address_sync import AddressSync
 from node.peers.join import AttemptFailed, Joiner
 from node.rpc.client import RpcClient
-from node.rpc.errors import CallOutcomeUnknown, RemoteError
+from node.rpc.errors import CallNotSent, CallOutcomeUnknown, RemoteError
 from node.rpc.peer_description import PeerDescription, encode_description
 from node.rpc.remote_method import Method
 from node.rpc.server import RpcServer
-from node.rpc.wire import PROTOCOL_ID, ServiceID, encode_bytes
+from node.rpc.wire import PROTOCOL_ID, ErrorType, ServiceID, encode_bytes
+from node.work.task import run_all
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.spool import SnapshotProgress
@@ -347,8 +349,10 @@ async def an_announcer(world: World, peer: PeerID, own: str) -> AsyncIterator[li
     client = RpcClient(world.swarm.host(peer))
     told: list[str] = []
     async with trio.open_nursery() as nursery:
-        announcer = AddressSync(world.peers[peer], book, client)  # type: ignore[arg-type]
-        nursery.start_soon(lambda: announcer.run(is_explicit=False, report=told.append))
+        announcer = AddressSync(
+            world.peers[peer], book, client, is_explicit=False, report=told.append
+        )
+        nursery.start_soon(run_all, announcer.tasks)
         yield told
         nursery.cancel_scope.cancel()
 
@@ -369,6 +373,35 @@ async def test_peer_with_a_new_address_has_it_logged(autojump_clock) -> None:
         expected = Multiaddr(line(C, 1234)).to_bytes()
         assert [f"the cluster knows this peer at {line(C, 1234)}"] == told
         assert {expected} == {world.addresses[peer].known(C) for peer in PEERS}
+
+
+@pytest.mark.parametrize(
+    ("error", "calls", "warning"),
+    [
+        (CallNotSent("no stream"), 7, "address-sync keeps failing: no stream"),
+        (RemoteError("[refused] no route", ErrorType(0)), 1, "not logged: [refused] no route"),
+        (RemoteError("rpc: can't find method X", ErrorType.SERVER), 1, "is a Go peer"),
+    ],
+    ids=["lost", "refused", "go"],
+)
+async def test_announcement_is_repeated_until_the_leader_answers_with_one_warning(
+    autojump_clock, monkeypatch, caplog, error: Exception, calls: int, warning: str
+) -> None:
+    async with a_cluster_and_a_newcomer([]) as (world, joiner):
+        await joiner.join()
+        monkeypatch.setattr("node.peers.address_sync.LOG_PEER_ADDRESS", method := AsyncMock())
+        method.call.side_effect = error
+
+        async with an_announcer(world, C, line(C, 1234)) as told:
+            await trio.sleep(200)
+
+    [logged] = [
+        record.message
+        for record in caplog.records
+        if (record.name, record.levelname) == ("node.peers.address_sync", "WARNING")
+    ]
+    assert (calls, []) == (method.call.call_count, told)
+    assert warning in logged
 
 
 async def test_removed_peer_that_announces_its_address_is_not_added_again(autojump_clock) -> None:
