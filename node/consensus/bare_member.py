@@ -137,8 +137,8 @@ class BareMember:
     async def _unusual(self, question: Question) -> AsyncIterator[Answer]:
         await catch_up(self._consensus, question.index, question.wait_s)
         applied, lineage = self._consensus.raft.applied_index, lineage_of(self._consensus)
-        yield (Opening(applied_index=applied, lineage=lineage, has_ipfs=False))
-        yield (Closing(applied))
+        yield Opening(applied_index=applied, lineage=lineage, has_ipfs=False)
+        yield Closing(applied)
 
     def _encode(self, pin: Pin, status: TrackerStatus) -> bytes:
         # Members read this peer's clock from the status of a CID that is not pinned.

@@ -36,19 +36,10 @@ from node.consensus.forwarding import Forwarder, RemoteCall
 from node.consensus.majority_rule import CheckedChange, change_voters, check_change
 from node.consensus.voter_survey import check_removal_as_follower, check_successor
 from node.consensus.voters import refuse_leader
+from node.rpc import methods
 from node.rpc.asking import ask_description
 from node.rpc.error_codes import decode_error
 from node.rpc.errors import MethodMissing, RemoteError, RpcError
-from node.rpc.methods import (
-    ADD_NON_VOTER,
-    ADD_PEER,
-    CHECK_REMOVAL,
-    CONNECT_TO,
-    LOG_ADD_PEER,
-    LOG_RM_PEER,
-    RM_PEER,
-    WAIT_FOR_SYNC,
-)
 from node.rpc.peer_description import PeerDescription
 from node.rpc.peer_report import RelayReport
 from node.rpc.wire import ErrorType
@@ -73,7 +64,6 @@ if TYPE_CHECKING:
 
 
 logger = logging.getLogger(__name__)
-
 
 _UNDO_S: Final = 5.0
 """To remove a peer that a Go leader added and that does not follow it."""
@@ -179,7 +169,7 @@ class ClusterMembership:
         await self._forwarder.run_at_leader(
             self._oplog().raft,
             lambda left_s: self._add_as_leader(peer, address, left_s),
-            RemoteCall(LOG_ADD_PEER, multiaddr),
+            RemoteCall(methods.LOG_ADD_PEER, multiaddr),
             # A Go leader does not log the address. The next Python leader does.
             at_go_leader=lambda leader, left_s: self._add_at_go_leader(
                 peer, address, leader, left_s
@@ -196,7 +186,7 @@ class ClusterMembership:
         await self._forwarder.run_at_leader(
             self._oplog().raft,
             lambda left_s: self._add_as_leader(peer, address, left_s, is_voter=False),
-            RemoteCall(ADD_NON_VOTER, multiaddr),
+            RemoteCall(methods.ADD_NON_VOTER, multiaddr),
             at_go_leader=refuse_leader,
             timeout_s=timeout_s,
             forwarded_by=forwarded_by,
@@ -276,7 +266,7 @@ class ClusterMembership:
         if str(peer) in described.cluster_peers:
             return
         await self._connect_to_leader(peer, described, deadline - trio.current_time())
-        call = RemoteCall(ADD_PEER, peer)
+        call = RemoteCall(methods.ADD_PEER, peer)
         is_known = False
         try:
             with suppress(OutcomeUnknown):  # the peer follows the leader only if it was added
@@ -321,7 +311,7 @@ class ClusterMembership:
     ) -> None:
         """Have ``peer`` connect to ``leader``, unless it is a new Go peer."""
         try:
-            await CONNECT_TO.call(
+            await methods.CONNECT_TO.call(
                 self._forwarder.client, peer, leader, timeout_s=min(_CALL_S, timeout_s)
             )
         except RemoteError as error:
@@ -346,7 +336,9 @@ class ClusterMembership:
         """
         while True:
             try:
-                await WAIT_FOR_SYNC.call(self._forwarder.client, peer, None, timeout_s=_CALL_S)
+                await methods.WAIT_FOR_SYNC.call(
+                    self._forwarder.client, peer, None, timeout_s=_CALL_S
+                )
             except MethodMissing:
                 return await self._wait_until_go_peer_follows(peer, deadline)
             except RemoteError as error:
@@ -410,7 +402,7 @@ class ClusterMembership:
             await self._forwarder.run_at_leader(
                 raft,
                 as_leader,
-                RemoteCall(CHECK_REMOVAL, peer),
+                RemoteCall(methods.CHECK_REMOVAL, peer),
                 at_go_leader=as_follower,
                 timeout_s=timeout_s,
                 forwarded_by=forwarded_by,
@@ -443,7 +435,7 @@ class ClusterMembership:
         await self._forwarder.run_at_leader(
             self._oplog().raft,
             lambda left_s: self._remove_as_leader(peer, left_s, deletes_address=deletes_address),
-            RemoteCall(LOG_RM_PEER if deletes_address else RM_PEER, peer),
+            RemoteCall(methods.LOG_RM_PEER if deletes_address else methods.RM_PEER, peer),
             at_go_leader=lambda leader, left_s: self._remove_at_go_leader(leader, peer, left_s),
             before_call=before_call,
             timeout_s=timeout_s,
@@ -470,7 +462,7 @@ class ClusterMembership:
         described = await self._describe(leader, timeout_s / 4)  # It waits for its IPFS daemon.
         if not described.error and str(peer) not in described.cluster_peers:
             raise NotAMember(f"{peer} is not a member of this cluster")
-        call = RemoteCall(RM_PEER, peer)
+        call = RemoteCall(methods.RM_PEER, peer)
         await self._forwarder.call(leader, call, timeout_s=deadline - trio.current_time())
 
     async def _delete_address(self, peer: PeerID) -> None:

@@ -15,26 +15,8 @@ from node.consensus.loading import until_loaded
 from node.consensus.member_addresses import address_method
 from node.consensus_config import ConsensusConfig
 from node.pinset.stored_state import pages_of
+from node.rpc import methods
 from node.rpc.limits import SERVED_S, served_timeout_s
-from node.rpc.methods import (
-    ADD_NON_VOTER,
-    ADD_PEER,
-    CHECK_REMOVAL,
-    CLUSTER_ID,
-    CLUSTER_PEER_REMOVE,
-    CLUSTER_VERSION,
-    DEMOTE_PEER,
-    LOG_ADD_PEER,
-    LOG_IF_UNCHANGED,
-    LOG_PIN,
-    LOG_RM_PEER,
-    LOG_UNPIN,
-    NON_VOTERS,
-    PINSET,
-    PROMOTE_PEER,
-    RM_PEER,
-    TRANSFER_LEADERSHIP,
-)
 from node.rpc.peer_description import Describe, PeerDescription, Standing, encode_version
 from node.rpc.remote_method import Method, RemoteMethod
 from node.rpc.streaming import StreamingMethod
@@ -84,9 +66,9 @@ def member_streams(consensus: ServedConsensus) -> dict[str, StreamingMethod]:
         await until_loaded(consensus)
         async for page in pages_of(pinset_of(consensus)):
             for cid, value in page:
-                yield (pin_protobuf.decode_pin(value, cid))
+                yield pin_protobuf.decode_pin(value, cid)
 
-    return PINSET.stream_handler(pinset)
+    return methods.PINSET.stream_handler(pinset)
 
 
 def description_of(
@@ -136,19 +118,19 @@ def consensus_methods(consensus: ServedConsensus, served_s: float = SERVED_S) ->
         return method.handler(serve)
 
     return (
-        LOG_IF_UNCHANGED.handler(log_if_unchanged)
-        | NON_VOTERS.handler(non_voters)
-        | change(LOG_PIN, consensus.log_pin)
-        | change(LOG_UNPIN, consensus.log_unpin)
-        | change(ADD_PEER, consensus.add_peer)
-        | change(RM_PEER, rm_peer)
-        | change(LOG_ADD_PEER, consensus.log_add_peer)
-        | change(ADD_NON_VOTER, consensus.add_non_voter)
-        | change(PROMOTE_PEER, consensus.promote_peer)
-        | change(DEMOTE_PEER, consensus.demote_peer)
-        | change(CHECK_REMOVAL, consensus.check_removal)
-        | change(LOG_RM_PEER, consensus.log_rm_peer)
-        | change(CLUSTER_PEER_REMOVE, consensus.log_rm_peer)
+        methods.LOG_IF_UNCHANGED.handler(log_if_unchanged)
+        | methods.NON_VOTERS.handler(non_voters)
+        | change(methods.LOG_PIN, consensus.log_pin)
+        | change(methods.LOG_UNPIN, consensus.log_unpin)
+        | change(methods.ADD_PEER, consensus.add_peer)
+        | change(methods.RM_PEER, rm_peer)
+        | change(methods.LOG_ADD_PEER, consensus.log_add_peer)
+        | change(methods.ADD_NON_VOTER, consensus.add_non_voter)
+        | change(methods.PROMOTE_PEER, consensus.promote_peer)
+        | change(methods.DEMOTE_PEER, consensus.demote_peer)
+        | change(methods.CHECK_REMOVAL, consensus.check_removal)
+        | change(methods.LOG_RM_PEER, consensus.log_rm_peer)
+        | change(methods.CLUSTER_PEER_REMOVE, consensus.log_rm_peer)
     )
 
 
@@ -159,7 +141,7 @@ def transfer_method(consensus: ServedConsensus, served_s: float = SERVED_S) -> d
         target = PeerID.from_bytes(wanted) if wanted else None
         return await consensus.transfer_leadership(target, timeout_s=served_s)
 
-    return TRANSFER_LEADERSHIP.handler(transfer_leadership)
+    return methods.TRANSFER_LEADERSHIP.handler(transfer_leadership)
 
 
 def cluster_methods(describe_self: Callable[[], Awaitable[PeerDescription]]) -> dict[str, Method]:
@@ -168,4 +150,6 @@ def cluster_methods(describe_self: Callable[[], Awaitable[PeerDescription]]) -> 
     async def version(_caller: PeerID, _: None) -> bytes:
         return encode_version(VERSION)
 
-    return CLUSTER_ID.handler(lambda *_: describe_self()) | CLUSTER_VERSION.handler(version)
+    return methods.CLUSTER_ID.handler(lambda *_: describe_self()) | methods.CLUSTER_VERSION.handler(
+        version
+    )

@@ -20,7 +20,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection
-from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -136,18 +135,17 @@ class LeaderPlacement:
         candidates: dict[PeerID, tuple[bool, frozenset[PeerID]]] = {}
 
         async def ask(voter: PeerID) -> None:
-            with suppress(RpcError, ValueError):
-                answers = await ask_peers(self._client, voter, timeout_s=limits.GRAPH_CALL_S)
-                reached = {PeerID.parse(each.id) for each in answers if not each.error}
-                if reached >= needed and ((stranded := missed & reached) or relayed):
-                    candidates[voter] = await self._is_python(voter), stranded
+            answers = await ask_peers(self._client, voter, timeout_s=limits.GRAPH_CALL_S)
+            reached = {PeerID.parse(each.id) for each in answers if not each.error}
+            if reached >= needed and ((stranded := missed & reached) or relayed):
+                candidates[voter] = await self._is_python(voter), stranded
 
         status = self._consensus.status()
-        async with trio.open_nursery() as nursery:
-            for voter in status.core.configuration.voters:
-                # A voter with a full disk has an error. It cannot lead, and neither can a loading one.
-                if (seen := status.peers.get(voter)) and not (seen.last_error or seen.is_loading):
-                    nursery.start_soon(ask, PeerID.parse(voter))
+        # A voter with a full disk has an error. It cannot lead, and neither can a loading one.
+        able = {
+            peer for peer, its in status.peers.items() if not (its.last_error or its.is_loading)
+        }
+        await ask_all((PeerID.parse(v) for v in status.core.configuration.voters if v in able), ask)
         if not candidates:
             return None
         # The questions above made the voters open the circuits that they need.

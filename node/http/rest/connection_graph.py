@@ -6,12 +6,9 @@ from collections.abc import Sequence
 
 from keys.peer_id import PeerID
 from node import limits
-from node.errors import IPFSError
 from node.http.backend import Backend
-from node.http.concurrent import call_each
 from node.http.json_objects import JSONObject
-from node.rpc.asking import ask_peers
-from node.rpc.errors import RpcError
+from node.rpc.asking import ask_all, ask_peers
 from node.rpc.methods import SWARM_PEERS
 from node.rpc.peer_description import PeerDescription
 
@@ -20,7 +17,7 @@ async def connection_graph(backend: Backend) -> JSONObject:
     """Return ``api.ConnectGraph`` of IPFS Cluster. A member that does not answer has no links."""
     graph = _Graph(backend)
     members = backend.consensus.peers()
-    await call_each(graph.add, members)
+    await ask_all(members, graph.add)
     return {
         "cluster_id": str(backend.consensus.peer_id),
         "id_to_peername": graph.peernames,
@@ -45,15 +42,12 @@ class _Graph:
         """Ask ``member`` for the peers that it reaches."""
         name = str(member)
         self.cluster_links[name] = []
-        try:
-            reached = [peer for peer in await self._peers_of(member) if not peer.error]
-            self.cluster_links[name] = [peer.id for peer in reached if peer.id != name]
-            for peer in reached:
-                if peer.id == name:
-                    self.peernames[name] = peer.peername
-                    await self._add_ipfs(member, peer.ipfs.id)
-        except (RpcError, IPFSError):
-            return
+        reached = [peer for peer in await self._peers_of(member) if not peer.error]
+        self.cluster_links[name] = [peer.id for peer in reached if peer.id != name]
+        for peer in reached:
+            if peer.id == name:
+                self.peernames[name] = peer.peername
+                await self._add_ipfs(member, peer.ipfs.id)
 
     async def _add_ipfs(self, member: PeerID, ipfs_id: str) -> None:
         if ipfs_id:
