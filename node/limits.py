@@ -222,7 +222,7 @@ LONGEST_RECHECK_PAUSE_S: Final = 30.0
 CONFIRM_S: Final = 5.0
 """For a member to confirm that it stores a pin, or to tell its time."""
 QUICK_MOVE_S: Final = 1.0
-"""For a request to drop the surplus holders of its pin. Otherwise the duties do it."""
+"""For a request to drop the surplus holders of its pin. Otherwise a background task does it."""
 MOVE_TURN_S: Final = 0.5
 """From one member's first attempt to finish a move to that of the next one."""
 CLOCK_TOLERANCE_S: Final = 10.0

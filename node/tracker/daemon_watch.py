@@ -5,9 +5,11 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from dataclasses import dataclass
+from typing import Final
 
 from node import limits
+from node.consensus import Consensus
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon, short_question
 from node.tracker.limits import STEADY_RETRY
@@ -18,36 +20,26 @@ from node.tracker.statuses import Statuses
 from node.work.worker import Worker
 from raft_over_libp2p.errors import ProposalRefused, StorageError
 
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-
 logger = logging.getLogger(__name__)
 
 _MAX_RESTARTS_IN_A_ROW: Final = 10
 """If more checks in a row find their connection closed, the cause is a proxy with a short idle timeout."""
 
 
+@dataclass(eq=False, repr=False)
 class DaemonWatch:
     """Pauses the scheduler during an outage, and resumes it after it."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        ipfs: IPFSDaemon,
-        histories: PinsetHistories,
-        *,
-        comparisons: DaemonComparisons,
-        statuses: Statuses,
-        scheduler: Scheduler,
-    ) -> None:
+    _consensus: Consensus
+    _ipfs: IPFSDaemon
+    _histories: PinsetHistories
+    _comparisons: DaemonComparisons
+    _statuses: Statuses
+    _scheduler: Scheduler
+
+    def __post_init__(self) -> None:
         self.on_stop: list[Callable[[], None]] = []
         """Called when the daemon may have stopped: at each error of an outage, and after a restart."""
-        self._consensus = consensus
-        self._ipfs = ipfs
-        self._histories = histories
-        self._comparisons = comparisons
-        self._statuses = statuses
-        self._scheduler = scheduler
         self._restarts = self._restarts_in_a_row = 0
         self._has_comparison_failed = False
         self.tasks = (

@@ -9,12 +9,13 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
-from dataclasses import replace
+from dataclasses import KW_ONLY, dataclass, replace
 from operator import itemgetter
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 
+from node.consensus import Consensus
 from node.consensus.loading import may_lack_pins, until_loaded
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import HeldPin, IPFSDaemon, short_question
@@ -33,9 +34,6 @@ from pinstate.pin import Pin, PinMode, PinType
 from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NotReady, StorageError
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 _OF_MISSING_PINS: Final = TrackerStatus.UNEXPECTEDLY_UNPINNED | TrackerStatus.PIN_QUEUED
 _KNOWN_BY_DAEMON: Final = TrackerStatus.PINNED | _OF_MISSING_PINS
@@ -91,32 +89,24 @@ class _Scan:
         return pins, max(after, taken[-1][0]) if taken else last
 
 
+@dataclass(eq=False, repr=False)
 class Statuses:
     """Creates each ``PinInfo`` of a tracker."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        ipfs: IPFSDaemon,
-        owned_pins: OwnedPins,
-        share: Share,
-        operations: Operations,
-        *,
-        comparisons: DaemonComparisons,
-        peername: str,
-        clock: Callable[[], int],
-    ) -> None:
+    _consensus: Consensus
+    _ipfs: IPFSDaemon
+    _owned_pins: OwnedPins
+    _share: Share
+    _operations: Operations
+    _comparisons: DaemonComparisons
+    _clock: Callable[[], int]
+    _: KW_ONLY
+    peername: str
+
+    def __post_init__(self) -> None:
         self.identity = IPFSDescription()
         self.outage = ""
         """Why the daemon does not answer."""
-        self._consensus = consensus
-        self._ipfs = ipfs
-        self._owned_pins = owned_pins
-        self._share = share
-        self._operations = operations
-        self._comparisons = comparisons
-        self._peername = peername
-        self._clock = clock
 
     # -- one CID
 
@@ -368,17 +358,14 @@ class Statuses:
         elif self._comparisons.is_due:  # The comparison will queue the pin.
             status = TrackerStatus.PIN_QUEUED
         else:
-            # The text is that of IPFS Cluster.
-            status, error = (
-                TrackerStatus.UNEXPECTEDLY_UNPINNED,
-                "the item should be pinned but it is not",
-            )
+            status = TrackerStatus.UNEXPECTEDLY_UNPINNED
+            error = "the item should be pinned but it is not"  # The text is that of IPFS Cluster.
         return PinInfo(
             cid=cid,
             status=status,
             since=since or self._clock(),
             peer=self._consensus.peer_id,
-            peername=self._peername,
+            peername=self.peername,
             ipfs_id=self.identity.id,
             ipfs_addresses=self.identity.remote_addresses,
             error=error,

@@ -7,13 +7,14 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, suppress
 from pathlib import Path
 from time import time_ns
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
 from node import limits
 from node.blocks.sources import BlockSources
 from node.config.settings import TrackerConfig
+from node.consensus import Consensus
 from node.ipfs.daemon import IPFSDaemon
 from node.tracker.daemon_watch import DaemonWatch
 from node.tracker.integrity.healer import Healer
@@ -21,7 +22,9 @@ from node.tracker.integrity.scrub import Scrub
 from node.tracker.integrity.verifier import Verifier
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from node.tracker.limits import STEADY_RETRY
+from node.tracker.ownership.damage_marks import Damage
 from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.ownership.pinset_histories import PinsetHistories
 from node.tracker.pinning.daemon_comparison import DaemonComparisons
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.pinning.scheduler import Scheduler
@@ -29,16 +32,13 @@ from node.tracker.pinning.unpin_evidence import Witnesses
 from node.tracker.share import Share
 from node.tracker.statuses import Statuses
 from node.tracker.verification import DAMAGED, Finding, Verification
-from node.work.task import BackgroundTask, TaskFailed, run_all
+from node.work.task import TaskFailed, run_all
 from node.work.worker import Worker
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Change, Changes
 from raft_over_libp2p.errors import DiskFull, ProposalRefused, StorageError
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 logger = logging.getLogger(__name__)
 
@@ -65,108 +65,60 @@ class IPFSTracker:
         inline: bool = False,
     ) -> None:
         """``record`` and ``inline`` are for ``PinRecord.open``."""
-        self.owned_pins = OwnedPins(
-            consensus,
-            ipfs,
-            pinset=self._catch_up,
-            review=self._review,
-            scratch=record.parent,
-            clock=clock,
-        )
         self._consensus = consensus
         self._ipfs = ipfs
         self._record_path = record
         self._is_inline = inline
         self._changes: Changes[PinState, LogOp] | None = None
-        self._share = Share(consensus.peer_id, ipfs, self._catch_up)
         scratch = record.parent
-        self._operations = Operations(scratch, self._report_loss)
-        self._workers = Scheduler(
-            self.owned_pins,
+        self._share = share = Share(consensus.peer_id, ipfs, self._catch_up)
+        self._operations = operations = Operations(scratch, self._report_loss)
+        self.damage = Damage(clock)
+        histories = PinsetHistories(consensus, ipfs, self._catch_up, self._review, clock)
+        self.owned_pins = owned_pins = OwnedPins(
+            histories, self.damage, ipfs, self._catch_up, self._review, scratch
+        )
+        self._scheduler = scheduler = Scheduler(
+            owned_pins,
             ipfs,
             config,
-            self._share,
-            self._operations,
+            share,
+            operations,
             scratch=scratch,
             touch=self._touch,
             report_outage=self._report_outage,
             clock=clock,
         )
-        self._comparisons = DaemonComparisons(
-            self.owned_pins.histories,
-            ipfs,
-            self._share,
-            self._operations,
-            self._workers,
-            scratch=scratch,
-            on_loss=self._report_loss,
+        self._comparisons = comparisons = DaemonComparisons(
+            histories, ipfs, share, operations, scheduler, scratch, self._report_loss
         )
-        self._statuses = Statuses(
-            consensus,
-            ipfs,
-            self.owned_pins,
-            self._share,
-            self._operations,
-            comparisons=self._comparisons,
-            peername=peername,
-            clock=clock,
+        self._statuses = statuses = Statuses(
+            consensus, ipfs, owned_pins, share, operations, comparisons, clock, peername=peername
         )
-        self._watch = DaemonWatch(
-            consensus,
-            ipfs,
-            self.owned_pins.histories,
-            comparisons=self._comparisons,
-            statuses=self._statuses,
-            scheduler=self._workers,
-        )
+        self._watch = DaemonWatch(consensus, ipfs, histories, comparisons, statuses, scheduler)
         self.scrub = Scrub(
             self,
-            self.owned_pins.histories,
-            self._share,
-            self._operations,
+            histories,
+            share,
+            operations,
             interval_s=config.scrub_interval_s if ipfs.is_configured and ipfs.can_verify else 0,
-            running=lambda: list(self._workers.running),
-            outage=lambda: self._statuses.outage,
+            running=lambda: list(scheduler.running),
+            outage=lambda: statuses.outage,
             clock=clock,
         )
-        self._watch.on_stop.append(self.scrub.note_stop)
-        self.damage = self.owned_pins.damage
-        self._verifier = Verifier(ipfs, self._share, self.damage)
-        self._healer = Healer(
-            self.owned_pins,
-            ipfs,
-            self._share,
-            self._verifier,
-            self._operations,
-            scratch=scratch,
-            on_healed=self._retry_operation,
-            clock=clock,
+        verifier = Verifier(ipfs, share, self.damage)
+        self._healer = healer = Healer(
+            owned_pins, ipfs, share, verifier, operations, scratch, self._retry_operation, clock
         )
-        self.owned_pins.on_change = self._healer.note_change
-        self._watch.on_stop.append(self._healer.note_stop)
-        self._workers.on_success = self._healer.note_idle
-        self._workers.on_failure = self._healer.note_failure
-        self._watch.on_stop += [self._verifier.forget_all, self.owned_pins.made.clear]
+        owned_pins.on_change = healer.note_change
+        scheduler.on_success = healer.note_idle
+        scheduler.on_failure = healer.note_failure
+        self._watch.on_stop += [self.scrub.note_stop, healer.note_stop]
+        self._watch.on_stop += [verifier.forget_all, owned_pins.made.clear]
         self._opened = AsyncExitStack()
-        self._opening = Worker(
-            "record-opening", self._open_record, logger=logger, retry=STEADY_RETRY
-        )
-        self._first_sync = Worker(
-            "first-sync", self._enter_history, logger=logger, retry=STEADY_RETRY
-        )
-        self._tasks_in_sync = (
-            *self._watch.tasks,
-            *self._workers.tasks,
-            *self._verifier.tasks,
-            *self._healer.tasks,
-        )
-        self.tasks: tuple[BackgroundTask, ...] = (
-            self._opening,
-            self._first_sync,
-            *self._comparisons.tasks,
-            *self._tasks_in_sync,
-            *self.scrub.tasks,
-        )
+        self._start = Worker("tracker-start", self._prepare, logger=logger, retry=STEADY_RETRY)
+        self._tasks_in_sync = (*self._watch.tasks, *scheduler.tasks, *verifier.tasks, *healer.tasks)
+        self.tasks = (self._start, *comparisons.tasks, *self._tasks_in_sync, *self.scrub.tasks)
         """All tasks that :meth:`run` runs."""
 
     @property
@@ -185,20 +137,20 @@ class IPFSTracker:
 
     @property
     def queue_length(self) -> int:
-        return self._workers.queue_length
+        return self._scheduler.queue_length
 
     @property
     def pinning(self) -> Sequence[PinInfo]:
-        running = sorted(self._workers.running, key=lambda operation: operation.since)
+        running = sorted(self._scheduler.running, key=lambda operation: operation.since)
         return [self._statuses.info(o.cid, o.pin, o) for o in running if o.pin is not None]
 
     def rely_on(self, holders: Witnesses) -> None:
         """Ask ``holders`` about moved pins. Until this is called, they stay on the daemon."""
-        self._workers.evidence.holders = holders
+        self._scheduler.evidence.holders = holders
 
     def heal_from(self, sources: BlockSources) -> None:
         """Get blocks from ``sources``. Until this is called, only the IPFS daemon looks for them."""
-        self._healer.sources = self._workers.pulls.sources = sources
+        self._healer.sources = self._scheduler.pulls.sources = sources
 
     async def run(self) -> None:
         """Follow the pinset until cancelled, or until ``consensus`` shuts down.
@@ -213,9 +165,10 @@ class IPFSTracker:
         self._changes = changes = self._consensus.changes()
         try:
             async with self._opened as stack:
-                await self._opening.run_until_success()
+                await self._start.run_until_success()  # This opens the record.
                 nursery = await stack.enter_async_context(trio.open_nursery())
-                nursery.start_soon(self._comparisons.run)  # Statuses need it before the first sync.
+                # Statuses need the comparisons before the first sync.
+                nursery.start_soon(run_all, self._comparisons.tasks)
                 nursery.start_soon(self.scrub.run)
                 if await self._get_ready():
                     nursery.start_soon(run_all, self._tasks_in_sync)
@@ -225,12 +178,20 @@ class IPFSTracker:
         finally:
             self._changes, self._statuses.outage = None, "the pin tracker does not run"
             self._operations.close()
+            await self._comparisons.lost.aclose()
 
-    async def _open_record(self) -> None:
-        opening = self.owned_pins.open(self._record_path, inline=self._is_inline)
+    async def _prepare(self) -> None:
+        """Open the record. If it is open already, record the history of the pinset in it."""
         try:
-            await self._opened.enter_async_context(opening)
-        except DiskFull as error:  # The peer is already voting, and must not exit.
+            if self.damage.is_open:
+                await self.owned_pins.histories.enter_history()
+            else:
+                opening = self.owned_pins.open(self._record_path, inline=self._is_inline)
+                await self._opened.enter_async_context(opening)
+        except StorageError as error:
+            # The peer is already voting, so a full disk must not stop it.
+            if not (self.damage.is_open or isinstance(error, DiskFull)):
+                raise
             self._statuses.outage = str(error)
             raise TaskFailed(error) from error
 
@@ -238,24 +199,17 @@ class IPFSTracker:
         """Wait for the first sync. Return False if this peer shuts down before."""
         try:
             await self._consensus.ready()  # An older pinset may lack pins that must stay.
-            await self._first_sync.run_until_success()
+            await self._start.run_until_success()  # This enters the history.
         except ProposalRefused:
             return False
         return True
-
-    async def _enter_history(self) -> None:
-        try:
-            await self.owned_pins.histories.enter_history()
-        except StorageError as error:
-            self._statuses.outage = str(error)
-            raise TaskFailed(error) from error
 
     # -- what the interface asks for
 
     async def status(self, cid: bytes) -> PinInfo:
         info = await self._statuses.status(cid)
         if info.status & (TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING):
-            self._workers.pin_batches.hurry()  # The caller may be waiting for this pin.
+            self._scheduler.pin_batches.hurry()  # The caller may be waiting for this pin.
         return info
 
     async def statuses_at_once(self, cids: Sequence[bytes]) -> list[PinInfo]:
@@ -267,7 +221,7 @@ class IPFSTracker:
         self._catch_up()
         operations = self._operations.among(cids).values()
         if is_busy := any(each.is_pin and not each.has_failed for each in operations):
-            self._workers.pin_batches.hurry()
+            self._scheduler.pin_batches.hurry()
         return is_busy
 
     async def status_all(self, wanted: TrackerStatus | None = None) -> AsyncIterator[PinInfo]:
@@ -307,7 +261,7 @@ class IPFSTracker:
         info = await self.status(cid)
         await self._restore_lost([info])
         if not (info.status == TrackerStatus.PINNED or info.error.startswith(DAMAGED)):
-            is_due = self._workers.restart(cid) or info.status & _RECOVERABLE
+            is_due = self._scheduler.restart(cid) or info.status & _RECOVERABLE
             return self._retry(cid) if is_due else info
         self._retry_operation(cid)
         await self.verify([cid], max_age_s=0, wait_s=max(0, until - trio.current_time()))
@@ -329,16 +283,16 @@ class IPFSTracker:
         with suppress(StorageError):  # The marks stay in memory.
             await self.owned_pins.note_lost(lost)
         for cid in lost:
-            self._workers.plan(cid, self._share.wanted(cid))
+            self._scheduler.plan(cid, self._share.wanted(cid))
 
     def _retry_operation(self, cid: bytes) -> None:
         """Repeat the pin of a damaged or healed copy, if it has failed or has stalled."""
         operation = self._operations.get(cid)
-        if operation and not self._workers.restart(cid) and operation.has_failed:
-            self._workers.plan(cid, self._share.wanted(cid))
+        if operation and not self._scheduler.restart(cid) and operation.has_failed:
+            self._scheduler.plan(cid, self._share.wanted(cid))
 
     def _retry(self, cid: bytes) -> PinInfo:
-        self._workers.plan(cid, self._share.wanted(cid))
+        self._scheduler.plan(cid, self._share.wanted(cid))
         info = self._statuses.info(cid, self._share.state.get(cid), self._operations.get(cid))
         return self._statuses.with_damage(info)
 
@@ -395,7 +349,7 @@ class IPFSTracker:
         if change.ops is None:
             self._comparisons.doubt()
             self.owned_pins.made.clear()
-            self._workers.plan_running()
+            self._scheduler.plan_running()
             return
         wanted: dict[bytes, Pin | None] = {}
         for op in change.ops:
@@ -403,12 +357,12 @@ class IPFSTracker:
                 is_wanted = op.type == LogOpType.PIN and self._share.contains(op.subject)
                 self.owned_pins.note_write(op.subject.cid)
                 wanted[op.subject.cid] = op.subject if is_wanted else None
-        self._workers.plan_changed(wanted)
+        self._scheduler.plan_changed(wanted)
 
     def _review(self, cid: bytes) -> None:
         self._catch_up()
         if self._share.wanted(cid) is None:
-            self._workers.plan(cid, None)
+            self._scheduler.plan(cid, None)
 
     def _touch(self, cid: bytes) -> None:
         self._comparisons.touch(cid)

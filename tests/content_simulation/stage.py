@@ -98,7 +98,7 @@ def scenario(
             with (
                 tempfile.TemporaryDirectory() as folder,
                 patch.dict(BLOCKS),
-                nullcontext() if has_transfers else patch.object(BlockPulls, "_request"),
+                nullcontext() if has_transfers else patch.object(BlockPulls, "note_wait"),
                 nullcontext() if has_transfers else patch.object(BlockPushes, "_request"),
                 seams.replaced(rng, journal, has_tiny_limits=False),
             ):

@@ -195,9 +195,9 @@ async def test_unpinned_block_that_a_damaged_copy_needs_is_not_lost(cluster: Clu
 async def test_holder_refuses_while_its_lost_pin_is_queued(cluster: Cluster) -> None:
     first, second = cluster.machines
     file = await stored(File("queued"), first, second)
-    workers = second.backend.tracker._workers
-    workers.pause()
-    workers.resume = lambda **_: None  # As behind a long queue.
+    scheduler = second.backend.tracker._scheduler
+    scheduler.pause()
+    scheduler.resume = lambda **_: None  # As behind a long queue.
     second.kubo.pins.clear()
 
     assert {first: None, second: {file.text}} == await collect(first)

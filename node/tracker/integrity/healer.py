@@ -3,9 +3,8 @@
 Invariants:
 
 1. Only a verification removes the mark of a damaged copy. No remedy's answer is trusted.
-2. Healing adds blocks, and removes only altered ones. It makes and removes no pin on an IPFS daemon.
-3. The marks are the only state that matters. After a kill, each of them is tried again.
-4. A CID has at most one attempt, which waits, runs, or waits for ``AlteredBlocks``.
+2. The marks are the only state that matters. After a kill, each of them is tried again.
+3. A CID has at most one attempt, which waits, runs, or waits for ``AlteredBlocks``.
 """
 
 from __future__ import annotations
@@ -80,33 +79,24 @@ class _Copy:
     """The review does not heal it before this time."""
 
 
+@dataclass(eq=False, repr=False)
 class Healer:
     """The tasks that heal."""
 
-    def __init__(
-        self,
-        owned_pins: OwnedPins,
-        ipfs: IPFSDaemon,
-        share: Share,
-        verifier: Verifier,
-        operations: Operations,
-        *,
-        scratch: Path,
-        on_healed: Callable[[bytes], None],
-        clock: Callable[[], int],
-    ) -> None:
-        """``on_healed`` is called with a CID that the daemon may be able to pin now."""
+    _owned_pins: OwnedPins
+    _ipfs: IPFSDaemon
+    _share: Share
+    _verifier: Verifier
+    _operations: Operations
+    _scratch: Path
+    _on_healed: Callable[[bytes], None]
+    """Called with a CID that the daemon may be able to pin now."""
+    _clock: Callable[[], int]
+
+    def __post_init__(self) -> None:
         self.sources: BlockSources | None = None
-        self._owned_pins = owned_pins
-        self._damage = owned_pins.damage
-        self._ipfs = ipfs
-        self._share = share
-        self._verifier = verifier
-        self._scratch = scratch
-        self._on_healed = on_healed
-        self._clock = clock
-        self._altered = AlteredBlocks(ipfs, scratch)
-        self._operations = operations
+        self._damage = self._owned_pins.damage
+        self._altered = AlteredBlocks(self._ipfs, self._scratch)
         self._attempts: dict[bytes, _Attempt] = {}
         """Those that were requested or have begun. The other keys of ``_queue`` wait for their retry."""
         self._with_altered: dict[bytes, _Attempt] = {}
@@ -133,23 +123,20 @@ class Healer:
         )
         self.tasks = (review, self._suspects, self._failed_pins, self._queue, self._replacer)
         """They need a pinset that is in sync."""
-        verifier.on_result = self._note_result
+        self._verifier.on_result = self._note_result
 
     # -- requests
 
     def poll(self, cid: bytes, since: float, *, heals: bool) -> Verification | None:
         """Return what ``Verifies.verify`` has for ``cid``, or else request it. Raises ``StorageError``."""
-        if error := self._damage.error_of(cid):
-            if heals:
-                if self._copies.get(cid, _Copy()).tried_at >= since:
-                    return Verification(Finding.DAMAGED, error)
-                self._request(cid, since)
-                return None
-            if self._verifier.poll(cid, since, heals=False):
+        error = self._damage.error_of(cid)
+        if error and heals:
+            if self._copies.get(cid, _Copy()).tried_at >= since:
                 return Verification(Finding.DAMAGED, error)
-            return None
-        result = self._verifier.poll(cid, since, heals=heals)
-        return result.verification if result else None
+            self._request(cid, since)
+        elif result := self._verifier.poll(cid, since, heals=heals):
+            return Verification(Finding.DAMAGED, error) if error else result.verification
+        return None
 
     async def result(self, cid: bytes, since: float, *, heals: bool) -> Verification:
         """Wait until :meth:`poll` has a result."""

@@ -18,7 +18,7 @@ import logging
 import math
 from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -87,31 +87,24 @@ class _Batch:
     ended: trio.Event = field(default_factory=trio.Event)
 
 
+@dataclass(eq=False, repr=False)
 class Scrub:
     """The scrub of one tracker."""
 
-    def __init__(
-        self,
-        verifier: Verifies,
-        histories: PinsetHistories,
-        share: Share,
-        operations: Operations,
-        *,
-        interval_s: float,
-        running: Callable[[], Sequence[Operation]],
-        outage: Callable[[], str],
-        clock: Callable[[], int],
-    ) -> None:
-        """With an ``interval_s`` of 0, the scrub is off. ``running`` returns the workers' operations."""
-        self.interval_s = interval_s
-        self._verifier = verifier
-        self._histories = histories
-        self._share = share
-        self._operations = operations
-        self._round_s = ROUND_FRACTION * interval_s
-        self._running = running
-        self._outage = outage
-        self._clock = clock
+    _verifier: Verifies
+    _histories: PinsetHistories
+    _share: Share
+    _operations: Operations
+    _: KW_ONLY
+    interval_s: float
+    """0 turns the scrub off."""
+    running: Callable[[], Sequence[Operation]]
+    """Returns the workers' operations."""
+    outage: Callable[[], str]
+    clock: Callable[[], int]
+
+    def __post_init__(self) -> None:
+        self._round_s = ROUND_FRACTION * self.interval_s
         self._record: ScrubRecord | None = None
         self._size_pins = 1
         self._batches: set[_Batch] = set()
@@ -130,9 +123,8 @@ class Scrub:
             Worker, logger=logger, errors=(StorageError,), retry=Backoff(_PAUSE_S, TICK_S)
         )
         self._searcher = worker("scrub-suspects", self._follow_stored, interval_s=TICK_S)
-        self.tasks = (
-            (worker("scrub", self._check_next, interval_s=0), self._searcher) if interval_s else ()
-        )
+        checks = worker("scrub", self._check_next, interval_s=0)
+        self.tasks = (checks, self._searcher) if self.interval_s else ()
 
     @property
     def progress(self) -> ScrubProgress | None:
@@ -147,7 +139,7 @@ class Scrub:
     def note_stop(self) -> None:
         """Note that the IPFS daemon may have stopped."""
         self._stops += 1
-        now_s = self._clock() / NANOSECONDS_PER_S
+        now_s = self.clock() / NANOSECONDS_PER_S
         self._suspect_since_s = min(self._suspect_since_s, now_s - UNSYNCED_S)
         self._checker.unpark()
 
@@ -163,7 +155,7 @@ class Scrub:
                     await record.close()
 
     async def _begin(self) -> ScrubRecord:
-        record = ScrubRecord(self._histories.record, self._clock)
+        record = ScrubRecord(self._histories.record, self.clock)
         await record.begin()
         self._suspect_since_s = min(self._suspect_since_s, record.closed_at_s - UNSYNCED_S)
         self._record = record
@@ -181,7 +173,7 @@ class Scrub:
             self._searched_stops = stops
         if self._stops == stops:
             self._suspect_since_s = math.inf
-            await record.age_stored([each.cid for each in self._running()][:PAGE_PINS])
+            await record.age_stored([each.cid for each in self.running()][:PAGE_PINS])
 
     async def _search_unrecorded(self, record: ScrubRecord) -> None:
         since_s = self._suspect_since_s
@@ -212,7 +204,7 @@ class Scrub:
 
     async def _plan(self, record: ScrubRecord) -> _Batch | float:
         """Return the batch that may begin now, or else the seconds to wait."""
-        if self._outage():
+        if self.outage():
             return _PAUSE_S
         if (stops := self._stops) != self._handled_stops:
             await record.suspect_stored()

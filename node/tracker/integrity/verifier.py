@@ -16,6 +16,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 import trio
@@ -91,22 +92,14 @@ class Verifier:
         self._share = share
         self._damage = damage
         self._jobs: dict[bytes, _Job] = {}
-        self._groups = WorkQueue(
-            "verify-batches",
-            self._run_group,
-            logger=logger,
-            max_keys=_MAX_JOBS,
-            retry=QUICK_RETRY,
-            batch_keys=_GROUP_PINS,
-            at_once=_SMALL_AT_ONCE,
+        queue = partial(WorkQueue[bytes], logger=logger, max_keys=_MAX_JOBS, retry=QUICK_RETRY)
+        self._groups = queue(
+            "verify-batches", self._run_group, batch_keys=_GROUP_PINS, at_once=_SMALL_AT_ONCE
         )
         # A store verifies in a thread, which cannot be stopped. So all its jobs share all places.
-        self._singles = WorkQueue(
+        self._singles = queue(
             "verifications",
             self._run,
-            logger=logger,
-            max_keys=_MAX_JOBS,
-            retry=QUICK_RETRY,
             at_once=_SMALL_AT_ONCE + (_LARGE_AT_ONCE if ipfs.is_store else 0),
             long_jobs=None if ipfs.is_store else LongJobs(_SMALL_S, _LARGE_AT_ONCE),
         )

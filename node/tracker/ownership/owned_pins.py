@@ -21,9 +21,10 @@ from __future__ import annotations
 from collections import Counter, OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import ExitStack, aclosing, asynccontextmanager, closing, suppress
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from weakref import WeakValueDictionary
 
 import trio
@@ -36,15 +37,12 @@ from node.tracker.limits import BATCH_S
 from node.tracker.ownership.adoption import find_copy, fits
 from node.tracker.ownership.damage_marks import Damage
 from node.tracker.ownership.pin_record import Entry, PinRecord
-from node.tracker.ownership.pinset_histories import PinsetHistories, UploadHolds, mode_of
+from node.tracker.ownership.pinset_histories import PinsetHistories, mode_of
 from node.tracker.scratch import CidTable
 from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused, StorageError
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 _UNPIN_DISABLED: Final = "unpin_disable is set on this peer"
 _FOREIGN_ON_DAEMON: Final = (
@@ -57,34 +55,26 @@ _FOREIGN_IN_STORE: Final = (
 _MAX_MADE_PINS: Final = 16_384
 
 
+@dataclass(eq=False, repr=False)
 class OwnedPins:
     """The cluster's pins on one IPFS daemon. Methods raise ``IPFSError`` and ``StorageError``."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        ipfs: IPFSDaemon,
-        *,
-        pinset: Callable[[], PinState],
-        review: Callable[[bytes], None],
-        scratch: Path,
-        clock: Callable[[], int],
-    ) -> None:
-        """``review`` is called with a CID whose pin may not be needed any more."""
-        self._ipfs = ipfs
-        self._pinset = pinset
-        self._review = review
-        self._holds = UploadHolds()
-        self.histories = PinsetHistories(
-            consensus, ipfs, self._holds, pinset=pinset, review=review, clock=clock
-        )
-        self.damage = Damage(clock)
+    histories: PinsetHistories
+    damage: Damage
+    _ipfs: IPFSDaemon
+    _pinset: Callable[[], PinState]
+    _review: Callable[[bytes], None]
+    """Called with a CID whose pin may not be needed any more."""
+    _scratch: Path
+
+    def __post_init__(self) -> None:
+        self._holds = self.histories.holds
         self.on_change: Callable[[bytes], None] = lambda _cid: None
         """Called with a CID whose pin on the daemon was made or removed."""
         self.made: OrderedDict[bytes, None] = OrderedDict()
         """Recent pins that the daemon did not have before. It has just found each of their blocks."""
         self._locks: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
-        self._unmade = CidTable(scratch, on_loss=lambda _error: None)
+        self._unmade = CidTable(self._scratch, on_loss=lambda _error: None)
         """The pins that this run has recorded, and not made yet. Its loss only causes verifications."""
 
     @asynccontextmanager

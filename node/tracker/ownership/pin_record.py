@@ -312,9 +312,9 @@ class PinRecord:
             "(SELECT * FROM scrub_stored WHERE cid = pins.cid) LIMIT 1",
             *cids,
         )
-        await self.write_each(
-            _ADD, (mode, is_named, is_upload), cids, is_durable=bool(is_fetched_again)
-        )
+        if cids:
+            write = for_each(_ADD, (mode, is_named, is_upload), cids)
+            await self.write_all([write], is_durable=bool(is_fetched_again))
 
     async def adopt(self, cid: bytes, mode: PinMode, name: str | None, *, is_upload: bool) -> None:
         """Record an operator's pin in the current history. No power failure undoes this."""
@@ -327,7 +327,7 @@ class PinRecord:
     async def add_found(self, cids: Sequence[bytes]) -> None:
         """Record pins that have this peer's name on the IPFS daemon. Their history is not known."""
         statement = "INSERT OR IGNORE INTO pins (cid, is_named) SELECT column1, 1 FROM ({cids})"
-        await self.write_each(statement, (), cids)
+        await self._write_each(statement, (), cids)
 
     async def end_search(self) -> None:
         """Record that :meth:`add_found` has got all such pins."""
@@ -335,7 +335,7 @@ class PinRecord:
 
     async def join(self, cids: Sequence[bytes], mode: PinMode, *, is_expired: bool) -> None:
         """Move the entries of ``cids`` into the current history, because its pinset contains them."""
-        await self.write_each(
+        await self._write_each(
             "UPDATE pins SET history = (SELECT number FROM history), "
             "mode = ifnull(mode, ?), is_upload = 0, "
             "joined_expired = ? AND (joined_expired OR history < (SELECT number FROM history)) "
@@ -346,7 +346,7 @@ class PinRecord:
 
     async def leave(self, *cids: bytes) -> None:
         """Take pins out of the current history, so that only the operator can remove them."""
-        await self.write_each("UPDATE pins SET history = 0 WHERE cid IN ({cids})", (), cids)
+        await self._write_each("UPDATE pins SET history = 0 WHERE cid IN ({cids})", (), cids)
 
     async def set_upload(self, cid: bytes, *, is_upload: bool) -> None:
         """Change ``Entry.is_upload``."""
@@ -354,32 +354,25 @@ class PinRecord:
 
     async def remove(self, *cids: bytes) -> None:
         """Forget ``cids``, after they were unpinned."""
-        await self.write_each("DELETE FROM pins WHERE cid IN ({cids})", (), cids)
+        await self._write_each("DELETE FROM pins WHERE cid IN ({cids})", (), cids)
 
     async def remove_earlier(self, cids: Sequence[bytes]) -> None:
         """Forget those of ``cids`` that are not of the current history."""
         statement = (
             "DELETE FROM pins WHERE cid IN ({cids}) AND history < (SELECT number FROM history)"
         )
-        await self.write_each(statement, (), cids)
+        await self._write_each(statement, (), cids)
 
-    async def write_each(
-        self,
-        statement: str,
-        parameters: Sequence[object],
-        cids: Sequence[bytes],
-        *,
-        is_durable: bool = False,
+    async def _write_each(
+        self, statement: str, parameters: Sequence[object], cids: Sequence[bytes]
     ) -> None:
         """Run ``statement`` with a table of ``cids``, at most a few hundred, in place of ``{cids}``."""
         if cids:
-            await self.write_all([for_each(statement, parameters, cids)], is_durable=is_durable)
+            await self.write_all([for_each(statement, parameters, cids)])
 
-    async def write(
-        self, statement: str, parameters: Sequence[object], *, is_durable: bool = False
-    ) -> None:
+    async def write(self, statement: str, parameters: Sequence[object]) -> None:
         """Run ``statement``, and return when its transaction is committed."""
-        await self.write_all([(statement, parameters)], is_durable=is_durable)
+        await self.write_all([(statement, parameters)])
 
     async def write_all(self, writes: Sequence[Write], *, is_durable: bool = False) -> None:
         """Run ``writes`` in one transaction. With ``is_durable``, no power failure undoes it."""

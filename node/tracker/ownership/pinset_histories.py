@@ -12,11 +12,12 @@ from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
 from node import limits
+from node.consensus import Consensus
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.pinlist.owner_mark import NAME_PREFIX
@@ -27,9 +28,6 @@ from pinstate.pin import Pin, PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NoState, StorageError
 from raft_over_libp2p.threads import run_in_thread
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 AFTER_ALL_CIDS: Final = b"\xff"
 """A CID begins with the byte 0x01 or 0x12."""
@@ -46,32 +44,25 @@ class UploadHolds:
     """The end of the wait for the commits of uploads from before the start."""
 
 
+@dataclass(eq=False, repr=False)
 class PinsetHistories:
     """The record of pins, and its relation to the pinset. Methods raise ``StorageError``."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        ipfs: IPFSDaemon,
-        holds: UploadHolds,
-        *,
-        pinset: Callable[[], PinState],
-        review: Callable[[bytes], None],
-        clock: Callable[[], int],
-    ) -> None:
-        """``review`` is called with a CID whose pin may not be needed any more."""
-        self.pin_name = f"{NAME_PREFIX}{consensus.peer_id}"
+    _consensus: Consensus
+    _ipfs: IPFSDaemon
+    _pinset: Callable[[], PinState]
+    _review: Callable[[bytes], None]
+    """Called with a CID whose pin may not be needed any more."""
+    _clock: Callable[[], int]
+
+    def __post_init__(self) -> None:
+        self.pin_name = f"{NAME_PREFIX}{self._consensus.peer_id}"
         """The name of this peer's pins on the IPFS daemon."""
         self.has_entered = trio.Event()
-        self._consensus = consensus
-        self._ipfs = ipfs
-        self._holds = holds
-        self._pinset = pinset
-        self._review = review
-        self._clock = clock
+        self.holds = UploadHolds()
         self._open_record: PinRecord | None = None
         self._is_entering = trio.Lock()
-        self._first_pinset: PinState | None = None
+        self.first_pinset: PinState | None = None
         """The pinset at the first sync in this history, until the record was compared with it."""
         self._no_pinset = PinState()
         """Takes its place after :meth:`release_first_pinset`."""
@@ -106,8 +97,8 @@ class PinsetHistories:
         async with self._is_entering:
             pinset = self._pinset()
             if await self.record.enter(self._consensus.history()) or not self.has_entered.is_set():
-                self._first_pinset = pinset
-                self._holds.earlier_until = trio.current_time() + limits.UPLOAD_IN_DOUBT_S
+                self.first_pinset = pinset
+                self.holds.earlier_until = trio.current_time() + limits.UPLOAD_IN_DOUBT_S
             self.has_entered.set()
 
     def is_in_sync(self) -> bool:
@@ -119,12 +110,7 @@ class PinsetHistories:
     @property
     def is_sorted(self) -> bool:
         """Whether :meth:`sort` has run in this history."""
-        return self.has_entered.is_set() and self._first_pinset is None
-
-    @property
-    def first_pinset(self) -> PinState | None:
-        """The argument of :meth:`sort` and :meth:`end_sorting` for a comparison that begins now."""
-        return self._first_pinset
+        return self.has_entered.is_set() and self.first_pinset is None
 
     @property
     def must_search(self) -> bool:
@@ -157,10 +143,6 @@ class PinsetHistories:
             elif held:  # The pin is the operator's, so the next comparison need not ask again.
                 await self.record.write("DELETE FROM forgotten WHERE cid = ?", (cid,))
 
-    async def end_search(self) -> None:
-        """Record that :meth:`search` has seen all pins of the daemon."""
-        await self.record.end_search()
-
     async def sort(
         self,
         after: bytes,
@@ -173,6 +155,7 @@ class PinsetHistories:
         """Let the recorded pins in a range of CIDs join this history if they are in the pinset.
 
         Those that are not ``wanted`` are reviewed. ``held`` tells which CIDs the daemon may have pinned.
+        ``first`` is ``first_pinset`` at the start of the comparison.
         """
         while page := self.record.outlines(after, last):
             after = page[-1][0]
@@ -199,7 +182,7 @@ class PinsetHistories:
         The database keeps all rows that are replaced while that pinset is held. Entries that
         :meth:`search` finds later are leftovers if their pins were removed meanwhile.
         """
-        first, after = self._first_pinset, b""
+        first, after = self.first_pinset, b""
         if first is None or first is self._no_pinset:
             return
         while page := self.record.outlines(after, AFTER_ALL_CIDS):
@@ -208,13 +191,13 @@ class PinsetHistories:
                 entries = self.record.entries([pin.cid for pin in pins])
                 await self._join([pin for pin in pins if self._must_join(entries.get(pin.cid))])
             await trio.lowlevel.checkpoint()
-        if self._first_pinset is first:
-            self._first_pinset = self._no_pinset
+        if self.first_pinset is first:
+            self.first_pinset = self._no_pinset
 
     def end_sorting(self, first: PinState | None) -> None:
         """Note that :meth:`sort` has covered all CIDs."""
-        if self._first_pinset is first:
-            self._first_pinset = None
+        if self.first_pinset is first:
+            self.first_pinset = None
 
     async def join(self, *pins: Pin) -> None:
         """Let ``pins``, which are in the pinset, join this history if they are recorded."""
@@ -222,7 +205,7 @@ class PinsetHistories:
         joining = [pin for pin in pins if self._must_join(entries.get(pin.cid))]
         await self._join(joining)
         for pin in joining:
-            self._holds.in_doubt_until.pop(pin.cid, None)
+            self.holds.in_doubt_until.pop(pin.cid, None)
 
     async def _join(self, pins: list[Pin]) -> None:
         now, groups = self._clock(), defaultdict(list)
@@ -235,7 +218,7 @@ class PinsetHistories:
         return entry is not None and (
             not entry.is_current
             or entry.joined_expired
-            or (entry.is_upload and entry.cid not in self._holds.running)
+            or (entry.is_upload and entry.cid not in self.holds.running)
         )
 
     def mode_of(self, pin: Pin) -> PinMode:

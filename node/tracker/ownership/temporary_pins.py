@@ -20,26 +20,23 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
+from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import codec_and_multihash
+from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
-from node.tracker import limits as tracker_limits
-from node.tracker.limits import BATCH_S
+from node.tracker.limits import BATCH_S, QUICK_RETRY, USUAL_BATCH_S
+from node.tracker.ownership.owned_pins import OwnedPins
 from node.work.batch_size import BatchSize
 from node.work.queue import WorkQueue
-from node.work.task import BackgroundTask, TaskFailed, run_all
+from node.work.task import TaskFailed, run_all
 from pinstate.pin import Pin, PinMode, PinType
 from raft_over_libp2p.errors import RaftError
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-    from node.ipfs.daemon import IPFSDaemon
-    from node.tracker.ownership.owned_pins import OwnedPins
 
 logger = logging.getLogger(__name__)
 
@@ -121,20 +118,20 @@ class TemporaryPins:
         self._ipfs = ipfs
         self._jobs: dict[bytes, _Job] = {}
         self._questions, self._pins = _Calls(PATIENCE_S), _Calls(PIN_PATIENCE_S)
-        self._size = BatchSize(_PINNED_TOGETHER, tracker_limits.USUAL_BATCH_S)
+        self._size = BatchSize(_PINNED_TOGETHER, USUAL_BATCH_S)
         self._has_dropped = False
         queue = partial(
             WorkQueue[bytes],
             logger=logger,
             errors=(IPFSError, RaftError),
             max_keys=MAX_WAITING_PINS,
-            retry=tracker_limits.QUICK_RETRY,
+            retry=QUICK_RETRY,
         )
         self._new = queue("temporary-pin-checks", self._ask, batch_keys=_ASKED_TOGETHER)
         self._present = queue("temporary-pin-batches", self._pin_small, batch_keys=self._size.pins)
         """The jobs whose root block the daemon has. They gather while a shared call runs."""
         self._singles = queue("temporary-pins", self._pin, at_once=_CONCURRENT_PINS)
-        self.tasks: tuple[BackgroundTask, ...] = (self._new, self._present, self._singles)
+        self.tasks = (self._new, self._present, self._singles)
 
     async def keep(self, pin: Pin, deadline: float) -> None:
         """Pin the content of the committed ``pin``, if the IPFS daemon has it. Return by ``deadline``."""
@@ -143,9 +140,7 @@ class TemporaryPins:
         if (job := self._jobs.get(pin.cid) or self._add(pin)) is None:
             return
         job.pin = pin
-        if job.next_attempt is None:
-            job.next_attempt = trio.Event()
-        tried = job.next_attempt
+        tried = job.next_attempt = job.next_attempt or trio.Event()
         if not job.is_running:
             self._ask_soon(pin.cid)
         while not tried.is_set():
@@ -208,16 +203,15 @@ class TemporaryPins:
             with self._pins.running():
                 await self._owned_pins.histories.has_entered.wait()
         pins = filter(None, map(self._pin_of, jobs))
-        whole, stored = set[bytes](), set[bytes]()
+        stored: set[bytes] = set()
         if len(batch := list(filter(self._owned_pins.may_batch, pins))) > 1:
             with (
                 self._size.adapting(len(batch)),
                 suppress(IPFSError, RaftError),
                 trio.move_on_after(BATCH_S) as shared,
             ):
-                await self._find_whole(batch, whole)
+                small = await self._small_and_whole(batch)
                 with self._pins.running():
-                    small = [pin for pin in batch if pin.cid in whole]
                     await self._owned_pins.pin_small_for_holders(small, stored.add)
             self._present.batch_keys = self._size.pins
             if shared.cancelled_caught:  # The next shared calls may stall, too.
@@ -237,21 +231,22 @@ class TemporaryPins:
                 pin = pinset_of(self._consensus).get(job.pin.cid)
         return pin if pin and self._is_for_others(pin) else None
 
-    async def _find_whole(self, pins: list[Pin], whole: set[bytes]) -> None:
-        """Add the CIDs of those ``pins`` to ``whole`` that are small and whole. Usually one call tells."""
+    async def _small_and_whole(self, pins: list[Pin]) -> list[Pin]:
+        """Return those of ``pins`` that are small and whole. Usually one call tells."""
+        whole = {pin.cid for pin in pins if is_one_block(pin)}
 
         async def check(roots: Sequence[bytes]) -> None:
             with suppress(IPFSError), self._pins.running():
                 if await self._ipfs.are_small_and_whole(roots, _SMALL_BLOCKS * len(roots)):
                     whole.update(roots)
 
-        whole.update(pin.cid for pin in pins if is_one_block(pin))
         if len(roots := [pin.cid for pin in pins if pin.cid not in whole]) > 1:
             await check(roots)
         async with trio.open_nursery() as nursery:
             for root in roots:
                 if root not in whole:
                     nursery.start_soon(check, [root])
+        return [pin for pin in pins if pin.cid in whole]
 
     async def _pin(self, cids: list[bytes]) -> None:
         job = self._jobs[cids[0]]

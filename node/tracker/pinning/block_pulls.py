@@ -12,6 +12,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -34,17 +35,17 @@ _CUT_OFF_S: Final = 10.0
 """For this long after a pull has brought blocks, a pin without any block counts as stalled at once."""
 
 
+@dataclass(eq=False, repr=False)
 class BlockPulls:
     """The pulls of one tracker."""
 
-    def __init__(
-        self,
-        ipfs: IPFSDaemon,
-        share: Share,
-        scratch: Path,
-        on_arrival: Callable[[bytes, bool], None],
-    ) -> None:
-        """``on_arrival`` is called with a CID whose pin must start again, and with whether blocks came."""
+    _ipfs: IPFSDaemon
+    _share: Share
+    _scratch: Path
+    _on_arrival: Callable[[bytes, bool], None]
+    """Called with a CID whose pin must start again, and with whether blocks came."""
+
+    def __post_init__(self) -> None:
         self.sources: BlockSources | None = None
         self._queue = WorkQueue(
             "block-pulls",
@@ -58,10 +59,6 @@ class BlockPulls:
             long_jobs=LongJobs(after_s=5.0, at_once=4),
         )
         self.tasks = (self._queue,)
-        self._ipfs = ipfs
-        self._share = share
-        self._scratch = scratch
-        self._on_arrival = on_arrival
         self._walks: dict[bytes, DagRepair] = {}
         self._whole: set[bytes] = set()
         """Pins that started again although the daemon had all blocks. A pull cannot help them."""
@@ -71,11 +68,8 @@ class BlockPulls:
         """Note that the pin of ``cid`` has ``blocks``, and has got no other for ``waited_s``."""
         is_cut_off = not blocks and trio.current_time() - self._helped_at < _CUT_OFF_S
         is_possible = self.sources and not self._ipfs.is_store and cid not in self._whole
-        if is_possible and (is_cut_off or waited_s >= limits.STALLED_PIN_S):
-            self._request(cid)
-
-    def _request(self, cid: bytes) -> None:
-        if cid not in self._queue:  # A running pull serves this request.
+        is_stalled = is_cut_off or waited_s >= limits.STALLED_PIN_S
+        if is_possible and is_stalled and cid not in self._queue:  # A running pull is enough.
             self._queue.add(cid)
 
     def is_arriving(self, cid: bytes) -> bool:

@@ -39,7 +39,7 @@ from node.tracker.pinning.scheduler import Scheduler
 from node.tracker.scratch import CidTable
 from node.tracker.share import Share
 from node.work.backoff import Backoff
-from node.work.task import TaskFailed, run_all
+from node.work.task import TaskFailed
 from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S, PinMode
 from pinstate.state import PinState
@@ -72,28 +72,20 @@ class Comparison:
         return modes.keys() | self.touched.among(cids)
 
 
+@dataclass(eq=False, repr=False)
 class DaemonComparisons:
     """Runs comparisons on request, and keeps the result of the latest one."""
 
-    def __init__(
-        self,
-        histories: PinsetHistories,
-        ipfs: IPFSDaemon,
-        share: Share,
-        operations: Operations,
-        scheduler: Scheduler,
-        *,
-        scratch: Path,
-        on_loss: Callable[[StorageError], None],
-    ) -> None:
-        self._histories = histories
-        self._ipfs = ipfs
-        self._share = share
-        self._operations = operations
-        self._scheduler = scheduler
-        self._on_loss = on_loss
-        self._new_table = partial(CidTable, scratch, on_loss)
-        self._new_list = partial(DaemonPinList, scratch)
+    _histories: PinsetHistories
+    _ipfs: IPFSDaemon
+    _share: Share
+    _operations: Operations
+    _scheduler: Scheduler
+    _scratch: Path
+    _on_loss: Callable[[StorageError], None]
+
+    def __post_init__(self) -> None:
+        self._new_table = partial(CidTable, self._scratch, self._on_loss)
         self.lost = self._new_table()
         """The pins of this peer that the daemon lacks, and that have no operation."""
         self._doubts = 1
@@ -145,7 +137,7 @@ class DaemonComparisons:
             or comparison.scope.cancel_called
         ):
             self._next = comparison = self._next or Comparison(
-                self._new_list(), self._new_table(), self._new_table()
+                DaemonPinList(self._scratch), self._new_table(), self._new_table()
             )
             self._requests.unpark()
         comparison.callers += 1
@@ -165,13 +157,6 @@ class DaemonComparisons:
             await comparison.ended.wait()
         if comparison.error is not None:
             raise comparison.error
-
-    async def run(self) -> None:
-        """Run the requested comparisons until cancelled."""
-        try:
-            await run_all(self.tasks)
-        finally:
-            await self.lost.aclose()
 
     async def _run_next(self) -> None:
         while (comparison := self._next) is None:
@@ -233,7 +218,7 @@ class DaemonComparisons:
                     elif comparison.repairs and self._ipfs.tells_names:
                         await self._histories.search_forgotten(cids)
         if searches:
-            await self._histories.end_search()
+            await self._histories.record.end_search()
 
     def _compare_page(
         self, comparison: Comparison, page: _Page, modes: Mapping[bytes, int]

@@ -138,12 +138,8 @@ class Operations:
         if (lane := operation.lane) and (turn := self._delete(operation)) is not None:
             self._insert([(operation, turn)], lane)
 
-    def park(self, operation: Operation, lane: str) -> None:
-        """Move ``operation`` from memory to the end of ``lane``."""
-        self.park_all([operation], lane)
-
-    def park_all(self, operations: Sequence[Operation], lane: str) -> None:
-        """As :meth:`park`, for up to ``PARKED_AT_ONCE`` operations in one statement."""
+    def park(self, operations: Sequence[Operation], lane: str) -> None:
+        """Move up to ``PARKED_AT_ONCE`` operations from memory to the end of ``lane``."""
         for operation in operations:
             del self._in_memory[operation.cid]
         self._insert(list(zip(operations, self._turns, strict=False)), lane)
@@ -247,7 +243,7 @@ class OperationQueue:
         """Give operations to the workers."""
         if self.is_paused:
             self.is_paused = False
-            self._workers.unpark_all()
+            self._workers.unpark()
 
     def wake(self) -> None:
         """End one call of :meth:`wait`."""
@@ -264,7 +260,7 @@ class OperationQueue:
         newest[operation.cid] = operation
         if len(newest) > limits.QUEUE_MEMORY_PINS:
             count = min(limits.PARKED_AT_ONCE, len(newest) - 1)
-            self._operations.park_all([newest.popitem(last=False)[1] for _ in range(count)], lane)
+            self._operations.park([newest.popitem(last=False)[1] for _ in range(count)], lane)
         self.wake()
 
     def park_new(self, cids: Sequence[bytes], *, is_priority: bool) -> None:
@@ -277,18 +273,12 @@ class OperationQueue:
         """Remove ``operation`` if it waits here in memory."""
         self._lanes[self._lane(is_priority=operation.is_priority)].pop(operation.cid, None)
 
-    async def take(self) -> Operation:
-        """Wait for an operation, and remove it from the queue."""
+    async def take(self, most: int) -> list[Operation]:
+        """Wait for an operation, and remove up to ``most`` from the queue."""
         while self.is_paused or (operation := self._next()) is None:
             self.on_empty()
             await self.wait()
-        if not self:
-            self.on_empty()
-        return operation
-
-    async def take_some(self, most: int) -> list[Operation]:
-        """Wait for an operation, and remove up to ``most`` in the order of :meth:`take`."""
-        taken = [await self.take()]
+        taken = [operation]
         while len(taken) < most and (operation := self._next()):
             taken.append(operation)
         if not self:

@@ -16,6 +16,7 @@ import logging
 import math
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import TypeAlias
 
 import trio
@@ -37,39 +38,32 @@ logger = logging.getLogger(__name__)
 _Batch: TypeAlias = dict[Operation, Pin]
 
 
+@dataclass(eq=False, repr=False)
 class PinBatches:
     """The pins that were not tried yet, and the tasks that try them."""
 
-    def __init__(
-        self,
-        owned_pins: OwnedPins,
-        ipfs: IPFSDaemon,
-        share: Share,
-        operations: Operations,
-        to_fetch: OperationQueue,
-        *,
-        end: Callable[[Operation], None],
-        report_outage: Callable[[Exception], None],
-    ) -> None:
-        """``end`` is called with each operation that is done or was interrupted."""
-        self.queue = OperationQueue(operations, "new")
-        self._absent = OperationQueue(operations, "absent")
+    _owned_pins: OwnedPins
+    _ipfs: IPFSDaemon
+    _share: Share
+    _operations: Operations
+    _to_fetch: OperationQueue
+    _end: Callable[[Operation], None]
+    """Called with each operation that is done or was interrupted."""
+    _report_outage: Callable[[Exception], None]
+
+    def __post_init__(self) -> None:
+        self.queue = OperationQueue(self._operations, "new")
+        self._absent = OperationQueue(self._operations, "absent")
         """The pins that wait for a batch that fetches."""
         self.queues = (self.queue, self._absent)
-        self._owned_pins = owned_pins
-        self._ipfs = ipfs
-        self._share = share
-        self._to_fetch = to_fetch
-        self._end = end
-        self._report_outage = report_outage
         self._running_pins = 0
         self._size = BatchSize(limits.BATCH_PINS, limits.USUAL_BATCH_S)
         self._hurries_until = self._ended_at = -math.inf
         self._poor_fetches = 0
         """The number of batches in a row that fetched less than half of their pins."""
-        to_fetch.on_empty = self._absent.on_empty = self._offer_backlog
+        self._to_fetch.on_empty = self._absent.on_empty = self._offer_backlog
         self.tasks = (
-            self.queue.worker("pin-batches", self._run_new),
+            self.queue.worker("pin-batches", self._run_next),
             self._absent.worker("fetch-batches", self._fetch_next, limits.CONCURRENT_FETCHES),
         )
 
@@ -84,10 +78,18 @@ class PinBatches:
         """Let no pin wait for others in the near future."""
         self._hurries_until = trio.current_time() + limits.HURRY_S
 
-    async def _run_new(self) -> None:
+    async def _run_next(self) -> None:
+        """Run a batch of the backlog and a batch of new pins, or else wait for pins."""
         if trio.current_time() - self._ended_at < limits.BURST_S:
             await self._gather()
-        if await self._run_next():
+        old, new = [], []
+        if not (self.queue.is_paused or self._to_fetch or self._absent):
+            old = self.queue.take_parked(self._size.pins)
+            await self._run(old)
+        if not self.queue.is_paused:
+            new = self.queue.take_oldest(self._size.pins)
+            await self._run(new)
+        if old or new:
             self._ended_at = trio.current_time()
         else:
             await self.queue.wait()
@@ -100,17 +102,6 @@ class PinBatches:
         ):
             count = len(self.queue)
             await trio.sleep(limits.GATHER_PAUSE_S)
-
-    async def _run_next(self) -> bool:
-        """Run a batch of the backlog and a batch of new pins. Tell whether there was any."""
-        old, new = [], []
-        if not (self.queue.is_paused or self._to_fetch or self._absent):
-            old = self.queue.take_parked(self._size.pins)
-            await self._run(old)
-        if not self.queue.is_paused:
-            new = self.queue.take_oldest(self._size.pins)
-            await self._run(new)
-        return bool(old or new)
 
     async def _run(self, operations: list[Operation]) -> None:
         if batch := self._begin(operations):
@@ -164,7 +155,7 @@ class PinBatches:
             self._to_fetch.put(operation)
 
     async def _fetch_next(self) -> None:
-        if not (batch := self._begin(await self._absent.take_some(self._size.pins))):
+        if not (batch := self._begin(await self._absent.take(self._size.pins))):
             return
         whole: set[bytes] = set()
         # Content of one raw block comes first, so it never waits for a DAG.

@@ -27,7 +27,6 @@ from node.tracker.pinning.unpin_batches import UnpinBatches
 from node.tracker.pinning.unpin_evidence import UnpinEvidence
 from node.tracker.share import Share
 from node.work.queue import WorkQueue
-from node.work.task import BackgroundTask
 from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from raft_over_libp2p.errors import RaftError
@@ -45,8 +44,7 @@ class Scheduler:
 
     A CID has at most one operation, which one worker runs. The worker looks up in the pinset what to
     do. If the pinset requires something else meanwhile, the operation is cancelled and queued again.
-    So the result does not depend on the order of events. An unpin first passes ``UnpinEvidence`` and
-    ``UnpinBatches``, and a new pin passes ``PinBatches``. ``BlockPulls`` helps a pin that stalls.
+    So the result does not depend on the order of events.
     """
 
     def __init__(
@@ -90,27 +88,16 @@ class Scheduler:
         """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
         self.pulls = BlockPulls(ipfs, share, scratch, self._start_again)
         self._unpin_batches = UnpinBatches(
-            owned_pins,
-            ipfs,
-            share,
-            operations,
-            self._unpin_queue,
-            end=self._end,
-            report_outage=report_outage,
+            owned_pins, share, operations, self._unpin_queue, self._end, report_outage
         )
-        self.evidence = UnpinEvidence(owned_pins, operations, self._unpin_batches.put)
+        released = self._unpin_queue if ipfs.is_store else self._unpin_batches.queue
+        self.evidence = UnpinEvidence(owned_pins, operations, released.put)
         self.pin_batches = PinBatches(
-            owned_pins,
-            ipfs,
-            share,
-            operations,
-            self._queue,
-            end=self._end,
-            report_outage=report_outage,
+            owned_pins, ipfs, share, operations, self._queue, self._end, report_outage
         )
         self._pin_queues = (*self.pin_batches.queues, self._queue, self._slow_queue)
         self._unpin_queues = (self._unpin_batches.queue, self._unpin_queue)
-        self.tasks: tuple[BackgroundTask, ...] = (
+        self.tasks = (
             *self.pin_batches.tasks,
             self._worker("pins", self._queue, config.concurrent_pins),
             self._worker("slow-pins", self._slow_queue, limits.SLOW_PINS),
@@ -224,7 +211,7 @@ class Scheduler:
         operation.is_priority = is_recent and operation.attempts <= config.priority_pin_max_retries
         if config.max_pin_queue_size and config.max_pin_queue_size <= self.queue_length:
             operation.fail(f"{self.queue_length} pins are queued; raise max_pin_queue_size")
-            self._operations.park(operation, _FAILED)
+            self._operations.park([operation], _FAILED)
         else:
             (self._slow_queue if operation.is_slow else self.pin_batches.queue).put(operation)
 
@@ -266,7 +253,7 @@ class Scheduler:
         return queue.worker(name, partial(self._run_next, queue), at_once)
 
     async def _run_next(self, queue: OperationQueue) -> None:
-        operation = await queue.take()
+        [operation] = await queue.take(1)
         cid = operation.cid
         pin = self._share.wanted(cid)
         self.running.add(operation)
@@ -293,7 +280,7 @@ class Scheduler:
         if operation.must_repeat:
             self.plan(operation.cid, self._share.wanted(operation.cid))
         elif operation.has_failed:
-            self._operations.park(operation, _FAILED)
+            self._operations.park([operation], _FAILED)
         else:
             self._operations.remove(operation)
             self.pulls.discard(operation.cid)

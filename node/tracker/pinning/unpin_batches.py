@@ -15,12 +15,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 
 import trio
 
 from node import limits
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.daemon import IPFSDaemon
 from node.tracker import limits as tracker_limits
 from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.pinning.operation import Operation
@@ -33,37 +33,25 @@ from raft_over_libp2p.errors import RaftError
 logger = logging.getLogger(__name__)
 
 
+@dataclass(eq=False, repr=False)
 class UnpinBatches:
     """The unpins that were released and not tried yet, and the task that tries them."""
 
-    def __init__(
-        self,
-        owned_pins: OwnedPins,
-        ipfs: IPFSDaemon,
-        share: Share,
-        operations: Operations,
-        to_workers: OperationQueue,
-        *,
-        end: Callable[[Operation], None],
-        report_outage: Callable[[Exception], None],
-    ) -> None:
-        """``end`` is called with each operation that is done or was interrupted."""
-        self.queue = OperationQueue(operations, "released")
-        self._owned_pins = owned_pins
-        self._is_store = ipfs.is_store
-        self._share = share
-        self._to_workers = to_workers
-        self._end = end
-        self._report_outage = report_outage
+    _owned_pins: OwnedPins
+    _share: Share
+    _operations: Operations
+    _to_workers: OperationQueue
+    _end: Callable[[Operation], None]
+    """Called with each operation that is done or was interrupted."""
+    _report_outage: Callable[[Exception], None]
+
+    def __post_init__(self) -> None:
+        self.queue = OperationQueue(self._operations, "released")
         self._size = BatchSize(tracker_limits.BATCH_PINS, tracker_limits.USUAL_BATCH_S)
         self.tasks = (self.queue.worker("unpin-batches", self._run_next),)
 
-    def put(self, operation: Operation) -> None:
-        """Queue an unpin that has its evidence."""
-        (self._to_workers if self._is_store else self.queue).put(operation)
-
     async def _run_next(self) -> None:
-        batch = await self.queue.take_some(self._size.pins)
+        batch = await self.queue.take(self._size.pins)
         done = await self._try(batch) if len(batch) > 1 else set()
         for operation in batch:
             operation.is_running = False

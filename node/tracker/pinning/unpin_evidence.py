@@ -60,32 +60,29 @@ class _Waiting(WorkQueue[bytes]):
             retry=tracker_limits.QUICK_RETRY,
             batch_keys=batch_pins,
         )
-        self._operations: dict[bytes, Operation] = {}
+        self.in_memory: dict[bytes, Operation] = {}
         self._overflow = OperationQueue(operations, name)
 
     @property
     def queue_length(self) -> int:
-        return len(self._operations) + len(self._overflow)
-
-    def get(self, cid: bytes) -> Operation | None:
-        return self._operations.get(cid)
+        return len(self.in_memory) + len(self._overflow)
 
     def put(self, operation: Operation, after_s: float = 0) -> None:
-        if len(self._operations) < tracker_limits.QUEUE_MEMORY_PINS:
-            self._operations[operation.cid] = operation
+        if len(self.in_memory) < tracker_limits.QUEUE_MEMORY_PINS:
+            self.in_memory[operation.cid] = operation
             self.add(operation.cid, after_s=after_s)
         else:
             self._overflow.put(operation)
 
     def remove(self, operation: Operation) -> None:
         self._overflow.discard(operation)
-        if self._operations.pop(operation.cid, None):
+        if self.in_memory.pop(operation.cid, None):
             self.discard(operation.cid)
             for successor in self._overflow.take_parked(1) or self._overflow.take_oldest(1):
                 self.put(successor)
 
     def end_turn(self, operation: Operation) -> None:
-        if self._overflow and self.get(operation.cid) is operation:
+        if self._overflow and self.in_memory.get(operation.cid) is operation:
             self.remove(operation)
             self.put(operation)
 
@@ -117,7 +114,7 @@ class UnpinEvidence:
 
     async def _check(self, waiting: _Waiting, cids: list[bytes]) -> None:
         """Release those of ``cids`` that have their evidence. Rest if the holders have confirmed none."""
-        operations = [operation for cid in cids if (operation := waiting.get(cid))]
+        operations = [operation for cid in cids if (operation := waiting.in_memory.get(cid))]
         moved = [operation.moved for operation in operations if operation.moved]
         pause_s = limits.BACKGROUND_PAUSE_S if moved else 0
         try:
@@ -126,7 +123,7 @@ class UnpinEvidence:
             stored = await self._stored_elsewhere(operations)
             for operation in operations:
                 cid = operation.cid
-                if waiting.get(cid) is not operation:
+                if waiting.in_memory.get(cid) is not operation:
                     continue
                 is_kept = self._owned_pins.is_kept(cid)
                 operation.error = "an upload may still need this pin" if is_kept else ""

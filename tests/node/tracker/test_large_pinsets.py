@@ -71,11 +71,11 @@ async def test_failed_pins_stay_on_disk_until_they_are_recovered(tmp_path, autoj
 async def test_failed_pin_that_a_snapshot_removes_is_no_failure(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         await peer.until_idle()
-        peer.tracker._workers.plan(cid("a"), pin("a"))
+        peer.tracker._scheduler.plan(cid("a"), pin("a"))
         failed = peer.tracker._operations.get(cid("a"))
-        peer.tracker._workers.pin_batches.queue.discard(failed)
+        peer.tracker._scheduler.pin_batches.queue.discard(failed)
         failed.fail("it was never recorded")
-        peer.tracker._workers._end(failed)
+        peer.tracker._scheduler._end(failed)
 
         peer.consensus.apply(None)
         await trio.sleep(5)
@@ -285,8 +285,8 @@ async def test_queued_pin_that_becomes_recursive_is_not_held_by_its_direct_pin(
     async with running(tmp_path, direct) as peer:
         await peer.until_pinned("a")
         await peer.until_idle()
-        peer.tracker._workers.resume = lambda **_: None
-        peer.tracker._workers.pause()
+        peer.tracker._scheduler.resume = lambda **_: None
+        peer.tracker._scheduler.pause()
         peer.consensus.pin(direct)
         assert {} == await peer.unusual(is_fresh=True)
 

@@ -648,3 +648,20 @@ async def test_tracker_that_starts_on_a_full_disk_waits_for_space(
         assert TrackerStatus.CLUSTER_ERROR is waiting.status
         assert "No space left" in waiting.error
         await peer.until_pinned("a")
+
+
+async def test_tracker_that_cannot_record_its_history_shows_that_and_retries(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, autojump_clock
+) -> None:
+    async def enter(*_: object) -> None:
+        raise StorageError("cannot write")
+
+    monkeypatch.setattr(PinRecord, "enter", enter)
+    async with running(tmp_path, pin("a")) as peer:
+        await trio.sleep(200)
+        monkeypatch.undo()
+
+        assert ["tracker-start"] == [task.name for task in peer.tracker.tasks if task.is_failing]
+        assert "cannot write" == peer.tracker.outage
+        await peer.until_pinned("a")
+        assert not any(task.is_failing for task in peer.tracker.tasks)
