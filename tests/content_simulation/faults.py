@@ -227,8 +227,8 @@ FAULTS = (
     _fault(
         "a duty writes a pin that has changed",
         "content.moves:Moves.commit",
-        "log_if_unchanged(changes,",
-        "log_if_unchanged([(self._consensus.state().get(o.cid) or o, n) for o, n in changes],",
+        "changes, timeout_s",
+        "[(self._consensus.state().get(o.cid) or o, n) for o, n in changes], timeout_s",
         *_UNDONE,
         world=_world("pin_with_expiry", "pin_again", interference=1),
     ),
