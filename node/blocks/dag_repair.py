@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
+from dataclasses import KW_ONLY, dataclass
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -85,32 +86,29 @@ def may_have_links(cid: bytes) -> bool:
     return codec_and_multihash(cid)[0] != RAW
 
 
+@dataclass(eq=False, repr=False)
 class DagRepair:
-    """One walk. :meth:`run` raises ``IPFSError`` and ``StorageError``."""
+    """One walk. :meth:`run` raises ``IPFSError`` and ``StorageError``.
 
-    def __init__(
-        self,
-        ipfs: IPFSDaemon,
-        search: BlockSearch,
-        blocks: BlockList,
-        *,
-        is_recursive: bool,
-        on_altered: Callable[[Block], None],
-        may_fetch: bool = True,
-    ) -> None:
-        """With ``may_fetch``, the daemon searches the network for the blocks that no member hands out."""
+    With ``may_fetch``, the daemon searches the network for the blocks that no member hands out.
+    """
+
+    _ipfs: IPFSDaemon
+    _search: BlockSearch
+    _blocks: BlockList
+    _: KW_ONLY
+    is_recursive: bool
+    on_altered: Callable[[Block], None]
+    may_fetch: bool = True
+
+    def __post_init__(self) -> None:
         self.stored_count = 0
         """The missing blocks that members have handed out."""
         self.lost: Fault | None = None
         """The first faulty block that was found nowhere."""
         self.altered_count = 0
         """The blocks that ``on_altered`` got."""
-        self._ipfs = ipfs
-        self._search = search
-        self._blocks = blocks
-        self._is_recursive = is_recursive
-        self._on_altered = on_altered
-        self._vain_fetches = 0 if may_fetch else _VAIN_FETCHES
+        self._vain_fetches = 0 if self.may_fetch else _VAIN_FETCHES
 
     async def run(self) -> None:
         """Visit the blocks of the list that were not visited yet."""
@@ -143,11 +141,11 @@ class DagRepair:
         for block in blocks:
             if flaws.pop(block.cid) is Flaw.ALTERED:
                 self.altered_count += 1
-                self._on_altered(block)
+                self.on_altered(block)
             await self._follow(block)
 
     async def _follow(self, block: Block) -> None:
-        if self._is_recursive:
+        if self.is_recursive:
             await self._blocks.add(links_of(*block))
 
     async def _fetch(self, cids: Sequence[bytes]) -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import aclosing
+from dataclasses import dataclass
 from itertools import takewhile
 from typing import Final, cast
 
@@ -33,30 +34,28 @@ _SEARCH_S: Final = 30.0
 _MAX_REASONS: Final = 5
 
 
+@dataclass(eq=False, repr=False)
 class ReadSearch:
-    """The search of one read, which needs the blocks of ``pins`` in their order."""
+    """The search of one read, which needs the blocks of ``pins`` in their order.
 
-    def __init__(
-        self,
-        sources: BlockSources,
-        ipfs: IPFSDaemon,
-        pins: Sequence[Pin],
-        network_searches: trio.CapacityLimiter,
-        name_of: Callable[[PeerID], str],
-        on_lack: Callable[[PeerID, bytes], None],
-    ) -> None:
-        """``on_lack`` takes a holder that lacks a block, and the CID of its pin."""
-        self._sources = sources
-        self._ipfs = ipfs
-        self._pins = pins
-        self._network_searches = network_searches
-        self._name_of = name_of
-        self._on_lack = on_lack
-        self._own = sources.own
-        self._is_sharded = any(pin.type == PinType.SHARD for pin in pins)
-        members = sources.in_order(pins)
+    ``on_lack`` takes a holder that lacks a block, and the CID of its pin.
+    """
+
+    _sources: BlockSources
+    _ipfs: IPFSDaemon
+    _pins: Sequence[Pin]
+    _network_searches: trio.CapacityLimiter
+    _name_of: Callable[[PeerID], str]
+    _on_lack: Callable[[PeerID, bytes], None]
+
+    def __post_init__(self) -> None:
+        self._own = self._sources.own
+        self._is_sharded = any(pin.type == PinType.SHARD for pin in self._pins)
+        members = self._sources.in_order(self._pins)
         self._holders = [member for member, holds in members.items() if holds]
-        self._members = [member for member in members if member != self._own or ipfs.has_daemon]
+        self._members = [
+            member for member in members if member != self._own or self._ipfs.has_daemon
+        ]
         self._misses: Counter[PeerID] = Counter()
         self._is_searching = False
         """Whether this peer's daemon has found the latest blocks on the network."""

@@ -8,14 +8,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from node.ipfs.daemon import IPFSDaemon
 from node.rpc.wire import decode_object, read_map
 from pinstate import go_msgpack
 from pinstate.cid import check_cid_bytes
-
-if TYPE_CHECKING:
-    from node.ipfs.daemon import IPFSDaemon
 
 _PUT_BLOCKS: Final = 256
 _PUT_BYTES: Final = 512 * 1024

@@ -13,12 +13,7 @@ import trio
 from keys.peer_id import PeerID
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
-from node.rpc.blocks import (
-    FULL_REPLY_BYTES,
-    READ_BLOCKS,
-    BlocksReply,
-    BlocksRequest,
-)
+from node.rpc.blocks import FULL_REPLY_BYTES, READ_BLOCKS, BlocksReply, BlocksRequest
 from node.rpc.limits import SERVED_S
 from node.rpc.remote_method import Method
 

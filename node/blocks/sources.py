@@ -26,11 +26,7 @@ from node.errors import IPFSError
 from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
-from node.rpc.blocks import (
-    MAX_READ_BLOCKS,
-    READ_BLOCKS,
-    BlocksRequest,
-)
+from node.rpc.blocks import MAX_READ_BLOCKS, READ_BLOCKS, BlocksRequest
 from node.rpc.client import RpcClient
 from node.rpc.errors import MethodMissing, RpcError
 from pinstate.pin import Pin

@@ -8,16 +8,14 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.blocks import hash_of
+from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import ALTERED_ADVICE, Flaw
 from node.ipfs.repo_info import encode_block
 from pinstate.cid import cid_text
-
-if TYPE_CHECKING:
-    from node.ipfs.daemon import IPFSDaemon
 
 BATCH_BYTES: Final = 2 * 1024 * 1024
 BATCH_BLOCKS: Final = 256

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from dataclasses import KW_ONLY, dataclass
+from typing import Final
 from weakref import WeakValueDictionary
 
 import trio
 
 from node import limits
+from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.content.members.clocks import Clocks
 from node.content.moves import Moves, has_surplus
@@ -21,8 +23,11 @@ from node.content.placement.allocation import CannotAllocate
 from node.content.placement.follower_mode import FollowerMode
 from node.content.placement.replaced_pins import marked, unmarked
 from node.content.status.shards import parts_of
+from node.ipfs.daemon import IPFSDaemon
 from node.pinset.stored_state import look_up
 from node.tracker.ownership.adoption import CannotAdopt
+from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.ownership.temporary_pins import TemporaryPins
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.errors import (
@@ -33,12 +38,6 @@ from raft_over_libp2p.errors import (
     RaftError,
     ReadIndexUnsupported,
 )
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-    from node.ipfs.daemon import IPFSDaemon
-    from node.tracker.ownership.owned_pins import OwnedPins
-    from node.tracker.ownership.temporary_pins import TemporaryPins
 
 _FIND_EVERY_S: Final = 0.01
 _AFTER_KEEPING_S: Final = 1.0
@@ -58,31 +57,24 @@ class PinConflict(Exception):
     """The CID is pinned in a way that does not allow the change."""
 
 
+@dataclass(eq=False, repr=False)
 class ClusterPins:
     """The pins of the cluster, as any member can change and read them.
 
     Operations that change the pinset raise the errors of ``Consensus.log_pin``, too, and ``FollowerMode``.
+    A program's own tracker has no ``temporary_pins``.
     """
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        moves: Moves,
-        clocks: Clocks,
-        ipfs: IPFSDaemon,
-        temporary_pins: TemporaryPins | None,
-        *,
-        clock: Callable[[], int],
-        is_follower: bool,
-    ) -> None:
-        """A program's own tracker has no ``temporary_pins``."""
-        self._consensus = consensus
-        self._moves = moves
-        self._clocks = clocks
-        self._ipfs = ipfs
-        self._temporary_pins = temporary_pins
-        self._clock = clock
-        self.is_follower = is_follower
+    _consensus: Consensus
+    _moves: Moves
+    _clocks: Clocks
+    _ipfs: IPFSDaemon
+    _temporary_pins: TemporaryPins | None
+    _: KW_ONLY
+    clock: Callable[[], int]
+    is_follower: bool
+
+    def __post_init__(self) -> None:
         self._is_go_in_term: dict[int, bool] = {}
         self._turns: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
 
@@ -173,7 +165,7 @@ class ClusterPins:
                 await self._sync(deadline)
             stored = self.find(pin.cid)
             new = unmarked(
-                stored or pin.replace(allocations=self.allocate(pin), timestamp=self._clock())
+                stored or pin.replace(allocations=self.allocate(pin), timestamp=self.clock())
             )
             if new == stored or await self._log_if_unchanged(stored, new, deadline):
                 await self.keep(new, deadline)
@@ -299,7 +291,7 @@ class ClusterPins:
         def decide() -> tuple[Pin | None, Pin]:
             stored = self.find(cid)
             _check_repin(stored, wanted)
-            allocations, now = allocate(wanted, stored), self._clock()
+            allocations, now = allocate(wanted, stored), self.clock()
             if stored and stored.mode != wanted.mode:
                 # A holder reports the timestamp of its pin in whole seconds, but not the mode. With
                 # equal seconds, a report about the direct pin would count for the recursive one.

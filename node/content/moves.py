@@ -12,11 +12,12 @@ A Go holder unpins as soon as it is no longer allocated. So these invariants hol
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING
+from dataclasses import dataclass
 
 import trio
 
 from node import limits
+from node.consensus import Consensus
 from node.content.members.holders import Holders
 from node.content.placement.allocation import (
     CannotAllocate,
@@ -26,31 +27,23 @@ from node.content.placement.allocation import (
     choose_allocations,
 )
 from node.content.placement.copy_rules import needed_to_drop
+from node.content.placement.metric_store import MetricStore
 from node.content.placement.planner import Candidates
 from pinstate.pin import Pin
 
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-    from node.content.placement.metric_store import MetricStore
 
-
+@dataclass(eq=False, repr=False)
 class Moves:
-    """Chooses and changes the holders of pins."""
+    """Chooses and changes the holders of pins.
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        monitor: MetricStore,
-        holders: Holders,
-        allocate_by: Sequence[str],
-        rank: Rank | None = None,
-    ) -> None:
-        """``allocate_by`` names the metrics that a peer needs to be allocated content."""
-        self._consensus = consensus
-        self._monitor = monitor
-        self._holders = holders
-        self._allocate_by = allocate_by
-        self._rank = rank
+    ``allocate_by`` names the metrics that a peer needs to be allocated content.
+    """
+
+    _consensus: Consensus
+    _monitor: MetricStore
+    _holders: Holders
+    _allocate_by: Sequence[str]
+    _rank: Rank | None = None
 
     def metrics(self) -> Metrics:
         """Return the latest metrics that decide which members can hold content."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import trio
 
 from node.config.settings import ClusterConfig
+from node.consensus import Consensus
 from node.consensus.services import VERSION
 from node.content.cluster_pins import ClusterPins
 from node.content.counts.counter import CopyCounter
@@ -47,9 +47,6 @@ from node.tracker.ownership.owned_pins import OwnedPins
 from node.tracker.ownership.temporary_pins import TemporaryPins
 from node.work.call_groups import CallGroups
 from node.work.task import BackgroundTask, run_all
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 
 class ContentParts:

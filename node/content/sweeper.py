@@ -12,11 +12,13 @@ import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Final, TypeAlias
+from dataclasses import dataclass
+from typing import Final, TypeAlias
 
 import trio
 
 from node import limits
+from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
 from node.content.moves import rest
 from node.content.placement.allocation import nearest_peers
@@ -28,9 +30,6 @@ from node.work.worker import Worker
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError
 
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-
 logger = logging.getLogger(__name__)
 
 NOT_DONE: Final = "could not be moved or removed yet"
@@ -40,22 +39,15 @@ Sweep: TypeAlias = Callable[[frozenset[bytes], float], Awaitable[None]]
 """Takes the live members, and for how many seconds they have been the same."""
 
 
+@dataclass(eq=False, repr=False)
 class Sweeper:
     """Runs the sweeps for expired pins and for lost holders."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        pins: ClusterPins,
-        directory: Directory,
-        monitor: MetricStore,
-        interval_s: float,
-    ) -> None:
-        self._consensus = consensus
-        self._pins = pins
-        self._directory = directory
-        self._monitor = monitor
-        self._interval_s = interval_s
+    _consensus: Consensus
+    _pins: ClusterPins
+    _directory: Directory
+    _monitor: MetricStore
+    _interval_s: float
 
     def worker(self, name: str, sweep: Sweep) -> Worker:
         """Return a task that runs ``sweep`` regularly, and soon after a member is lost, removed or added."""

@@ -18,13 +18,15 @@ import math
 import time
 from collections.abc import Callable
 from contextlib import aclosing, suppress
+from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 from msgspec.structs import replace
 
 from keys.peer_id import PeerID
+from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.content.counts.copy_counts import COPY_COUNTS, NEVER_S, CopyCounts
 from node.content.counts.missing_copies import MissingCopies, plan_of_count
@@ -44,9 +46,6 @@ from node.rpc.remote_method import Method
 from node.work.backoff import Backoff
 from node.work.worker import Worker
 from raft_over_libp2p.errors import NotReady, ProposalRefused, RaftError
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 logger = logging.getLogger(__name__)
 
@@ -68,33 +67,31 @@ _CALL_S: Final = 3.0
 """For a member to send its counts, and for this peer to sync."""
 
 
+@dataclass(eq=False, repr=False)
 class CopyCounter:
-    """Keeps counts of the pins with all their copies, too few, or none."""
+    """Keeps counts of the pins with all their copies, too few, or none.
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        trackers: MemberTrackers,
-        client: RpcClient,
-        *,
-        scratch: Path | None = None,
-        clock: Callable[[], int] = time.time_ns,
-        repair_queue: RepairQueue | None = None,
-    ) -> None:
-        """Large tables are files in the folder ``scratch``. A follower has no ``repair_queue``."""
-        self._repair_queue = repair_queue
-        self._repair_after_s = min(repair_queue.after_s, NEVER_S) if repair_queue else None
-        self._consensus = consensus
-        self._folder = scratch
-        self._client = client
-        self._trackers = trackers
-        self._clock = clock
+    Large tables are files in the folder ``scratch``. A follower has no ``repair_queue``.
+    """
+
+    _consensus: Consensus
+    _trackers: MemberTrackers
+    _client: RpcClient
+    _: KW_ONLY
+    scratch: Path | None = None
+    clock: Callable[[], int] = time.time_ns
+    repair_queue: RepairQueue | None = None
+
+    def __post_init__(self) -> None:
+        self._repair_after_s = (
+            min(self.repair_queue.after_s, NEVER_S) if self.repair_queue else None
+        )
         self._counts: CopyCounts | None = None
         self._counted_at = 0.0
         self._last_cost_s = 0.0
         self._obstacle = ""
         """Why this peer could not count."""
-        self._versions = Versions(consensus)
+        self._versions = Versions(self._consensus)
         self._placements = PlacementCounts()
         self._is_counting = False
         """Whether this peer counts by itself, because no member responded to its last request for counts."""
@@ -208,7 +205,7 @@ class CopyCounter:
         started, index = trio.current_time(), consensus.raft.applied_index
         asked = self._versions.now()
         with_lists = with_lists and len(asked.state) <= ALWAYS_FRESH_PINS
-        async with aclosing(StatusTable(self._folder)) as table:
+        async with aclosing(StatusTable(self.scratch)) as table:
             plan = plan_of_count(self._versions.latest, is_fresh=with_lists)
             members = [Surveyed(peer=peer) for peer in consensus.peers()]
             await SurveyRound(consensus, self._trackers, plan, members, table).run()
@@ -216,10 +213,10 @@ class CopyCounter:
             # An election must not undo the work of minutes.
             await consensus.wait_for_sync(timeout_s=_CALL_S + missing.cost_s)
             gone = await self._gone_holders(missing)
-            if self._repair_queue:
-                self._repair_queue.begin(started)
-            counting, later = Tally(missing, self._repair_queue), self._versions.now()
-            counts = await counting.tally(self._placements, asked, later, self._clock())
+            if self.repair_queue:
+                self.repair_queue.begin(started)
+            counting, later = Tally(missing, self.repair_queue), self._versions.now()
+            counts = await counting.tally(self._placements, asked, later, self.clock())
         # One slow count does not lengthen the pause. The first one reads the whole pinset.
         expected_s = max(
             self._last_cost_s, min(len(asked.state), ALWAYS_FRESH_PINS) * SILENCE_PER_PIN_S
@@ -235,8 +232,8 @@ class CopyCounter:
             pause_s=PAUSE_FACTOR * cost_s,
             repair_after_s=self._repair_after_s,
         )
-        if self._repair_queue:
-            self._repair_queue.end(counts, gone)
+        if self.repair_queue:
+            self.repair_queue.end(counts, gone)
         self._counts, self._counted_at = counts, started
         if with_lists:
             self._listed_at, self._list_pause_s = trio.current_time(), counts.pause_s

@@ -11,11 +11,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from node.content.members.member_trackers import SILENCE_PER_PIN_S
-from node.content.placement.copy_rules import (
-    FAILED,
-    FETCHING,
-    is_outage,
-)
+from node.content.placement.copy_rules import FAILED, FETCHING, is_outage
 from node.content.status.status_table import Reports, StatusTable
 from node.content.status.survey_result import Surveyed
 from node.content.status.survey_round import Plan

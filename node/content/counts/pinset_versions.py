@@ -10,9 +10,10 @@ from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import chain
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 from weakref import WeakSet
 
+from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.content.placement.pin_placement import Placement, placement_in, placement_of
 from pinstate.limits import PAGE_PINS
@@ -20,9 +21,6 @@ from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Change, Changes
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 MAX_WRITTEN_PINS: Final = 50_000
 """Writes that a version remembers, at about 120 bytes each. After more, a comparison reads all pins."""

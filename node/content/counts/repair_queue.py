@@ -16,21 +16,18 @@ import math
 from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Sequence
 from contextlib import aclosing, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus import Consensus
 from node.content.counts.copy_counts import CopyCounts
 from node.content.placement.pin_placement import PAGE_PAUSE_S
 from node.pinset.scratch_tables import ScratchFailed, ScratchTables
 from node.pinset.search import PinSearch
 from pinstate.pin import Pin
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-
 
 SEARCH_PAUSE_FACTOR: Final = 20
 """The pause after a search for the pins of absent members is at least this many times its duration."""

@@ -10,21 +10,19 @@ import math
 import statistics
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus import Consensus
 from node.content.members.member_trackers import MemberTrackers
 from node.rpc.asking import ask_all
 from node.tracker.interface import CLOCK_CID, TrackerStatus
 from node.work.worker import Worker
 from pinstate.pin import NANOSECONDS_PER_S
 from raft_over_libp2p.errors import ProposalRefused, RaftError
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 logger = logging.getLogger(__name__)
 

@@ -14,12 +14,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus import Consensus
 from node.content.members.member_trackers import MemberTrackers, has_no_tracker
 from node.content.placement.copy_rules import (
     distinct,
@@ -35,9 +35,6 @@ from node.rpc.errors import CALL_FAILED
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 
 @dataclass(slots=True)

@@ -13,15 +13,17 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
 from keys.peer_id import PeerID
+from node.consensus import Consensus
 from node.content.members.go_services import in_time
 from node.errors import IPFSError
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.car import MAX_BLOCK_BYTES
+from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.dag_pb import Link
 from node.ipfs.links import RAW
 from node.pinset.holders import is_holder
@@ -32,10 +34,6 @@ from node.rpc.remote_method import Method
 from node.unixfs.dag import Dag, Item
 from pinstate.cid import parse_cid, raw_sha256_cid
 from pinstate.pin import Pin, PinMode, PinType
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-    from node.ipfs.daemon import IPFSDaemon
 
 MAX_KNOWN_SIZES: Final = 4096
 _NEXT_HOLDER_S: Final = 0.2

@@ -10,11 +10,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 
 from keys.peer_id import PeerID
+from node.consensus import Consensus
 from node.content.members.go_services import in_time
 from node.rpc.codecs import CID, Codec
 from node.rpc.limits import MAX_RPC_MESSAGE_BYTES
@@ -29,9 +30,6 @@ from node.work.backoff import Backoff
 from pinstate import go_msgpack
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import MalformedMessage, RaftError
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 _SYNC_S: Final = 0.25
 """The longest wait for the commits that the caller has seen. A waiting call occupies a slot of the RPC."""

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator
-from typing import TYPE_CHECKING, Final, Protocol, runtime_checkable
+from typing import Final, Protocol, runtime_checkable
 
+from node.consensus import Consensus
 from node.consensus.lineage import catch_up, lineage_of
 from node.content.placement.copy_rules import FAILED, FETCHING, with_failure_shown
 from node.rpc.iteration import closing
@@ -14,9 +15,6 @@ from node.rpc.streaming import StreamingMethod
 from node.rpc.unusual import Answer, Batch, Closing, Opening, Question, Report
 from node.tracker.interface import USUAL, PinInfo, PinTracker, TrackerStatus
 from pinstate.pin import Pin, PinType
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 _BATCH_REPORTS: Final = 64
 """The RPC server buffers ``MAX_REPLIES_TOGETHER`` batches for each caller."""

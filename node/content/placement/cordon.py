@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from contextlib import suppress
+from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
 
 from keys.peer_id import PeerID
@@ -18,32 +19,27 @@ from node.rpc.remote_method import Method
 from raft_over_libp2p.errors import StorageError
 
 
+@dataclass(eq=False, repr=False)
 class Cordon:
-    """Whether members accept new pins."""
+    """Whether members accept new pins.
 
-    def __init__(
-        self,
-        own: PeerID,
-        client: RpcClient,
-        flag: Path,
-        *,
-        withdraw: Callable[[], object],
-        able: Callable[[], Collection[bytes]],
-        lifetime_s: float,
-    ) -> None:
-        """The file ``flag`` exists while this peer is drained.
+    The file ``flag`` exists while this peer is drained.
 
-        ``withdraw`` takes back this peer's metrics. ``able`` returns the multihashes of the members to
-        which this peer would allocate a pin.
-        """
-        self.is_draining = flag.exists()
-        self.lifetime_s = lifetime_s
-        """How long a member counts metrics whose withdrawal it has missed, or does not understand."""
-        self._withdraw = withdraw
-        self._able = able
-        self._own = own
-        self._client = client
-        self._flag = flag
+    ``withdraw`` takes back this peer's metrics. ``able`` returns the multihashes of the members to
+    which this peer would allocate a pin.
+    """
+
+    _own: PeerID
+    _client: RpcClient
+    _flag: Path
+    _: KW_ONLY
+    withdraw: Callable[[], object]
+    able: Callable[[], Collection[bytes]]
+    lifetime_s: float
+    """How long a member counts metrics whose withdrawal it has missed, or does not understand."""
+
+    def __post_init__(self) -> None:
+        self.is_draining = self._flag.exists()
 
     def methods(self) -> dict[str, Method]:
         """Return the RPC methods that :meth:`set_draining` and :meth:`allocates` call."""
@@ -52,14 +48,14 @@ class Cordon:
             self._store(is_draining=bool(is_draining))
 
         async def serve_allocates(_caller: PeerID, peer: bytes) -> int:
-            return int(peer in self._able())
+            return int(peer in self.able())
 
         return SET_DRAINING.handler(serve) | ALLOCATES.handler(serve_allocates)
 
     async def allocates(self, member: PeerID, peer: PeerID) -> bool | None:
         """Tell whether ``member`` would allocate new pins to ``peer``. Return None if the request fails."""
         if member == self._own:
-            return peer.multihash in self._able()
+            return peer.multihash in self.able()
         with suppress(RpcError):
             reply = await ALLOCATES.call(
                 self._client, member, peer.multihash, timeout_s=limits.CONFIRM_S
@@ -93,4 +89,4 @@ class Cordon:
             raise StorageError(f"cannot change {self._flag}: {error}") from error
         self.is_draining = is_draining
         if is_draining:
-            self._withdraw()
+            self.withdraw()

@@ -7,7 +7,7 @@ import logging
 import math
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
+from dataclasses import KW_ONLY, dataclass, replace
 from typing import TypeVar
 
 import trio
@@ -39,42 +39,32 @@ def publishing_interval_s(config: MetricsConfig) -> float:
     )
 
 
+@dataclass(eq=False, repr=False)
 class Informer:
     """Tells the members that this peer runs, and whether it can store content.
 
     Content is allocated only to peers with current metrics. Without an answer of the IPFS daemon,
     and while it ``is_closed`` to new pins, this peer publishes nothing but its ping.
+    Publish metrics of ``ipfs`` and of the pin tracker, whose ``queue_length`` is called.
     """
 
-    def __init__(
-        self,
-        monitor: MetricStore,
-        floodsub: Floodsub,
-        ipfs: IPFSDaemon | RecentAnswers,
-        queue_length: Callable[[], int],
-        config: MetricsConfig,
-        *,
-        peer_id: PeerID,
-        peername: str,
-        is_closed: Callable[[], bool] = bool,
-        on_measured: Callable[[RepoStat], None] = lambda _repo: None,
-        clock: Callable[[], int] = time.time_ns,
-    ) -> None:
-        """Publish metrics of ``ipfs`` and of the pin tracker, whose ``queue_length`` is called."""
-        self._monitor = monitor
-        self._floodsub = floodsub
-        self._ipfs = ipfs
-        self._queue_length = queue_length
-        self._config = config
-        self._peer_id = peer_id
-        self._peername = peername
-        self._clock = clock
-        self._is_closed = is_closed
-        self._on_measured = on_measured
+    _monitor: MetricStore
+    _floodsub: Floodsub
+    _ipfs: IPFSDaemon | RecentAnswers
+    _queue_length: Callable[[], int]
+    _config: MetricsConfig
+    _: KW_ONLY
+    peer_id: PeerID
+    peername: str
+    is_closed: Callable[[], bool] = bool
+    on_measured: Callable[[RepoStat], None] = lambda _repo: None
+    clock: Callable[[], int] = time.time_ns
+
+    def __post_init__(self) -> None:
         self._was_closed = False
         self._offers: dict[str, Metric] = {}
         """The latest metrics besides the ping, until they are withdrawn."""
-        self._interval_s = publishing_interval_s(config)
+        self._interval_s = publishing_interval_s(self._config)
         self._last_identity = IPFSDescription()
         """The last answer of the IPFS daemon, which may be down now."""
         self._due_at, self._next_subscriber = -math.inf, trio.Event()
@@ -84,7 +74,7 @@ class Informer:
     async def _publish_when_due(self) -> None:
         """Publish after the interval, for a new subscriber, or when ``is_closed`` changes."""
         with trio.move_on_at(self._due_at):
-            while not self._next_subscriber.is_set() and self._is_closed() == self._was_closed:
+            while not self._next_subscriber.is_set() and self.is_closed() == self._was_closed:
                 with trio.move_on_after(limits.MIN_METRICS_INTERVAL_S):
                     await self._next_subscriber.wait()
         self._next_subscriber = self._floodsub.next_subscriber
@@ -94,7 +84,7 @@ class Informer:
     def withdraw(self) -> None:
         """Withdraw all metrics but the ping now. Call this when ``is_closed`` has become true."""
         for metric in self._offers.values():
-            self._monitor.publish(replace(metric, expires=WITHDRAWN, received=self._clock()))
+            self._monitor.publish(replace(metric, expires=WITHDRAWN, received=self.clock()))
         self._offers, self._was_closed = {}, True
 
     async def _publish_all(self) -> None:
@@ -102,8 +92,8 @@ class Informer:
         self._last_identity = await self._ask(self._ipfs.identity) or self._last_identity
         self._publish(PING, self._ping_value(), 2 * config.ping_interval_s)
         if repo := await self._ask(self._ipfs.repo_stat):
-            self._on_measured(repo)
-        self._was_closed = self._is_closed()
+            self.on_measured(repo)
+        self._was_closed = self.is_closed()
         if self._was_closed:
             self.withdraw()
         if repo is None or self._was_closed:
@@ -141,7 +131,7 @@ class Informer:
         """Return the names and addresses that IPFS Cluster puts into a ping, as JSON."""
         ipfs = self._last_identity
         fields = {
-            "peer_name": self._peername,
+            "peer_name": self.peername,
             "ipfs_id": ipfs.id,
             "ipfs_addresses": ipfs.remote_addresses,
         }
@@ -156,10 +146,10 @@ class Informer:
         weight: int = 0,
         is_partitionable: bool = False,
     ) -> None:
-        now = self._clock()
+        now = self.clock()
         metric = Metric(
             name=name,
-            peer=self._peer_id,
+            peer=self.peer_id,
             value=value,
             expires=now + int(lifetime_s * NANOSECONDS_PER_S),
             weight=weight,

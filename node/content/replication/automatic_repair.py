@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import aclosing
-from typing import TYPE_CHECKING
+from dataclasses import dataclass
 
 import trio
 
 from keys.peer_id import PeerID
+from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
 from node.content.counts.repair_queue import RepairQueue
 from node.content.members.holders import Holders
@@ -25,33 +26,25 @@ from node.content.replication.reconciler import Reconciler, results_of
 from node.content.sweeper import log_results, polling_worker
 from node.work.task import TaskFailed
 
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
-
+@dataclass(eq=False, repr=False)
 class AutomaticRepair:
     """The task that gives the queued pins to the reconciler."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        pins: ClusterPins,
-        moves: Moves,
-        holders: Holders,
-        reconciler: Reconciler,
-        monitor: MetricStore,
-        queue: RepairQueue,
-        sync_interval_s: float,
-    ) -> None:
-        self._consensus = consensus
-        self._pins = pins
-        self._moves = moves
-        self._holders = holders
-        self._reconciler = reconciler
-        self._monitor = monitor
-        self._queue = queue
+    _consensus: Consensus
+    _pins: ClusterPins
+    _moves: Moves
+    _holders: Holders
+    _reconciler: Reconciler
+    _monitor: MetricStore
+    _queue: RepairQueue
+    _sync_interval_s: float
+
+    def __post_init__(self) -> None:
         self.tasks = (
-            polling_worker("automatic-repair", self._repair_due, sync_interval_s, queue.length),
+            polling_worker(
+                "automatic-repair", self._repair_due, self._sync_interval_s, self._queue.length
+            ),
         )
 
     async def _repair_due(self) -> None:

@@ -16,15 +16,19 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Final, NamedTuple
+from dataclasses import dataclass
+from typing import Final, NamedTuple
 
 import trio
 
 from keys.peer_id import PeerID
+from node.consensus import Consensus
+from node.content.cluster_pins import ClusterPins
 from node.content.members.holders import Holders, Inquiry
 from node.content.members.member_trackers import MemberTrackers
 from node.content.moves import Moves
 from node.content.placement.copy_rules import needed_to_be_safe
+from node.content.placement.cordon import Cordon
 from node.content.placement.planner import Goal, Plan
 from node.content.replication.drain_verification import DrainVerification, Stored
 from node.content.replication.known_copies import KnownCopies
@@ -48,11 +52,6 @@ from node.rpc.errors import CALL_FAILED, CallOutcomeUnknown, reason_of
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import NotAMember, OutcomeUnknown, ProposalRefused
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-    from node.content.cluster_pins import ClusterPins
-    from node.content.placement.cordon import Cordon
 
 INTAKE_S: Final = 60.0
 """The longest wait until no member counts the drained member's metrics. They last 30 s by default."""
@@ -90,30 +89,21 @@ class _Closing(NamedTuple):
     """When each member first said that it had stopped."""
 
 
+@dataclass(eq=False, repr=False)
 class Drain:
     """Drains members. Methods raise ``RaftError``, such as ``NotAMember``."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        pins: ClusterPins,
-        status: ClusterStatus,
-        surveyor: Surveyor,
-        moves: Moves,
-        holders: Holders,
-        reconciler: Reconciler,
-        trackers: MemberTrackers,
-        cordon: Cordon,
-    ) -> None:
-        self._consensus = consensus
-        self._pins = pins
-        self._status = status
-        self._surveyor = surveyor
-        self._moves = moves
-        self._holders = holders
-        self._reconciler = reconciler
-        self._trackers = trackers
-        self._cordon = cordon
+    _consensus: Consensus
+    _pins: ClusterPins
+    _status: ClusterStatus
+    _surveyor: Surveyor
+    _moves: Moves
+    _holders: Holders
+    _reconciler: Reconciler
+    _trackers: MemberTrackers
+    _cordon: Cordon
+
+    def __post_init__(self) -> None:
         self._rounds: defaultdict[PeerID, Rounds] = defaultdict(Rounds)
         self._checks: dict[PeerID, DrainVerification] = {}
         self._closings: dict[PeerID, _Closing] = {}

@@ -14,8 +14,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from node.consensus import Consensus
 from node.content.members.holders import Holders, Inquiry
 from node.content.status.survey_result import Survey
 from node.content.status.surveyor import Surveyor
@@ -24,9 +25,6 @@ from node.pinset.scratch_tables import ScratchFailed
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.verification import UNHEALABLE
 from pinstate.pin import Pin
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 logger = logging.getLogger(__name__)
 

@@ -8,8 +8,11 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Final
+from dataclasses import dataclass
+from typing import Final
 
+from node.consensus import Consensus
+from node.content.cluster_pins import ClusterPins
 from node.content.members.holders import Holders, Inquiry
 from node.content.moves import Moves
 from node.content.placement.copy_rules import needed_copies
@@ -29,35 +32,24 @@ from node.content.status.cluster_status import ClusterStatus
 from node.content.status.surveyor import Surveyor
 from node.pinset.stored_state import reading
 
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-    from node.content.cluster_pins import ClusterPins
-
 MEMBER_DOWN: Final = (
     "the pin is for all members, but one or its IPFS daemon is down; start or remove it"
 )
 
 
+@dataclass(eq=False, repr=False)
 class Repair:
     """Gives pins the holders that they lack."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        pins: ClusterPins,
-        status: ClusterStatus,
-        surveyor: Surveyor,
-        moves: Moves,
-        holders: Holders,
-        reconciler: Reconciler,
-    ) -> None:
-        self._consensus = consensus
-        self._pins = pins
-        self._status = status
-        self._surveyor = surveyor
-        self._moves = moves
-        self._holders = holders
-        self._reconciler = reconciler
+    _consensus: Consensus
+    _pins: ClusterPins
+    _status: ClusterStatus
+    _surveyor: Surveyor
+    _moves: Moves
+    _holders: Holders
+    _reconciler: Reconciler
+
+    def __post_init__(self) -> None:
         self._rounds = Rounds()
 
     async def run_round(

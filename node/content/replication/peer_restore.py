@@ -13,11 +13,13 @@ import logging
 import math
 import time
 from collections.abc import Sequence
+from dataclasses import KW_ONLY, dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
+from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
 from node.content.members.holders import Holders
 from node.content.moves import Moves
@@ -32,9 +34,6 @@ from node.work.task import TaskFailed
 from node.work.worker import Worker
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import NotReady, RaftError
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 logger = logging.getLogger(__name__)
 
@@ -53,29 +52,21 @@ _UNFINISHED: Final = (
 """The statuses of pins that may still arrive. The errors count, because the tracker tries again."""
 
 
+@dataclass(eq=False, repr=False)
 class PeerRestore:
     """The task that runs once on a new peer."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        pins: ClusterPins,
-        moves: Moves,
-        holders: Holders,
-        reconciler: Reconciler,
-        sweeper: Sweeper,
-        tracker: PinTracker,
-        *,
-        repairs: bool,
-    ) -> None:
-        self._consensus = consensus
-        self._pins = pins
-        self._moves = moves
-        self._holders = holders
-        self._reconciler = reconciler
-        self._sweeper = sweeper
-        self._tracker = tracker
-        self._repairs = repairs
+    _consensus: Consensus
+    _pins: ClusterPins
+    _moves: Moves
+    _holders: Holders
+    _reconciler: Reconciler
+    _sweeper: Sweeper
+    _tracker: PinTracker
+    _: KW_ONLY
+    repairs: bool
+
+    def __post_init__(self) -> None:
         self._stalls_at = 0.0
         self._scope = trio.CancelScope()
         self.is_running = False
@@ -115,7 +106,7 @@ class PeerRestore:
             can_begin = own in members and not self._tracker.outage
             if not can_begin:
                 return self._tracker.outage or "this peer is no member yet"
-            if not self._repairs:
+            if not self.repairs:
                 return ""
             is_done, known = True, KnownCopies(self._consensus, self._holders)
             for holder in sorted(await self._consensus.index.allocated_peers() - members):

@@ -6,17 +6,15 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
+from node.content.status.cluster_status import ClusterStatus
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin, PinType
 from raft_over_libp2p.raft.single_error import single_error
-
-if TYPE_CHECKING:
-    from node.content.status.cluster_status import ClusterStatus
 
 BATCH_PINS: Final = 128
 """Pins that are checked and committed together."""

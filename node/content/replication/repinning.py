@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from dataclasses import KW_ONLY, dataclass
 from functools import partial
-from typing import TYPE_CHECKING
 
 from keys.peer_id import PeerID
+from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
 from node.content.members.holders import Holders
 from node.content.placement.planner import Goal
@@ -17,30 +18,23 @@ from node.pinset.search import PinSearch
 from node.work.task import TaskFailed
 from pinstate.pin import Pin
 
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
-
+@dataclass(eq=False, repr=False)
 class Repinning:
     """Keeps ``replication_factor_min`` holders for each pin. It does nothing unless ``is_enabled``."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        pins: ClusterPins,
-        holders: Holders,
-        reconciler: Reconciler,
-        sweeper: Sweeper,
-        *,
-        is_enabled: bool,
-    ) -> None:
-        self._consensus = consensus
-        self._pins = pins
-        self._holders = holders
-        self._reconciler = reconciler
-        self._sweeper = sweeper
-        self._is_enabled = is_enabled
-        self.tasks = (sweeper.worker("repinning", self._replace_lost),) if is_enabled else ()
+    _consensus: Consensus
+    _pins: ClusterPins
+    _holders: Holders
+    _reconciler: Reconciler
+    _sweeper: Sweeper
+    _: KW_ONLY
+    is_enabled: bool
+
+    def __post_init__(self) -> None:
+        self.tasks = (
+            (self._sweeper.worker("repinning", self._replace_lost),) if self.is_enabled else ()
+        )
 
     async def vacate(self, peer: PeerID) -> None:
         """Add other holders to the pins of ``peer``, before it is removed from the cluster.
@@ -51,7 +45,7 @@ class Repinning:
             RaftError: the pinset could not be read, for example because there is no leader.
 
         """
-        if self._is_enabled:
+        if self.is_enabled:
             await self._pins.latest_state()
             search = PinSearch(allocated_to=peer.multihash)
             await self._sweeper.sweep(

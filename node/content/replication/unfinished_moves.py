@@ -11,11 +11,13 @@ from __future__ import annotations
 import logging
 import math
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from dataclasses import dataclass
+from typing import Final
 
 import trio
 
 from node import limits
+from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.content.cluster_pins import ClusterPins
 from node.content.moves import has_surplus, rest
@@ -33,9 +35,6 @@ from pinstate.pin import Pin
 from pinstate.pin_protobuf import decode_pin
 from raft_over_libp2p.errors import ProposalRefused, RaftError
 
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-
 logger = logging.getLogger(__name__)
 
 MAX_WATCHED_MOVES: Final = 20_000
@@ -43,17 +42,19 @@ MAX_WATCHED_MOVES: Final = 20_000
 _ERRORS: Final = (RaftError, ValueError)
 
 
+@dataclass(eq=False, repr=False)
 class UnfinishedMoves:
-    """The pins that have surplus holders or a successor."""
+    """The pins that have surplus holders or a successor.
 
-    def __init__(
-        self, consensus: Consensus, pins: ClusterPins, reconciler: Reconciler, interval_s: float
-    ) -> None:
-        """``interval_s`` is the pause between two searches for the moves that are not watched."""
-        self._consensus = consensus
-        self._pins = pins
-        self._interval_s = interval_s
-        self._reconciler = reconciler
+    ``interval_s`` is the pause between two searches for the moves that are not watched.
+    """
+
+    _consensus: Consensus
+    _pins: ClusterPins
+    _reconciler: Reconciler
+    _interval_s: float
+
+    def __post_init__(self) -> None:
         self._watched = WorkQueue(
             "moves",
             self._finish_watched,
@@ -63,7 +64,7 @@ class UnfinishedMoves:
             retry=Backoff(limits.FIRST_RECHECK_PAUSE_S, limits.LONGEST_RECHECK_PAUSE_S),
             batch_keys=limits.BACKGROUND_BATCH_PINS,
         )
-        poll_s = min(interval_s, limits.LIVE_MEMBERS_CHECK_S)
+        poll_s = min(self._interval_s, limits.LIVE_MEMBERS_CHECK_S)
         search = Worker(
             "move-search",
             self._search_if_due,
@@ -71,7 +72,7 @@ class UnfinishedMoves:
             errors=_ERRORS,
             interval_s=poll_s,
             delay_s=poll_s,
-            retry=Backoff(interval_s, interval_s),
+            retry=Backoff(self._interval_s, self._interval_s),
         )
         self.tasks = self._watched, search
         self._searched_at = -math.inf

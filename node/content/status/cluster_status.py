@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 import trio
 
 from keys.peer_id import PeerID
+from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
 from node.content.members.holders import Holders, Inquiry
@@ -26,6 +26,8 @@ from node.content.status.shards import needed_parts
 from node.content.status.survey_result import GlobalPinInfo, PinSurvey, status_without_asking
 from node.content.status.surveyor import Surveyor
 from node.errors import IPFSError
+from node.ipfs.daemon import IPFSDaemon
+from node.peers.directory import Directory
 from node.pinset.search import PinIndex
 from node.rpc.asking import ask_all
 from node.rpc.errors import reason_of
@@ -35,34 +37,19 @@ from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
 from raft_over_libp2p.raft.single_error import single_error
 
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-    from node.ipfs.daemon import IPFSDaemon
-    from node.peers.directory import Directory
 
-
+@dataclass(eq=False, repr=False)
 class ClusterStatus:
     """The status of the cluster's pins, as any member can read it."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        directory: Directory,
-        trackers: MemberTrackers,
-        holders: Holders,
-        sizes: PinSizes,
-        surveyor: Surveyor,
-        ipfs: IPFSDaemon,
-        clock: Callable[[], int],
-    ) -> None:
-        self._consensus = consensus
-        self._directory = directory
-        self._trackers = trackers
-        self._holders = holders
-        self._sizes = sizes
-        self._surveyor = surveyor
-        self._ipfs = ipfs
-        self._clock = clock
+    _consensus: Consensus
+    _directory: Directory
+    _trackers: MemberTrackers
+    _holders: Holders
+    _sizes: PinSizes
+    _surveyor: Surveyor
+    _ipfs: IPFSDaemon
+    _clock: Callable[[], int]
 
     @property
     def index(self) -> PinIndex:

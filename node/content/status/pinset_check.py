@@ -11,12 +11,13 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
 from node.content.members.go_services import STATUS_ALL
@@ -31,10 +32,6 @@ from node.tracker.interface import PinInfo
 from pinstate import pin_protobuf
 from pinstate.pin import Pin
 from pinstate.state import PinState
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-
 
 _FIELDS: Final = tuple(
     name for name in Pin.__struct_fields__ if name not in {"cid", "user_allocations"}

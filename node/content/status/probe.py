@@ -10,11 +10,12 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Reversible, Sequence
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
 from keys.peer_id import PeerID
+from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.content.members.member_trackers import MemberTrackers
 from node.content.placement.copy_rules import has_applied, is_outage, is_without_ipfs
@@ -26,9 +27,6 @@ from node.rpc.errors import MethodMissing
 from node.rpc.unusual import Report
 from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.pin import PinType
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 PROBE_S: Final = 5.0
 """For a member to show that it has applied the latest pin."""

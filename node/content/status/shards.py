@@ -11,18 +11,16 @@ import re
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
 from node.errors import IPFSError, IPFSUnavailable
+from node.ipfs.daemon import IPFSDaemon
 from node.pinset.search import PinIndex, PinSearch
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
-
-if TYPE_CHECKING:
-    from node.ipfs.daemon import IPFSDaemon
 
 MAX_LINKS: Final = 5984
 """Links in one block of a cluster DAG (``sharding.MaxLinks`` in IPFS Cluster)."""

@@ -25,12 +25,13 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Reversible, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 from msgspec.structs import replace
 
 from node import limits
+from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.consensus.lineage import catch_up, is_one_history, lineage_of
 from node.content.members.member_trackers import (
@@ -55,9 +56,6 @@ from pinstate.log_op import LogOp, LogOpType
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Change, Changes
 from raft_over_libp2p.errors import MalformedMessage
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 logger = logging.getLogger(__name__)
 
@@ -93,27 +91,22 @@ class Plan:
         return self.wanted is None or bool(self.wanted & USUAL)
 
 
+@dataclass(eq=False, repr=False)
 class SurveyRound:
     """Fills in the members and the table of one survey."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        trackers: MemberTrackers,
-        plan: Plan,
-        members: Sequence[Surveyed],
-        table: StatusTable,
-    ) -> None:
-        self._consensus = consensus
-        self._trackers = trackers
-        self._plan = plan
-        self._members = members
-        self._table = table
-        self._state = pinset_of(consensus)
-        self._lag_s = _SHORT_LAG_S if plan.assumes_usual else LAG_S
-        self._question = Question(wanted=int(plan.wanted or 0), is_fresh=plan.is_fresh)
-        if plan.probes_with is not None:
-            index = consensus.raft.applied_index
+    _consensus: Consensus
+    _trackers: MemberTrackers
+    _plan: Plan
+    _members: Sequence[Surveyed]
+    _table: StatusTable
+
+    def __post_init__(self) -> None:
+        self._state = pinset_of(self._consensus)
+        self._lag_s = _SHORT_LAG_S if self._plan.assumes_usual else LAG_S
+        self._question = Question(wanted=int(self._plan.wanted or 0), is_fresh=self._plan.is_fresh)
+        if self._plan.probes_with is not None:
+            index = self._consensus.raft.applied_index
             self._question = replace(self._question, index=index, wait_s=_PROBE_LAG_S)
         self._probes: dict[int, Probe] = {}
         self._ends: dict[int, int] = {}

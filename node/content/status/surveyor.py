@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack, aclosing
+from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
 from keys.peer_id import PeerID
+from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
 from node.content.members.member_trackers import MemberTrackers
@@ -19,15 +21,12 @@ from node.content.status.probe import newest_pins
 from node.content.status.status_table import StatusTable
 from node.content.status.survey_result import Survey, Surveyed
 from node.content.status.survey_round import Plan, SurveyRound
+from node.peers.directory import Directory
 from node.pinset.search import PinIndex, PinSearch
 from node.rpc.asking import ask_all
 from node.tracker.interface import USUAL, TrackerStatus
 from pinstate.pin import Pin
 from raft_over_libp2p.raft.single_error import single_error
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-    from node.peers.directory import Directory
 
 ALWAYS_FRESH_PINS: Final = 5000
 """Up to this size of the pinset, the IPFS daemons list their pins for each survey that depends on them."""
@@ -35,24 +34,21 @@ MAX_CONCURRENT_SURVEYS: Final = 16
 """Further surveys wait. A member resets the streams above ``MAX_CONCURRENT_STREAMS_SERVED``."""
 
 
+@dataclass(eq=False, repr=False)
 class Surveyor:
-    """Makes surveys. Its methods raise ``RaftError`` if this peer cannot read its pinset or keep a table."""
+    """Makes surveys. Its methods raise ``RaftError`` if this peer cannot read its pinset or keep a table.
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        directory: Directory,
-        trackers: MemberTrackers,
-        *,
-        folder: Path | None,
-        clock: Callable[[], int],
-    ) -> None:
-        """Large tables are files in ``folder``."""
-        self.folder = folder
-        self._consensus = consensus
-        self._directory = directory
-        self._trackers = trackers
-        self._clock = clock
+    Large tables are files in ``folder``.
+    """
+
+    _consensus: Consensus
+    _directory: Directory
+    _trackers: MemberTrackers
+    _: KW_ONLY
+    folder: Path | None
+    clock: Callable[[], int]
+
+    def __post_init__(self) -> None:
         self._slots = trio.Semaphore(MAX_CONCURRENT_SURVEYS)
 
     async def statuses(
@@ -115,7 +111,7 @@ class Surveyor:
         members = list(map(self._described, peers))
         state = await SurveyRound(self._consensus, self._trackers, plan, members, table).run()
         survey = Survey(
-            state=state, members=members, table=table, wanted=plan.wanted, time=self._clock()
+            state=state, members=members, table=table, wanted=plan.wanted, time=self.clock()
         )
         wants_errors = plan.wanted is None or plan.wanted & TrackerStatus.CLUSTER_ERROR
         if wants_errors and not plan.is_local:

@@ -20,21 +20,26 @@ import logging
 import math
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from dataclasses import KW_ONLY, dataclass, field
+from typing import Final
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
 from node.blocks.upload_content import UploadContent
+from node.consensus import Consensus
 from node.consensus.interface import pinset_of
+from node.content.cluster_pins import ClusterPins
 from node.content.counts.copy_counts import CopyCounts
 from node.content.members.member_trackers import MemberTrackers, silence_s
 from node.content.placement.allocation import nearest_peers
 from node.content.transfer.delivery import Delivery, TooFewCopies
 from node.errors import IPFSError
+from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.store import TAKES_NO_BLOCKS
+from node.peers.directory import Directory
+from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED, MethodMissing, reason_of
 from node.tracker.interface import TrackerStatus
 from node.tracker.limits import PAGE_PINS
@@ -45,13 +50,6 @@ from node.work.task import TaskFailed, run_all
 from node.work.worker import Worker
 from pinstate.cid import cid_text
 from raft_over_libp2p.errors import RaftError
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-    from node.content.cluster_pins import ClusterPins
-    from node.ipfs.daemon import IPFSDaemon
-    from node.peers.directory import Directory
-    from node.rpc.client import RpcClient
 
 logger = logging.getLogger(__name__)
 
@@ -105,31 +103,25 @@ class _Root:
         return 1
 
 
+@dataclass(eq=False, repr=False)
 class BlockPushes:
-    """Watches the members whose IPFS daemons are not connected to this peer's."""
+    """Watches the members whose IPFS daemons are not connected to this peer's.
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        pins: ClusterPins,
-        trackers: MemberTrackers,
-        ipfs: IPFSDaemon,
-        client: RpcClient,
-        directory: Directory,
-        *,
-        version: str,
-        counts: Callable[[], CopyCounts | None],
-    ) -> None:
-        """``version`` is the one that Python members report."""
-        self._consensus = consensus
-        self._own = consensus.peer_id
-        self._pins = pins
-        self._trackers = trackers
-        self._ipfs = ipfs
-        self._client = client
-        self._directory = directory
-        self._version = version
-        self._counts = counts
+    ``version`` is the one that Python members report.
+    """
+
+    _consensus: Consensus
+    _pins: ClusterPins
+    _trackers: MemberTrackers
+    _ipfs: IPFSDaemon
+    _client: RpcClient
+    _directory: Directory
+    _: KW_ONLY
+    version: str
+    counts: Callable[[], CopyCounts | None]
+
+    def __post_init__(self) -> None:
+        self._own = self._consensus.peer_id
         self._holders: dict[PeerID, _Holder] = {}
         self._pushes = WorkQueue(
             "block-pushes",
@@ -176,12 +168,12 @@ class BlockPushes:
                 self._looks.add(peer)
 
     def _pause_s(self, peer: PeerID, holder: _Holder) -> float:
-        is_python = self._directory.latest(peer).version == self._version
+        is_python = self._directory.latest(peer).version == self.version
         pause_s = is_python * _PYTHON_LOOK_S + len(pinset_of(self._consensus)) * _LISTED_PIN_S
         return min(pause_s, _LACKING_LOOK_S) if holder.lacks else pause_s
 
     def _may_lack(self, peer: PeerID) -> bool:
-        counts = self._counts()
+        counts = self.counts()
         return (
             counts is None
             or counts.lacking is None

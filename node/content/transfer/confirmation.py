@@ -12,12 +12,13 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.content.cluster_pins import ClusterPins
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.status_service import Settled
 from node.content.placement.copy_rules import is_copy, is_verified
@@ -29,9 +30,6 @@ from node.tracker.verification import DAMAGED, Finding, Verification
 from node.work.backoff import Backoff
 from node.work.call_groups import CallGroups
 from pinstate.pin import Pin
-
-if TYPE_CHECKING:
-    from node.content.cluster_pins import ClusterPins
 
 REPORT_WAITS_S: Final = (2.0, 4.0, 8.0, 16.0, 32.0)
 """For a holder to report the pin. Between two waits it gets the blocks again. Each wait is longer by
@@ -69,24 +67,19 @@ class _Holder:
         return self.reported is not None and bool(self.reported.status & status)
 
 
+@dataclass(eq=False, repr=False)
 class Confirmation:
     """The evidence that the holders have the content of one ``Delivery``."""
 
-    def __init__(
-        self,
-        delivery: Delivery,
-        own: PeerID,
-        pins: ClusterPins,
-        trackers: MemberTrackers,
-        groups: CallGroups,
-    ) -> None:
-        self._delivery = delivery
-        self._cid = delivery.content.cid
+    _delivery: Delivery
+    _own: PeerID
+    _pins: ClusterPins
+    _trackers: MemberTrackers
+    _groups: CallGroups
+
+    def __post_init__(self) -> None:
+        self._cid = self._delivery.content.cid
         self._began = trio.current_time()
-        self._own = own
-        self._pins = pins
-        self._trackers = trackers
-        self._groups = groups
         self._holders: dict[PeerID, _Holder] = {}
 
     async def confirm(self, pin: Pin, peers: Sequence[PeerID], needed: int) -> list[PeerID]:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import groupby
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
@@ -26,17 +26,15 @@ from node.blocks.upload_content import AlteredBlock, Block, UploadContent
 from node.content.members.member_trackers import MemberTrackers
 from node.content.placement.copy_rules import distinct, needed_everywhere
 from node.errors import IPFSError
+from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.store import TAKES_NO_BLOCKS
+from node.peers.directory import Directory
 from node.rpc.client import RpcClient
 from node.rpc.errors import CALL_FAILED, RemoteError, RpcError, reason_of
 from node.rpc.methods import BLOCK_STREAM, PIN_TRACKER_STATUSES
 from node.work.backoff import Backoff
 from node.work.call_groups import CallGroups
 from raft_over_libp2p.raft.single_error import single_error
-
-if TYPE_CHECKING:
-    from node.ipfs.daemon import IPFSDaemon
-    from node.peers.directory import Directory
 
 SPARE_HOLDER_S: Final = 5.0
 """The timeout of a holder's first batch when enough other holders have the content."""
@@ -91,30 +89,24 @@ class Recipient:
         return self.patience_s < SPARE_HOLDER_S
 
 
+@dataclass(eq=False, repr=False)
 class Delivery:
     """The way of the content below one CID from this peer's IPFS daemon to its holders.
 
     ``needed`` is a replication factor: a number of holders, or -1 for everywhere.
+    With ``groups``, tiny content shares its calls with that of other deliveries.
     """
 
-    def __init__(
-        self,
-        content: UploadContent,
-        own: PeerID,
-        trackers: MemberTrackers,
-        ipfs: IPFSDaemon,
-        client: RpcClient,
-        directory: Directory,
-        groups: CallGroups | None = None,
-    ) -> None:
-        """With ``groups``, tiny content shares its calls with that of other deliveries."""
-        self.content = content
-        self._groups = groups or CallGroups(CALL_FAILED)
-        self._own = own
-        self._trackers = trackers
-        self._ipfs = ipfs
-        self._client = client
-        self._directory = directory
+    content: UploadContent
+    _own: PeerID
+    _trackers: MemberTrackers
+    _ipfs: IPFSDaemon
+    _client: RpcClient
+    _directory: Directory
+    _groups: CallGroups | None = None
+
+    def __post_init__(self) -> None:
+        self._groups = self._groups or CallGroups(CALL_FAILED)
         self._holders: dict[PeerID, Recipient] = {}
 
     async def send(self, peers: Sequence[PeerID], needed: int, *, is_pinned: bool) -> None:

@@ -11,13 +11,15 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
-from typing import TYPE_CHECKING, Final
+from dataclasses import dataclass
+from typing import Final
 
 import trio
 
 from keys.peer_id import PeerID
 from node.blocks.read_search import ReadSearch
 from node.blocks.sources import BlockSources
+from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.content.cluster_pins import NotPinned
 from node.content.members.member_trackers import MemberTrackers
@@ -33,9 +35,6 @@ from node.work.task import run_all
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from raft_over_libp2p.errors import NoLeader, ProposalRefused
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 _MAX_READS: Final = 128
 """The most reads at the same time. Each may hold a block beside the budget."""
@@ -53,24 +52,20 @@ class NotCovered(NotPinned):
         self.args = ("the pin is direct, so the cluster holds only its root block",)
 
 
+@dataclass(eq=False, repr=False)
 class HeldBlocks:
     """The blocks that the cluster holds. Reads work while :meth:`run` does."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        ipfs: IPFSDaemon,
-        sources: BlockSources,
-        trackers: MemberTrackers,
-        name_of: Callable[[PeerID], str],
-    ) -> None:
+    _consensus: Consensus
+    _ipfs: IPFSDaemon
+    _sources: BlockSources
+    _trackers: MemberTrackers
+    _name_of: Callable[[PeerID], str]
+
+    def __post_init__(self) -> None:
         self.budget = Budget(ALL_READS_BYTES)
-        self._consensus = consensus
-        self._repair = ReadRepair(trackers)
+        self._repair = ReadRepair(self._trackers)
         self.tasks = self._repair.tasks
-        self._sources = sources
-        self._ipfs = ipfs
-        self._name_of = name_of
         self._searches = trio.CapacityLimiter(_MAX_NETWORK_SEARCHES)
         self._places = trio.Semaphore(_MAX_READS)
         self._is_running = trio.Event()

@@ -28,13 +28,15 @@ import logging
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
+from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
+from typing import Final, NamedTuple, NoReturn
 
 import trio
 
 from keys.peer_id import PeerID
 from node.blocks.upload_content import AlteredBlock, BlockSource, MissingBlocks, UploadContent
+from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins, PinConflict
 from node.content.members.member_trackers import MemberTrackers
 from node.content.moves import Moves
@@ -43,19 +45,16 @@ from node.content.placement.copy_rules import is_version_of
 from node.content.transfer.confirmation import Confirmation
 from node.content.transfer.delivery import Delivery, TooFewCopies
 from node.errors import IPFSError
+from node.ipfs.daemon import IPFSDaemon
+from node.peers.directory import Directory
 from node.pinset.holders import is_holder
+from node.rpc.client import RpcClient
+from node.tracker.ownership.owned_pins import OwnedPins
 from node.work.call_groups import MAX_GROUP_ITEMS, CallGroups
 from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
 from raft_over_libp2p.errors import OutcomeUnknown, RaftError
 from raft_over_libp2p.raft.single_error import single_error
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-    from node.ipfs.daemon import IPFSDaemon
-    from node.peers.directory import Directory
-    from node.rpc.client import RpcClient
-    from node.tracker.ownership.owned_pins import OwnedPins
 
 MAX_MOVES: Final = 10
 """How often the holders of a pin may change while its upload waits for them."""
@@ -76,30 +75,19 @@ class _Upload(NamedTuple):
     confirmation: Confirmation
 
 
+@dataclass(eq=False, repr=False)
 class Uploads:
     """Stores content of this peer's IPFS daemon in the cluster."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        pins: ClusterPins,
-        moves: Moves,
-        trackers: MemberTrackers,
-        owned_pins: OwnedPins | None,
-        ipfs: IPFSDaemon,
-        client: RpcClient,
-        directory: Directory,
-        groups: CallGroups,
-    ) -> None:
-        self._groups = groups
-        self._consensus = consensus
-        self._pins = pins
-        self._moves = moves
-        self._trackers = trackers
-        self._owned_pins = owned_pins
-        self._ipfs = ipfs
-        self._client = client
-        self._directory = directory
+    _consensus: Consensus
+    _pins: ClusterPins
+    _moves: Moves
+    _trackers: MemberTrackers
+    _owned_pins: OwnedPins | None
+    _ipfs: IPFSDaemon
+    _client: RpcClient
+    _directory: Directory
+    _groups: CallGroups
 
     async def store(
         self,

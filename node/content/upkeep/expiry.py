@@ -6,9 +6,11 @@ The time is that of a majority (``Clocks``), and each removal depends on the pin
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from node.consensus import Consensus
 from node.content.cluster_pins import ClusterPins
 from node.content.members.clocks import Clocks
 from node.content.moves import Moves
@@ -20,33 +22,23 @@ from node.pinset.search import PinSearch
 from node.work.task import TaskFailed
 from pinstate.pin import NANOSECONDS_PER_S, Pin, PinType
 
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-
-
 _EXPIRES_WITH_ROOT: Final = frozenset({PinType.SHARD, PinType.CLUSTER_DAG})
 
 
+@dataclass(eq=False, repr=False)
 class Expiry:
     """The task that removes the expired pins for which this peer is responsible."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        pins: ClusterPins,
-        moves: Moves,
-        clocks: Clocks,
-        sweeper: Sweeper,
-        ipfs: IPFSDaemon,
-    ) -> None:
-        self._consensus = consensus
-        self._pins = pins
-        self._moves = moves
-        self._clocks = clocks
-        self._sweeper = sweeper
-        self._ipfs = ipfs
+    _consensus: Consensus
+    _pins: ClusterPins
+    _moves: Moves
+    _clocks: Clocks
+    _sweeper: Sweeper
+    _ipfs: IPFSDaemon
+
+    def __post_init__(self) -> None:
         self._obstacle = ""
-        self.tasks = (sweeper.worker("expiry", self._remove_expired),)
+        self.tasks = (self._sweeper.worker("expiry", self._remove_expired),)
 
     async def _remove_expired(self, live: frozenset[bytes], _unchanged_s: float) -> None:
         now = await self._clocks.agreed_time()

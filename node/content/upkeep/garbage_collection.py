@@ -25,12 +25,13 @@ from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
 from node.content.members.member_trackers import MemberTrackers
@@ -43,14 +44,17 @@ from node.content.placement.copy_rules import (
 from node.content.status.survey_result import Survey
 from node.content.status.surveyor import Surveyor
 from node.errors import IPFSError
-from node.ipfs.daemon import RemovedBlock
+from node.ipfs.daemon import IPFSDaemon, RemovedBlock
 from node.ipfs.repo_info import REPO_GC, REPO_GC_UNLESS, PeerGarbage
+from node.peers.directory import Directory
 from node.pinset.holders import is_holder
 from node.pinset.stored_state import look_up, pages_of, reading
 from node.rpc.asking import ask_all
+from node.rpc.client import RpcClient
 from node.rpc.errors import MethodMissing, reason_of
 from node.rpc.iteration import closing
 from node.rpc.limits import MAX_LISTED_GARBAGE
+from node.rpc.streaming import StreamingMethod
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.ownership.temporary_pins import is_one_block
 from node.tracker.verification import DAMAGED, Finding
@@ -59,13 +63,6 @@ from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from pinstate.pin_protobuf import decode_pin
 from raft_over_libp2p.errors import RaftError
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-    from node.ipfs.daemon import IPFSDaemon
-    from node.peers.directory import Directory
-    from node.rpc.client import RpcClient
-    from node.rpc.streaming import StreamingMethod
 
 logger = logging.getLogger(__name__)
 
@@ -118,24 +115,16 @@ class _Risks:
     has_more_restoring: bool = False
 
 
+@dataclass(eq=False, repr=False)
 class GarbageCollection:
     """The cluster's garbage collection."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        directory: Directory,
-        client: RpcClient,
-        ipfs: IPFSDaemon,
-        surveyor: Surveyor,
-        trackers: MemberTrackers,
-    ) -> None:
-        self._consensus = consensus
-        self._directory = directory
-        self._client = client
-        self._ipfs = ipfs
-        self._surveyor = surveyor
-        self._trackers = trackers
+    _consensus: Consensus
+    _directory: Directory
+    _client: RpcClient
+    _ipfs: IPFSDaemon
+    _surveyor: Surveyor
+    _trackers: MemberTrackers
 
     async def collect(self, *, is_local: bool = False, force: bool = False) -> list[PeerGarbage]:
         """Have all members, or only this peer, delete the blocks that no pin needs.

@@ -4,19 +4,17 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
 from node import limits
+from node.consensus import Consensus
 from node.errors import IPFSError
 from node.ipfs.daemon import IPFSDaemon
+from node.peers.directory import Directory
 from node.work.backoff import Backoff
 from node.work.worker import Worker
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-    from node.peers.directory import Directory
 
 logger = logging.getLogger(__name__)
 

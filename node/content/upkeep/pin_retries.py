@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
 from node import limits
+from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.errors import IPFSError
 from node.tracker.interface import PinTracker
@@ -15,9 +16,6 @@ from node.work.backoff import Backoff
 from node.work.worker import Worker
 from pinstate.cid import cid_text
 from raft_over_libp2p.errors import RaftError
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
 
 logger = logging.getLogger(__name__)
 

@@ -12,19 +12,22 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from enum import StrEnum
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.consensus import Consensus
+from node.content.cluster_pins import ClusterPins
 from node.content.members.member_trackers import MemberTrackers, has_no_tracker
 from node.content.placement.copy_rules import FETCHING, as_holder_of, is_without_ipfs
 from node.content.placement.orphaned_pins import Orphans
 from node.content.status.shards import needed_parts
 from node.errors import IPFSError
+from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
 from node.pinset.stored_state import look_up, pages_of
 from node.rpc.asking import all_or_raise, ask_all
@@ -35,11 +38,6 @@ from node.tracker.verification import DAMAGED, NO_PIN, Finding, Verification
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from pinstate.state import PinState
-
-if TYPE_CHECKING:
-    from node.consensus import Consensus
-    from node.content.cluster_pins import ClusterPins
-    from node.ipfs.daemon import IPFSDaemon
 
 FETCH_WAIT_S: Final = 30.0
 """For a holder to store a pin that it lacks. The round waits for no other pin of a holder that fails."""
@@ -94,27 +92,22 @@ class PinResult:
         self.copies.append(Copy(peer, condition, reason))
 
 
+@dataclass(eq=False, repr=False)
 class VerifyRound:
     """One pass over some pins, or over all."""
 
-    def __init__(
-        self,
-        consensus: Consensus,
-        pins: ClusterPins,
-        trackers: MemberTrackers,
-        ipfs: IPFSDaemon,
-        *,
-        heals: bool,
-    ) -> None:
+    _consensus: Consensus
+    _pins: ClusterPins
+    _trackers: MemberTrackers
+    _ipfs: IPFSDaemon
+    _: KW_ONLY
+    heals: bool
+
+    def __post_init__(self) -> None:
         self.total = 0
         self.checked = 0
         """These two count pins."""
         self.copies = Counter[Condition]()
-        self._consensus = consensus
-        self._pins = pins
-        self._trackers = trackers
-        self._ipfs = ipfs
-        self._heals = heals
         self._began = trio.current_time()
         self._without_ipfs: set[PeerID] = set()
         self._slow: set[PeerID] = set()
@@ -235,7 +228,7 @@ class VerifyRound:
         by_cid = {result.pin.cid: result for result in results if peer in result.waiting}
         began = dict.fromkeys(by_cid, self._began)
         try:
-            found = await self._trackers.verify(peer, began, heals=self._heals)
+            found = await self._trackers.verify(peer, began, heals=self.heals)
         except CALL_FAILED as error:
             return reason_of(error)
         for cid, (finding, reason) in found.items():
@@ -289,7 +282,7 @@ class VerifyRound:
             may_pass = is_stored and verification.finding is Finding.NOT_CHECKED
             if not may_pass or now - result.failed_at.setdefault(peer, now) >= _RETRY_S:
                 result.end(peer, Condition.NOT_CHECKED, info.error or verification.reason)
-        elif is_first and self._heals and info.status & _LOST:
+        elif is_first and self.heals and info.status & _LOST:
             result.recovered.add(peer)
             await self._trackers.recover(peer, pin.cid)
         elif is_late or peer in self._slow or info.error or not info.status & _COMING:
